@@ -9,6 +9,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::admission::{ADMISSION_TIMEOUT, Admitted};
 use super::close::Close;
+use super::drivers::with_driver;
 use super::handshakes::{Decision, HandshakePermit};
 use super::link::Link;
 use super::links::{Entered, KEPT, MAX_LINKS};
@@ -18,6 +19,8 @@ use super::{Shared, admission, demux, endpoint, exchange, probe, tls};
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a transport that stops tries to tell its peers.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a connection that was not admitted may take to tell its peer. It counts as a handshake meanwhile.
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Shared {
     /// Accepts connections and checks links until the transport stops.
@@ -60,14 +63,23 @@ impl Shared {
 
     async fn accept(self: Arc<Self>, incoming: quinn::Incoming, permit: HandshakePermit) {
         let addr = demux::canonical(incoming.remote_address());
-        if let Err(error) = self.admit(incoming).await {
+        let (connecting, driver) = with_driver(|| incoming.accept());
+        let admitted = match connecting {
+            Ok(handshake) => self.admit(handshake).await,
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(error) = admitted {
             tracing::debug!(%addr, error, "a connection was not admitted");
+            if let Some(mut driver) = driver
+                && timeout(CLOSING_TIMEOUT, &mut driver).await.is_err()
+            {
+                driver.abort();
+            }
         }
         drop(permit);
     }
 
-    async fn admit(self: &Arc<Self>, incoming: quinn::Incoming) -> Result<(), String> {
-        let handshake = async { incoming.accept()?.await };
+    async fn admit(self: &Arc<Self>, handshake: quinn::Connecting) -> Result<(), String> {
         let connection = timeout(ADMISSION_TIMEOUT, handshake)
             .await
             .map_err(|_| "the handshake took too long".to_owned())?

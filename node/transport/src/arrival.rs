@@ -1,7 +1,8 @@
 //! The queue of incoming events.
 //!
 //! All events share one bounded queue, which preserves their order: a link's blocks come before its `LinkDown`. Queued
-//! blocks are also limited in bytes, so they delay messages only briefly.
+//! blocks are also limited in bytes, so they delay messages only briefly. Gossip overtakes a long queue, because members
+//! would otherwise take a busy node for dead.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,6 +22,10 @@ use super::sync_stream::SyncReply;
 const MAX_WAITING: usize = 4096;
 /// The part of the queue that packets may not use, because they have no flow control.
 const KEPT_FROM_PACKETS: usize = MAX_WAITING / 4;
+/// With more events waiting than this, gossip uses a queue of its own.
+const LONG_QUEUE: usize = 128;
+/// The capacity of that queue. Further packets wait with the other events.
+const MAX_OVERTAKING: usize = 256;
 
 /// An event from the network.
 #[derive(Debug)]
@@ -119,6 +124,7 @@ impl Default for Share {
 #[derive(Clone)]
 pub(crate) struct Arrivals {
     queue: mpsc::Sender<Waiting>,
+    overtaking: mpsc::Sender<Arrival>,
     room: Arc<Semaphore>,
     message_room: Arc<Semaphore>,
 }
@@ -126,6 +132,7 @@ pub(crate) struct Arrivals {
 /// The receiving side of the event queue. Dropping it stops the transport.
 pub struct Incoming {
     queue: mpsc::Receiver<Waiting>,
+    overtaking: mpsc::Receiver<Arrival>,
     _stop: tokio_util::sync::DropGuard,
 }
 
@@ -141,13 +148,16 @@ const ROOM_UNIT_BYTES: u32 = 1024;
 /// Creates the queue. Dropping its receiver stops the transport.
 pub(crate) fn queue(stop: tokio_util::sync::DropGuard) -> (Arrivals, Incoming) {
     let (sender, receiver) = mpsc::channel(MAX_WAITING);
+    let overtaking = mpsc::channel(MAX_OVERTAKING);
     let arrivals = Arrivals {
         queue: sender,
+        overtaking: overtaking.0,
         room: Arc::new(units(MAX_BLOCK_ROOM_BYTES)),
         message_room: Arc::new(units(MAX_MESSAGE_ROOM_BYTES)),
     };
     let incoming = Incoming {
         queue: receiver,
+        overtaking: overtaking.1,
         _stop: stop,
     };
     (arrivals, incoming)
@@ -169,7 +179,14 @@ impl Arrivals {
 
     /// Queues a packet, or drops it if the queue is nearly full.
     pub(crate) fn offer_packet(&self, packet: Arrival) {
-        if self.queue.capacity() > KEPT_FROM_PACKETS {
+        let is_gossip =
+            matches!(packet, Arrival::Packet { kind, .. } if kind == PacketKind::Gossip);
+        if is_gossip
+            && MAX_WAITING - self.queue.capacity() > LONG_QUEUE
+            && let Ok(place) = self.overtaking.try_reserve()
+        {
+            place.send(packet);
+        } else if self.queue.capacity() > KEPT_FROM_PACKETS {
             // Packets are unreliable, so dropping one is fine.
             let _ = self.queue.try_send(Waiting {
                 arrival: packet,
@@ -227,12 +244,17 @@ async fn take(room: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermi
 impl Incoming {
     /// Receives the next event, or `None` once the transport has shut down. Cancel safe.
     pub async fn recv(&mut self) -> Option<Arrival> {
-        self.queue.recv().await.map(|waiting| waiting.arrival)
+        // The choice is random, so that a flood of gossip does not hold up the rest.
+        tokio::select! {
+            Some(packet) = self.overtaking.recv() => Some(packet),
+            waiting = self.queue.recv() => waiting.map(|waiting| waiting.arrival),
+        }
     }
 
     /// Returns the next event if one is queued.
     pub fn try_recv(&mut self) -> Option<Arrival> {
-        self.queue.try_recv().ok().map(|waiting| waiting.arrival)
+        let packet = self.overtaking.try_recv().ok();
+        packet.or_else(|| self.queue.try_recv().ok().map(|waiting| waiting.arrival))
     }
 }
 
@@ -298,5 +320,26 @@ mod tests {
         assert!(send().await.is_err());
         assert!(incoming.try_recv().is_some());
         assert!(send().await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn gossip_overtakes_a_full_queue() {
+        let (arrivals, mut incoming) = new_queue();
+        for kind in
+            std::iter::repeat_n(PacketKind::Tracker, MAX_WAITING).chain([PacketKind::Gossip])
+        {
+            arrivals.offer_packet(Arrival::Packet {
+                kind,
+                from: PeerId::from_bytes([1; 32]),
+                addr: ([127, 0, 0, 1], 1).into(),
+                bytes: Bytes::new(),
+            });
+        }
+        let mut before = 0;
+        while matches!(incoming.recv().await, Some(Arrival::Packet { kind, .. }) if kind == PacketKind::Tracker)
+        {
+            before += 1;
+            assert!(before < LONG_QUEUE);
+        }
     }
 }

@@ -9,9 +9,9 @@ pub(crate) const MAX_PENDING: usize = 256;
 /// The limit per IPv4 address or IPv6 /64, since a single host can use a whole /64.
 const MAX_PENDING_PER_SOURCE: usize = 64;
 /// From this many pending connections on, a dialler must first validate its address.
-const PROOF_OF_ADDRESS_ABOVE: usize = 32;
+pub(crate) const PROOF_OF_ADDRESS_ABOVE: usize = 32;
 
-/// Counts the connections between their first packet and their admission.
+/// Counts the connections between their first packet and their admission or end.
 #[derive(Debug, Default)]
 pub(crate) struct HandshakeLimiter {
     pending: Mutex<BTreeMap<IpAddr, usize>>,
@@ -20,7 +20,7 @@ pub(crate) struct HandshakeLimiter {
 /// The decision on a new connection.
 #[derive(Debug)]
 pub(crate) enum Decision {
-    /// Proceed, and hold the permit until admission ends.
+    /// Proceed, and hold the permit until the connection is admitted or freed.
     Accept(HandshakePermit),
     /// Require address validation with a QUIC Retry.
     ValidateAddress,

@@ -4,6 +4,7 @@ use dfnode_base::ambient::Clock;
 
 use super::*;
 use crate::endpoint::ADMISSION_WINDOW_BYTES;
+use crate::handshakes::PROOF_OF_ADDRESS_ABOVE;
 
 #[tokio::test]
 async fn a_wrong_cluster_key_is_reported() {
@@ -160,4 +161,25 @@ async fn an_abandoned_dial_does_not_keep_the_port() {
         }
     };
     assert!(tokio::time::timeout(TIMEOUT, stop_and_bind).await.is_ok());
+}
+
+#[tokio::test]
+async fn abandoned_dials_are_bounded_and_keep_nobody_out() {
+    let keys = keys();
+    let (bob, alice) = (Node::start(&keys).await, Node::start(&keys).await);
+    let endpoint = &bob.transport.0.endpoint;
+    for _ in 0..3 * PROOF_OF_ADDRESS_ABOVE {
+        drop(alice.transport.0.endpoint.connect(bob.addr(), "dfnode"));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let _link = alice.connect(&bob).await.unwrap();
+    assert!(endpoint.stats().accepted_handshakes > PROOF_OF_ADDRESS_ABOVE as u64);
+    let open = endpoint.open_connections();
+    assert!(open <= PROOF_OF_ADDRESS_ABOVE + 1, "{open}");
+    let only_the_link = async {
+        while endpoint.open_connections() > 1 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    assert!(tokio::time::timeout(TIMEOUT, only_the_link).await.is_ok());
 }
