@@ -196,7 +196,11 @@ impl Node {
                 Environment::of_process(Arc::clone(&options.routes), config.source.cacert.clone()),
             ),
             settings: settings.subscribe(),
-            notes: Arc::new(Book::new(&config.data, url_keys.clone())),
+            notes: Arc::new(Book::new(
+                &config.data,
+                url_keys.clone(),
+                context.metrics.clone(),
+            )),
             url_keys,
             policy: Arc::clone(&context.policy),
             news: Arc::clone(&context.news),

@@ -16,7 +16,7 @@ const BYPASSES: Metric = Metric::new(
     "proxy_bypasses",
     "Requests that were relayed and connections that were tunnelled",
 );
-/// Maximum number of pairs of host and reason that are remembered. Further ones appear only in the metric.
+/// Maximum number of pairs of host and reason that are remembered. A further one replaces the oldest, and is not logged.
 const MAX_LOSSES: usize = 1024;
 
 /// Why a request is relayed, or a connection tunnelled.
@@ -186,10 +186,15 @@ impl Bypasses {
         let (mut losses, key) = (self.lock(), (host.clone(), bypass));
         if let Some(loss) = losses.get_mut(&key) {
             *loss = (loss.0 + 1, Instant::now());
-        } else if losses.len() < MAX_LOSSES {
-            info!(%host, reason, "not shared: {why}");
-            losses.insert(key, (1, Instant::now()));
+            return;
         }
+        if losses.len() < MAX_LOSSES {
+            info!(%host, reason, "not shared: {why}");
+        } else if let Some((oldest, _)) = losses.iter().min_by_key(|(_, (_, last))| *last) {
+            let oldest = oldest.clone();
+            losses.remove(&oldest);
+        }
+        losses.insert(key, (1, Instant::now()));
     }
 
     pub(crate) fn unshared(&self) -> Vec<Unshared> {
@@ -222,7 +227,7 @@ mod tests {
         let bypasses = Bypasses::new(metrics.clone());
         let host = |number: usize| Authority::parse(&format!("h{number}"), Some(443)).unwrap();
         bypasses.add(&host(0), Bypass::NoRegistry);
-        for number in (0..=MAX_LOSSES).chain([0]) {
+        for number in (0..MAX_LOSSES).chain([0, MAX_LOSSES]) {
             bypasses.add(&host(number), Bypass::Range);
         }
         let unshared = bypasses.unshared();
@@ -231,6 +236,7 @@ mod tests {
             (unshared[0].host.as_str(), unshared[0].count),
             ("h0:443", 2)
         );
+        assert!(unshared.iter().any(|row| row.host == "h1024:443"));
         let page = metrics.render();
         assert!(page.contains("bypasses_total{reason=\"no-registry\"} 1\n"));
         assert!(page.contains("bypasses_total{reason=\"range\"} 1026\n"));

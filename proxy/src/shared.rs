@@ -115,7 +115,7 @@ impl ProxyContext {
             hosts: Hosts::new(&config.registries),
             distrust: Distrust::default(),
             probing: KeyedLocks::default(),
-            authorizations: AuthorizationCache::new(),
+            authorizations: AuthorizationCache::new(node.metrics().clone()),
             authorizing: KeyedLocks::default(),
             corrupt_blobs: CorruptBlobs::default(),
             tokens: Tokens::new(),

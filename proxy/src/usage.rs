@@ -10,6 +10,7 @@ use dfnode_node::ops::{Operation, Principal, Right};
 use hyper::Response;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 use tokio_util::io::InspectReader;
 
 use crate::body::{self, Body};
@@ -17,7 +18,7 @@ use crate::bypass::Bypass;
 use crate::origin::Authority;
 use crate::shared::ProxyContext;
 
-/// The limit on users. Further ones are not counted.
+/// The limit on users. The one that connected longest ago makes room.
 const MAX_USERS: usize = 256;
 /// The limit on a user's pairs of host and reason. The one with the fewest bytes makes room.
 const MAX_ROWS: usize = 64;
@@ -133,9 +134,9 @@ struct Totals {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Account(Arc<Totals>);
 
-/// The accounts of one listener.
+/// The accounts of one listener, each with the time of its last use.
 #[derive(Debug, Default)]
-pub(crate) struct Accounts(Mutex<BTreeMap<u32, Account>>);
+pub(crate) struct Accounts(Mutex<BTreeMap<u32, (Instant, Account)>>);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -143,17 +144,27 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Accounts {
     pub(crate) fn of(&self, uid: Option<u32>) -> Account {
+        let Some(uid) = uid else {
+            return Account::default();
+        };
         let mut all = lock(&self.0);
-        match uid.filter(|uid| all.len() < MAX_USERS || all.contains_key(uid)) {
-            Some(uid) => all.entry(uid).or_default().clone(),
-            None => Account::default(),
+        let account = all
+            .remove(&uid)
+            .map(|(_, account)| account)
+            .unwrap_or_default();
+        if all.len() >= MAX_USERS
+            && let Some((&oldest, _)) = all.iter().min_by_key(|(_, (used, _))| *used)
+        {
+            all.remove(&oldest);
         }
+        all.insert(uid, (Instant::now(), account.clone()));
+        account
     }
 
     /// Root gets the sum of all users, because its programs change their user, as apt does.
     fn usage(&self, uid: u32) -> Usage {
         let (all, mut sum) = (lock(&self.0), Usage::default());
-        for (_, account) in all.iter().filter(|(user, _)| uid == 0 || **user == uid) {
+        for (_, (_, account)) in all.iter().filter(|(user, _)| uid == 0 || **user == uid) {
             sum.combine(&account.usage(), u64::saturating_add);
         }
         sum
@@ -287,5 +298,15 @@ mod tests {
         relay(&account, 0, "new").await;
         let added = account.usage().since(&before).passed;
         assert_eq!((added.len(), added[0].count, added[0].bytes), (1, 1, 3));
+    }
+
+    #[tokio::test]
+    async fn a_new_user_replaces_the_oldest() {
+        let (accounts, last) = (Accounts::default(), u32::try_from(MAX_USERS).unwrap() + 1);
+        for uid in 1..=last {
+            relay(&accounts.of(Some(uid)), 0, "s").await;
+        }
+        let rows = [1, 2, last].map(|uid| accounts.usage(uid).passed.len());
+        assert_eq!(rows, [0, 1, 1]);
     }
 }

@@ -85,6 +85,18 @@ impl Metrics {
         .inc_by(amount);
     }
 
+    /// Counts the times that a new entry has found a bounded `table` full.
+    #[doc(hidden)]
+    pub fn add_table_full(&self, table: &'static str, times: u64) {
+        const FULL: Metric = Metric::new(
+            "table_full",
+            "Times that a new entry found a bounded table full",
+        );
+        if times > 0 {
+            self.add(FULL, &[("table", table)], times);
+        }
+    }
+
     /// Sets a gauge.
     pub fn set(&self, metric: Metric, labels: &[Label], value: i64) {
         series(

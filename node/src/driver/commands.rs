@@ -8,7 +8,7 @@ use dfnode_api::get::{
 };
 use dfnode_api::names::Confidential;
 use dfnode_api::principal::Principal;
-use dfnode_gossip::{EventKind, Member, Now, PeerId, Subject};
+use dfnode_gossip::{EventKind, Member, Now, PeerId, PublishError, Subject};
 use dfnode_store::outside::{HashedFile, OfferError};
 use dfnode_tracker::TaskId;
 use dfnode_transport::Transport;
@@ -169,7 +169,11 @@ impl Driver {
                 .mesh
                 .publish(now, subject, EventKind::FileRemove, Bytes::new());
             published.map_err(|error| RemoveError::Internal {
-                what: error.to_string(),
+                what: if error == PublishError::TooManySlots {
+                    "this host has announced too many removals within a day; run the command on another host".to_owned()
+                } else {
+                    error.to_string()
+                },
             })?;
         }
         let freed_bytes = self.tasks.remove(now, &mut self.machines, task);

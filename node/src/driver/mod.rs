@@ -88,6 +88,8 @@ pub(crate) struct Driver {
     reads: Reads,
     callers: Callers,
     next_housekeeping: Now,
+    /// How often the metrics say that each of the tracker's tables was full.
+    times_full: [u64; 3],
 }
 
 /// An event or result from a background task, for the part that started it.
@@ -135,6 +137,7 @@ impl Driver {
             callers: Callers::new(Context::new(&context, &channel, Report::Callers), now),
             context,
             next_housekeeping: now + HOUSEKEEPING,
+            times_full: [0; 3],
         }
     }
 
@@ -254,6 +257,11 @@ impl Driver {
         if self.next_housekeeping <= now {
             self.next_housekeeping = now + HOUSEKEEPING;
             self.mesh.tidy(now);
+            let tables = self.machines.tracker.times_full().into_iter();
+            for ((table, times), counted) in tables.zip(&mut self.times_full) {
+                self.context.metrics.add_table_full(table, times - *counted);
+                *counted = times;
+            }
             self.tasks.pack();
             self.tasks.expire_superseded(now);
             self.exchange

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dfnode_base::metrics::Metrics;
 use dfnode_node::ambient;
 use tokio::time::Instant;
 
@@ -14,7 +15,7 @@ use crate::registry::credential::Credential;
 const BLOB_AGE: Duration = Duration::from_mins(1);
 /// How long it is valid while the registry is unavailable.
 const LONG_AGE: Duration = Duration::from_mins(10);
-/// Maximum number of entries. Stale entries are evicted first.
+/// Maximum number of entries. The oldest are evicted first.
 const MAX_AUTHORIZATIONS: usize = 64 * 1024;
 
 /// Identifies a credential, registry, repository and blob. It is a hash, so that no credential is stored.
@@ -26,6 +27,7 @@ pub(crate) struct Key([u8; 32]);
 pub(crate) struct AuthorizationCache {
     key: [u8; 32],
     authorizations: Mutex<BTreeMap<Key, Authorization>>,
+    metrics: Metrics,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -36,10 +38,11 @@ struct Authorization {
 }
 
 impl AuthorizationCache {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(metrics: Metrics) -> Self {
         Self {
             key: ambient::random_bytes(),
             authorizations: Mutex::default(),
+            metrics,
         }
     }
 
@@ -63,12 +66,14 @@ impl AuthorizationCache {
     pub(crate) fn add(&self, key: Key, length: u64) {
         let granted_at = Instant::now();
         let mut authorizations = self.lock();
-        if authorizations.len() >= MAX_AUTHORIZATIONS {
-            authorizations.retain(|_, entry| granted_at - entry.granted_at < BLOB_AGE);
-        }
-        while authorizations.len() >= MAX_AUTHORIZATIONS {
-            // Keys are hashes, so this evicts a random entry.
-            authorizations.pop_first();
+        if authorizations.len() >= MAX_AUTHORIZATIONS && !authorizations.contains_key(&key) {
+            self.metrics.add_table_full("authorizations", 1);
+            // Dropping many at once keeps inserts cheap.
+            let all = authorizations.iter();
+            let mut by_age: Vec<_> = all.map(|(key, entry)| (entry.granted_at, *key)).collect();
+            for (_, oldest) in by_age.select_nth_unstable(MAX_AUTHORIZATIONS / 16).0 {
+                authorizations.remove(oldest);
+            }
         }
         authorizations.insert(key, Authorization { granted_at, length });
     }
@@ -122,7 +127,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn authorizations_are_per_client_registry_and_repository() {
-        let authorizations = AuthorizationCache::new();
+        let authorizations = AuthorizationCache::new(Metrics::new());
         let alice = key(
             &authorizations,
             "https://r.example/",
@@ -149,7 +154,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn authorizations_expire() {
-        let authorizations = AuthorizationCache::new();
+        let authorizations = AuthorizationCache::new(Metrics::new());
         let key = key(&authorizations, "https://r.example/", "a", "alice");
         authorizations.add(key, 5);
         tokio::time::advance(BLOB_AGE).await;
@@ -162,5 +167,20 @@ mod tests {
         authorizations.add(key, 5);
         authorizations.remove(key);
         assert_eq!(authorizations.known(key), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_cache_drops_only_the_oldest() {
+        let authorizations = AuthorizationCache::new(Metrics::new());
+        let key = |number: usize| Key(blake3::hash(&number.to_le_bytes()).into());
+        for number in 0..=MAX_AUTHORIZATIONS {
+            if number % (MAX_AUTHORIZATIONS / 2) == 0 {
+                tokio::time::advance(BLOB_AGE).await;
+            }
+            authorizations.add(key(number), 5);
+        }
+        assert!(authorizations.lock().len() <= MAX_AUTHORIZATIONS);
+        let mut younger = MAX_AUTHORIZATIONS / 2..=MAX_AUTHORIZATIONS;
+        assert!(younger.all(|number| authorizations.known(key(number)).is_some()));
     }
 }

@@ -28,6 +28,8 @@ const PULL_TIME: Duration = Duration::from_hours(1);
 const MAX_PARTS: usize = 256;
 /// Maximum number of registries with sightings that wait to be noted, and of those for each.
 const MAX_WAITING: usize = 256;
+/// A registry may have more while all together have fewer than this. A new host pulls dozens of images at once.
+const MAX_BURST: usize = 8192;
 
 /// A manifest or blob.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,9 +179,11 @@ impl Images {
     /// Queues a sighting. Returns whether the caller must start to [`take`](Self::take) the registry's.
     pub(crate) fn add(&self, origin: &Origin, sighting: Sighting) -> bool {
         let mut waiting = self.lock();
+        let total: usize = waiting.values().map(Vec::len).sum();
         if let Some(queue) = waiting.get_mut(origin) {
-            queue.push(sighting);
-            queue.truncate(MAX_WAITING);
+            if queue.len() < MAX_WAITING || total < MAX_BURST {
+                queue.push(sighting);
+            }
             return false;
         }
         waiting.len() < MAX_WAITING && waiting.insert(origin.clone(), vec![sighting]).is_none()
@@ -334,6 +338,27 @@ mod tests {
         let text = r#"{"content":{"digest":"d","length":1,"media_type":"m"},"public_in":"r"}"#;
         assert_eq!(record.to_note().text, text);
         assert_eq!(Record::of(&Note::new(text.to_owned())), Some(record));
+    }
+
+    #[test]
+    fn a_burst_of_pulls_is_noted_whole() {
+        let images = Images::new();
+        for (url, kept) in [("http://a/", MAX_BURST), ("http://b/", MAX_WAITING)] {
+            let origin = Origin::of_url(&url.parse().unwrap()).unwrap();
+            for _ in 0..=kept {
+                let request = Request::get("/v2/a/manifests/1").body(()).unwrap();
+                let path = ContentPath::of(request.uri().path()).unwrap();
+                let sighting = Sighting {
+                    place: Place::of(&request, path).unwrap(),
+                    request,
+                    had_login: false,
+                    is_for_all: false,
+                    given: None,
+                };
+                images.add(&origin, sighting);
+            }
+            assert_eq!(images.lock()[&origin].len(), kept);
+        }
     }
 
     #[test]

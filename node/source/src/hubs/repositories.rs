@@ -14,6 +14,8 @@ use crate::ReadRequest;
 const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
 /// The limit on listed files of all repositories together. Further ones cost a request each.
 const MAX_FILES: usize = 100_000;
+/// Other listings make room for this many files of a new page.
+const PAGE_FILES: usize = 3000;
 /// The limit on pairs of repository and credential.
 const MAX_REPOSITORIES: usize = 256;
 /// A listing that nobody has used for this long is dropped when another comes.
@@ -67,10 +69,7 @@ impl Repositories {
     ) {
         let (mut all, key, now) = (self.lock(), key_of(request, folder), Instant::now());
         all.retain(|_, repository| now - repository.used_at < IDLE_TTL);
-        if all.len() >= MAX_REPOSITORIES && !all.contains_key(&key) {
-            return;
-        }
-        let kept: usize = all.values().map(|repository| repository.files.len()).sum();
+        let kept = make_room(&mut all, &key);
         let repository = all.entry(key).or_insert_with(|| Repository {
             files: BTreeMap::new(),
             read_at: Arc::default(),
@@ -126,5 +125,39 @@ impl Repositories {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], Repository>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Drops the least recently used other listings until a page of `key` fits. Returns the number of files that remain.
+fn make_room(all: &mut BTreeMap<[u8; 32], Repository>, key: &[u8; 32]) -> usize {
+    loop {
+        let kept: usize = all.values().map(|repository| repository.files.len()).sum();
+        let others = || all.iter().filter(|(other, _)| *other != key);
+        let is_full = others().count() >= MAX_REPOSITORIES || kept + PAGE_FILES > MAX_FILES;
+        let oldest = others().min_by_key(|(_, repository)| repository.used_at);
+        let Some((&oldest, _)) = oldest.filter(|_| is_full) else {
+            return kept;
+        };
+        all.remove(&oldest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_listing_makes_room() {
+        let listing = |number: u8| Repository {
+            files: BTreeMap::new(),
+            read_at: Arc::default(),
+            used_at: Instant::now() + Duration::from_hours(u64::from(u8::MAX - number)),
+        };
+        let mut all: BTreeMap<_, _> = (0..=u8::MAX).map(|n| ([n; 32], listing(n))).collect();
+        make_room(&mut all, &[0; 32]);
+        assert_eq!(all.len(), MAX_REPOSITORIES);
+        make_room(&mut all, blake3::hash(b"new").as_bytes());
+        assert_eq!(all.len(), MAX_REPOSITORIES - 1);
+        assert!(!all.contains_key(&[u8::MAX; 32]));
     }
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::metrics::Metrics;
 use dfnode_base::private_file;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -40,6 +41,7 @@ pub struct Book {
     /// Read at the first use.
     pages: OnceLock<Mutex<Pages>>,
     changed: Notify,
+    metrics: Metrics,
 }
 
 #[derive(Debug, Default)]
@@ -96,12 +98,13 @@ pub fn from_hex(text: &str) -> Option<Id> {
 
 impl Book {
     /// The notes in the folder `data`. `keys` has the current key first.
-    pub fn new(data: &Path, keys: Vec<[u8; 32]>) -> Self {
+    pub fn new(data: &Path, keys: Vec<[u8; 32]>, metrics: Metrics) -> Self {
         Self {
             file: data.join(FILE),
             keys,
             pages: OnceLock::new(),
             changed: Notify::new(),
+            metrics,
         }
     }
 
@@ -114,7 +117,7 @@ impl Book {
     /// Replaces this host's note of a name.
     pub fn write(&self, name: &Name, note: Note) {
         if let Some((id, entry)) = self.ids(name).next().zip(Entry::of(name, true, note)) {
-            self.change(|pages| insert(&mut pages.own, id, entry));
+            self.change(|pages| self.insert(&mut pages.own, id, entry));
         }
     }
 
@@ -127,7 +130,7 @@ impl Book {
             let had = pages.kept.get(&id).map(|had| had.unix_ms);
             // A note from the future was written before the clock was set back.
             if had.is_none_or(|had| had <= entry.unix_ms || had > unix_millis()) {
-                insert(&mut pages.kept, id, entry);
+                self.insert(&mut pages.kept, id, entry);
             }
         });
     }
@@ -217,25 +220,26 @@ impl Book {
                 continue;
             };
             if !entry.own {
-                insert(&mut pages.kept, name, entry);
+                self.insert(&mut pages.kept, name, entry);
             } else if let Some(id) = self.ids(&name).next() {
-                insert(&mut pages.own, id, entry);
+                self.insert(&mut pages.own, id, entry);
             }
         }
         Ok(pages)
     }
-}
 
-fn insert(entries: &mut BTreeMap<Id, Entry>, id: Id, entry: Entry) {
-    if entries.len() >= MAX_NOTES && !entries.contains_key(&id) {
-        // Dropping many at once keeps inserts cheap.
-        let mut all: Vec<_> = entries.iter().map(|(id, had)| (had.unix_ms, *id)).collect();
-        all.sort_unstable();
-        for (_, id) in &all[..MAX_NOTES / 16] {
-            entries.remove(id);
+    fn insert(&self, entries: &mut BTreeMap<Id, Entry>, id: Id, entry: Entry) {
+        if entries.len() >= MAX_NOTES && !entries.contains_key(&id) {
+            self.metrics.add_table_full("notes", 1);
+            // Dropping many at once keeps inserts cheap.
+            let mut all: Vec<_> = entries.iter().map(|(id, had)| (had.unix_ms, *id)).collect();
+            all.sort_unstable();
+            for (_, id) in &all[..MAX_NOTES / 16] {
+                entries.remove(id);
+            }
         }
+        entries.insert(id, entry);
     }
-    entries.insert(id, entry);
 }
 
 #[cfg(test)]
@@ -258,7 +262,7 @@ mod tests {
 
     #[test]
     fn the_youngest_counts_and_private_notes_stay() {
-        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]]);
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
         let id = book.ids(&NAME).next().unwrap();
         book.write(&NAME, note("own", 200, false));
         assert_eq!(book.for_member(&id), None);
@@ -273,7 +277,7 @@ mod tests {
 
     #[test]
     fn members_cannot_displace_own_notes() {
-        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]]);
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
         book.write(&NAME, note("own", 1_000_000, false));
         for number in 0..=MAX_NOTES {
             let id = blake3::hash(&number.to_le_bytes()).into();
@@ -286,11 +290,13 @@ mod tests {
     #[tokio::test]
     async fn own_notes_outlast_a_restart_with_another_key() {
         let (data, stop) = (tempfile::tempdir().unwrap(), CancellationToken::new());
-        let book = Arc::new(Book::new(data.path(), vec![[1; 32]]));
+        let book = Arc::new(Book::new(data.path(), vec![[1; 32]], Metrics::new()));
         book.write(&NAME, note("own", 100, false));
         stop.cancel();
         book.save_changes(stop).await;
-        let own = Book::new(data.path(), vec![[2; 32]]).find(&NAME).own;
+        let own = Book::new(data.path(), vec![[2; 32]], Metrics::new())
+            .find(&NAME)
+            .own;
         assert!(
             own.is_some_and(|own| own.text == "own" && !own.travels && own.age.as_secs() >= 100)
         );
@@ -305,7 +311,7 @@ mod tests {
         );
         for (file, expected) in [(file.as_str(), "a"), ("[{", "")] {
             std::fs::write(data.path().join(FILE), file).unwrap();
-            let found = Book::new(data.path(), vec![[1; 32]]).find(&NAME);
+            let found = Book::new(data.path(), vec![[1; 32]], Metrics::new()).find(&NAME);
             assert_eq!(text(found.own), expected);
         }
     }

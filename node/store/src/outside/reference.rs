@@ -216,7 +216,10 @@ impl Store {
         if inner.entry(task).is_some() {
             return Err(OfferError::InUse);
         }
-        if !self.has_room_for_reference() {
+        // Layers may have taken all references. A share beyond the limit needs one only until the cache has copied it.
+        let limit = reference_limit();
+        let extra = if file.is_share() { limit / 4 } else { 0 };
+        if inner.outside.lock().references().count() >= limit + extra {
             return Err(OfferError::TooMany);
         }
         let (meta, about) = file.describe();

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::containerd::{BLOBS_FOLDER, Layers, Scanner};
 use crate::outside::reference::MAX_REFERENCES;
-use crate::outside::{HashedFile, OfferError};
+use crate::outside::{HashedFile, OfferError, ShareName};
 use crate::whole_digest::{Algorithm, Hasher};
 
 struct Scene {
@@ -377,4 +377,22 @@ async fn references_are_bounded() {
     let (mut scanner, found) = scene.scanner(Some(scene.folder.path()));
     scanner.scan().await;
     assert_eq!(found.borrow().beyond_limit, 1);
+
+    let file = File::open(scene.folder.path().join("0")).unwrap();
+    let share = HashedFile::of(file, &limit)
+        .await
+        .unwrap()
+        .shared_as(ShareName {
+            task: task(1),
+            version: dfnode_tracker::VersionId::from_bytes([1; 32]),
+            url: String::new(),
+            is_public: true,
+        });
+    let layers = scene.store.references();
+    add(&scene.store, share).expect("layers leave room for a share");
+    assert!(!scene.store.has_spare_references());
+    let _pin = scene.store.pin(task(1));
+    assert!(scene.store.copy_outside(task(1)).await);
+    scene.store.tend_outside_once().await;
+    assert_eq!(scene.store.references().len(), layers.len());
 }
