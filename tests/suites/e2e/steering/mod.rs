@@ -2,6 +2,7 @@
 
 mod api;
 mod blocks;
+mod full_tables;
 mod pins;
 mod preheat;
 mod private_names;
