@@ -16,6 +16,7 @@ use hyper::body::Frame;
 use hyper::header::CONTENT_ENCODING;
 use tracing::warn;
 
+use super::key_of;
 use crate::body::{Body, BodyError};
 use crate::error_response;
 use crate::shared::ProxyContext;
@@ -49,7 +50,14 @@ pub(super) async fn response(
     if let Some(Err(mismatch)) = held.total().map(|length| expected.check_length(length)) {
         return refusal(shared, &mismatch);
     }
+    let (key, is_in_git) = (key_of(&[pinned.url.as_str()]), expected.is_in_git());
     if !held.is_everything() {
+        if shared.hubs.broken_off.has(&key) {
+            return error_response::unreachable(
+                "a download of this file has broken off without matching its digest, so it cannot be resumed; delete \
+                 the partial file and download it again",
+            );
+        }
         return answer;
     }
     let (parts, body) = answer.into_parts();
@@ -76,6 +84,12 @@ pub(super) async fn response(
     }
     let rest = stream::try_unfold(checked, |mut checked| async move {
         Ok::<_, BodyError>(checked.next().await?.map(|bytes| (bytes, checked)))
+    });
+    let shared = Arc::clone(shared);
+    let rest = rest.inspect_err(move |_| {
+        if is_in_git {
+            shared.hubs.broken_off.insert(key, ());
+        }
     });
     let frames = stream::iter(front).map(Ok).chain(rest).map_ok(Frame::data);
     Response::from_parts(parts, StreamBody::new(frames).boxed_unsync())

@@ -43,6 +43,9 @@ const RENEWAL: Duration = Duration::from_mins(10);
 /// How long after a listing its client may still be downloading.
 const LISTING_TTL: Duration = Duration::from_hours(1);
 
+/// How long a client may try by itself to resume a response that has broken off.
+const RESUMPTION_TIME: Duration = Duration::from_mins(2);
+
 /// A hub and where it is.
 #[derive(Debug, Clone)]
 pub(crate) struct Site {
@@ -84,6 +87,8 @@ pub(crate) struct Hubs {
     checking: KeyedLocks<Key>,
     /// What each note was last written for.
     noted: Recent<Key, Key>,
+    /// The files in git whose response has broken off after unchecked bytes.
+    broken_off: Recent<Key>,
 }
 
 impl Default for Hubs {
@@ -94,6 +99,7 @@ impl Default for Hubs {
             public: Recent::new(AUTHORIZATION_TTL),
             checking: KeyedLocks::default(),
             noted: Recent::new(RENEWAL),
+            broken_off: Recent::new(RESUMPTION_TIME),
         }
     }
 }

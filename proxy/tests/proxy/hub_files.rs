@@ -351,3 +351,23 @@ async fn a_node_is_never_its_own_hub() {
         assert_eq!(view.await.unwrap().hub, hub);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_relayed_file_cannot_be_resumed() {
+    let mut site = Site::start(1).await;
+    site.world.kill_node(0).await;
+    let host = site.world.host(0);
+    let url = format!("http://{}/hf/o/sha1/resolve/main/f", host.addr());
+    let resume = async || {
+        collect(host.client().get(&url).header("range", "bytes=9-"))
+            .await
+            .unwrap()
+            .status
+    };
+    assert_eq!(resume().await, 206);
+    site.set_filter(Some(Filter::SameLength));
+    assert!(site.by_proxy(0, "sha1").await.is_none());
+    site.set_filter(None);
+    assert_eq!(resume().await, 502);
+    assert!(site.by_proxy(0, "sha1").await == Some(right("sha1")));
+}
