@@ -12,6 +12,8 @@ use dfnode_testkit::skip::skip;
 pub const FIRST: &str = "1520573";
 /// The commit of the second release.
 pub const SECOND: &str = "ef1c14e";
+/// The commit of the third release.
+pub const THIRD: &str = "2059bc71";
 
 /// The environment variable with the folder of `COMMIT/dfnode` or `COMMIT/dfnode.xz`.
 const FOLDER: &str = "DFNODE_RELEASES";
@@ -29,6 +31,11 @@ pub struct Released {
 impl Released {
     /// Finds the program of each release in turn, and reports the missing ones as skipped.
     pub fn each() -> impl Iterator<Item = Self> {
+        [FIRST, SECOND, THIRD].into_iter().filter_map(Self::find)
+    }
+
+    /// Like [`Self::each`], for the releases that have no record and take no requests from members.
+    pub fn each_before_steering() -> impl Iterator<Item = Self> {
         [FIRST, SECOND].into_iter().filter_map(Self::find)
     }
 

@@ -75,7 +75,7 @@ fn released_nodes_are_named_and_still_remove() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
-    for released in Released::each() {
+    for released in Released::each_before_steering() {
         let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
         let origin = Origin::start(lab.source());
         let mut cluster = Cluster::prepare(&lab, &Options::default());

@@ -1,7 +1,6 @@
 //! Compatibility with the releases: mixed clusters, and each other's data folders.
 
 use std::fs::{self, File};
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +14,8 @@ use dfnode_tests::lab::{Host, Lab, Process, Shape, program, run_all, share_turn,
 use dfnode_tests::releases::Released;
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tracker::{Selector, TaskId, best_coordinators};
-use rustix::process::Signal;
+
+use super::replace;
 
 /// The bytes on the source's link per byte of a file, including headers and acknowledgements.
 const ON_THE_LINK: f64 = 1.08;
@@ -37,14 +37,6 @@ fn name_with_coordinator_among(origin: &Origin, peers: &[PeerId], all: &[PeerId]
         peers.contains(&best_coordinators(&task, all.iter().copied(), 1)[0])
     };
     names.find(has_coordinator).unwrap()
-}
-
-/// Ends a node as a service manager does, and starts it again as another build.
-fn replace(node: &mut Node<'_>, program: &Path) {
-    node.process().signal(Signal::TERM);
-    node.process().wait();
-    node.set_program(program);
-    node.start_and_wait();
 }
 
 #[test]
@@ -102,7 +94,7 @@ fn hosts_replaced_during_a_download_all_finish() {
         for place in 0..4 {
             let node = cluster.node_mut(place);
             node.set_program(released.program());
-            // Otherwise ef1c14e finishes the download before it stops.
+            // Otherwise the later releases finish the download before they stop.
             node.set_env("DFNODE_DRAIN_TIMEOUT", "0s");
         }
         cluster.start_all();

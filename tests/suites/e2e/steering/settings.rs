@@ -87,7 +87,7 @@ fn released_nodes_relay_cards_and_are_named() {
     let Some(_turn) = share_turn(&[]) else {
         return;
     };
-    for released in Released::each() {
+    for released in Released::each_before_steering() {
         let lab = Lab::new(3, Shape::Unshaped, Shape::Unshaped);
         let mut cluster = prepare(&lab, |_| String::new());
         // The others join through it.

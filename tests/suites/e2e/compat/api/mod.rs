@@ -1,4 +1,5 @@
-//! Every public item of the four library crates at ef1c14e, used as a program of that time may use it.
+//! Every public item of the four library crates at ef1c14e, used as a program of that time may use it. `third_release`
+//! adds the documented ones of 2059bc71.
 //!
 //! The compiler is the judge: a missing name, another signature, a new field or a new variant fails the build. Mend the
 //! library then, never these lists. Type parameters are checked with one type each.
@@ -130,6 +131,7 @@ mod outbound;
 mod proxy;
 mod source;
 mod store;
+mod third_release;
 mod tracker;
 mod transport;
 mod utilities;
