@@ -119,6 +119,12 @@ impl HostLocal {
     }
 }
 
+/// Whether the authority of some content is host-local.
+pub(crate) fn has_host_marker(authority: &str) -> bool {
+    let marker = authority.rsplit_once('@');
+    marker.is_some_and(|(_, marker)| marker.starts_with(MARK_PREFIX))
+}
+
 /// Strips the host marker from a tag. Returns `None` if there is no marker.
 pub(crate) fn strip_host_marker(tag: &str) -> Option<&str> {
     let (mark, tag) = tag.strip_prefix(MARK_PREFIX)?.split_once('/')?;

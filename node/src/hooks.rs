@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use dfnode_api::access::must_await_digest;
 use dfnode_api::get::{GetError, RemoveError, TaskName};
 pub use dfnode_api::get::{Outcome, Waits};
 pub use dfnode_api::names::{Audience, Confidential, url_for_replicas};

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
@@ -40,6 +41,9 @@ use crate::trace_parent;
 use crate::upstream::Upstream;
 use crate::usage::Accounts;
 
+/// How long a client may try to resume a response that was aborted for its wrong bytes.
+const SPOILT_TTL: Duration = Duration::from_mins(10);
+
 /// State shared by all connections.
 pub(crate) struct ProxyContext {
     pub(crate) node: Handle,
@@ -65,6 +69,8 @@ pub(crate) struct ProxyContext {
     pub(crate) stores: Stores,
     /// The tasks that have delivered bytes for one of many ranges within the stall timeout.
     pub(crate) advancing: Recent<TaskId>,
+    /// The content, by its version, of which a client has got bytes that then failed their digest.
+    pub(crate) spoilt: Recent<VersionId>,
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) prefetch: bool,
     pub(crate) timeouts: Timeouts,
@@ -124,6 +130,7 @@ impl ProxyContext {
             servers: watch::Sender::new(Arc::new(Servers::of(&Tools::default(), false))),
             hubs: Hubs::default(),
             stores: Stores::default(),
+            spoilt: Recent::new(SPOILT_TTL),
             advancing: Recent::new(config.timeouts.node),
             accounts: Arc::default(),
             prefetch: config.prefetch,

@@ -11,6 +11,7 @@ use crate::signed_url::Signature;
 /// Separates the id of a URL from that of a digest and of anything added later.
 const URL_CONTEXT: &str = "dfnode 1 task url";
 const DIGEST_CONTEXT: &str = "dfnode 1 task digest";
+const AUTHORITY_CONTEXT: &str = "dfnode 1 task authority";
 
 /// The first bytes of a task's id: enough to tell the files of a cluster apart, at a quarter of the length.
 pub type TaskPrefix = [u8; 8];
@@ -64,6 +65,13 @@ impl TaskId {
             DIGEST_CONTEXT,
             digest.to_string().as_bytes(),
         ))
+    }
+
+    /// The id of content as one authority serves it, for callers that cannot use the task [of its digest](Self::of_digest).
+    /// `version` is [that authority's](VersionId::of_content).
+    #[doc(hidden)]
+    pub fn of_authority(version: VersionId) -> Self {
+        Self(blake3::derive_key(AUTHORITY_CONTEXT, version.as_bytes()))
     }
 
     /// The first ten hexadecimal digits: enough to tell tasks apart in a log.

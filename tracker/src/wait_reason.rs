@@ -21,6 +21,8 @@ pub enum WaitReason {
     Room,
     /// A rate limit, or the limit on concurrent downloads, applies.
     Limit,
+    /// The file comes from another source than the caller's, and must match its digest before the caller gets any of it.
+    Digest,
     /// A reason that a newer node sent.
     #[serde(other)]
     Unknown,
@@ -36,6 +38,7 @@ impl fmt::Display for WaitReason {
             Self::Peers => "peers",
             Self::Room => "room in the cache",
             Self::Limit => "a limit",
+            Self::Digest => "another source's copy to arrive and match its digest",
             Self::Unknown => "the node",
         })
     }

@@ -252,6 +252,11 @@ impl Wanted {
         )
     }
 
+    /// Whether `task` has the wanted file: its usual task, or for a blob that of its registry alone.
+    fn is_in(&self, task: TaskId) -> bool {
+        task == self.task() || self.content.iter().any(|it| it.own_task() == task)
+    }
+
     /// The wanted bytes of a file of this length, if it has any of them.
     fn within(&self, length: u64) -> Result<Range<u64>, Reason> {
         let range = Some(self.range.start..self.range.end.min(length));
@@ -260,7 +265,7 @@ impl Wanted {
 
     /// The name that the child knows for the bytes which this node has as `version`.
     ///
-    /// This cluster may have read a blob from another registry, which the child's has then proved to be equal.
+    /// This cluster may have read a blob from another registry. It has then matched its digest.
     fn version_of(&self, version: VersionId) -> VersionId {
         self.content.as_ref().map_or(version, ContentName::version)
     }

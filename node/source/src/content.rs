@@ -1,6 +1,6 @@
 //! Content that is named by its digest, as registries of container images name it.
 
-use dfnode_tracker::{Digest, VersionId};
+use dfnode_tracker::{Digest, TaskId, VersionId};
 use url::Url;
 
 /// A digest and the authority that it was requested from.
@@ -11,8 +11,9 @@ pub struct ContentName {
     /// The server that authorized the caller: `scheme://host:port`, plus a hash of the URL's query if it has one. The
     /// query matters because it selects the upstream registry of a mirror.
     ///
-    /// An authorization is valid only for this authority. Bytes read elsewhere are served only after it has proved that
-    /// it holds them; otherwise anyone could authorize any digest with a server of their own.
+    /// An authorization is valid only for this authority. Bytes read elsewhere are served only after they have matched
+    /// the digest, and this authority has proved that it holds them. Otherwise anyone could forge or authorize any digest
+    /// with a server of their own.
     pub authority: String,
 }
 
@@ -32,6 +33,12 @@ impl ContentName {
     #[doc(hidden)]
     pub fn version(&self) -> VersionId {
         VersionId::of_content(&self.digest, &self.authority)
+    }
+
+    /// The task that only callers of this authority use.
+    #[doc(hidden)]
+    pub fn own_task(&self) -> TaskId {
+        TaskId::of_authority(self.version())
     }
 }
 

@@ -253,6 +253,9 @@ impl Driver {
         {
             self.callers
                 .publish_wait_reasons(now, &mut self.machines.tracker, &self.tasks);
+            self.callers
+                .watch_guests(now, &mut self.machines, &self.tasks, &mut self.reads);
+            self.drain(now);
         }
         if self.next_housekeeping <= now {
             self.next_housekeeping = now + HOUSEKEEPING;

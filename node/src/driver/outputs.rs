@@ -45,6 +45,9 @@ impl Driver {
                 self.mesh.check_host(peer);
             } else if let Some(task) = self.callers.poll_joined() {
                 self.judge_callers(now, task);
+            } else if let Some(task) = self.tasks.poll_matched() {
+                self.reads
+                    .review_callers(now, &mut self.machines, &self.tasks, task);
             } else {
                 return self.reads.pace(now, &self.machines.tracker);
             }
@@ -85,6 +88,8 @@ impl Driver {
     fn judge_callers(&mut self, now: Now, task: TaskId) {
         self.callers
             .admit(now, &mut self.machines, &self.tasks, task);
+        self.callers
+            .sort_by_authority(now, &mut self.machines, &self.tasks, task);
         self.reads
             .review_callers(now, &mut self.machines, &self.tasks, task);
     }

@@ -2,11 +2,17 @@
 
 use std::sync::Arc;
 
+use dfnode_api::access::Separation;
 use dfnode_base::metrics::{Metric, Metrics};
 
 const BYPASSES: Metric = Metric::new(
     "download_bypasses",
     "Times that a download read the source past the cluster",
+);
+
+pub(super) const SEPARATIONS: Metric = Metric::new(
+    "download_separations",
+    "Times that a download of content by digest went on apart from other sources' copies",
 );
 
 crate::counters! {
@@ -42,6 +48,9 @@ impl Stats {
         metrics.add_rows(move || counted.rows());
         for why in Bypass::ALL {
             why.count(metrics, 0);
+        }
+        for why in Separation::ALL {
+            metrics.add(SEPARATIONS, &[("reason", why.label())], 0);
         }
         crate::finished::show_failures(metrics);
         stats

@@ -215,6 +215,18 @@ impl Read<'_> {
         let wanted = wanted.without_suffix(file.length).ok_or(Bypass::Range)?;
         let pinned = fetch.pinned_to(self.place, file);
         let mut fetch = pinned.map_err(|_| Bypass::Response)?;
+        // Clients resume an aborted response by themselves, and would then have all of the wrong file.
+        if matches!(wanted, RequestedRange::From(1.., None))
+            && fetch
+                .content
+                .iter()
+                .any(|it| shared.spoilt.has(&it.version()))
+        {
+            return Ok(crate::error_response::unreachable(
+                "a download of this file has not matched its digest, so it cannot be resumed; delete the partial file \
+                 and download it again",
+            ));
+        }
         if self.witness == Witness::Notes {
             fetch.source = SourcePolicy::Never;
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::{ByteStream, Fetch, GetError, StreamError};
+use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_tracker::VersionId;
 use hyper::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue,
@@ -55,6 +55,8 @@ pub(crate) async fn open_within(
         RequestedRange::From(first, last) => Some((first, last)),
         RequestedRange::All | RequestedRange::Last(_) => None,
     };
+    let is_checked = get.content.is_some() && range.is_none_or(|range| range == (0, None));
+    let has_upstream = get.source != SourcePolicy::Never;
     let mut stream = Box::new(shared.download(get, range).await?);
     let (length, late) = match timeout(patience, stream.started()).await {
         Err(_) => (None, None),
@@ -64,7 +66,11 @@ pub(crate) async fn open_within(
             stream.set_lingers(false);
             return Err(OpenError::NoLength);
         }
-        Ok(Err(error)) if is_recoverable(&error) => (None, Some(error)),
+        Ok(Err(StreamError::Stalled(_))) if !has_upstream && stream.awaits_digest() => (None, None),
+        // A relayed response would not be compared with the digest.
+        Ok(Err(error)) if is_recoverable(&error) || is_checked && is_wrong_content(&error) => {
+            (None, Some(error))
+        }
         Ok(Err(error)) => return Err(error.into()),
     };
     Ok(Started {
@@ -81,6 +87,14 @@ const fn is_recoverable(error: &StreamError) -> bool {
     matches!(
         error,
         Stalled(_) | Get(GetError::SourceFailed { .. } | GetError::NoSource | GetError::NoSpace)
+    )
+}
+
+/// Whether the source has sent the node other bytes than the digest names.
+const fn is_wrong_content(error: &StreamError) -> bool {
+    matches!(
+        error,
+        StreamError::Get(GetError::DigestMismatch { .. } | GetError::Unproved)
     )
 }
 

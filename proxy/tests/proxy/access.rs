@@ -6,7 +6,7 @@ use bytes::Bytes;
 use reqwest::StatusCode;
 
 use crate::registry::{Kind, content};
-use crate::world::{World, collect};
+use crate::world::{Host, World, collect};
 
 const ALICE: &str = "Basic YWxpY2U6c2VjcmV0";
 
@@ -15,6 +15,17 @@ fn private() -> Kind {
         reader: Some(ALICE.to_owned()),
         ..Kind::default()
     }
+}
+
+/// The bytes that a client gets before its response ends or is aborted.
+async fn received(host: &Host, url: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if let Ok(mut answer) = host.client().get(url).send().await {
+        while let Ok(Some(chunk)) = answer.chunk().await {
+            bytes.extend_from_slice(&chunk);
+        }
+    }
+    bytes
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,12 +96,9 @@ async fn a_malicious_registry_cannot_unlock_cached_blobs() {
     let url = registry.blob_url("private/secret", &digest);
     assert!(world.host(0).get_as(&url, ALICE).await.body == bytes);
     for host in 0..2 {
-        let got = world.host(host).get(&liar.blob_url("x", &digest)).await;
+        let got = received(world.host(host), &liar.blob_url("x", &digest)).await;
         // The client may get the lying registry's own content: a million zeros.
-        assert!(
-            got.body.iter().all(|byte| *byte == 0),
-            "a byte of the secret"
-        );
+        assert!(got.iter().all(|byte| *byte == 0), "a byte of the secret");
     }
 }
 
@@ -107,8 +115,8 @@ async fn partial_content_does_not_unlock_a_blob() {
     liar.put_as("x", &digest, &half);
     let url = registry.blob_url("private/secret", &digest);
     assert!(world.host(0).get_as(&url, ALICE).await.body == bytes);
-    let got = world.host(0).get(&liar.blob_url("x", &digest)).await;
-    assert!(got.body == half || got.body.is_empty());
+    let got = received(world.host(0), &liar.blob_url("x", &digest)).await;
+    assert!(half.starts_with(&got));
 }
 
 #[tokio::test(flavor = "multi_thread")]

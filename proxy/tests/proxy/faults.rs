@@ -85,15 +85,11 @@ async fn corrupt_blobs_are_not_cached() {
     let digest = registry.put("a", &bytes);
     let mut wrong = bytes.to_vec();
     wrong[350_000] ^= 1;
-    registry.put_as("a", &digest, &wrong.clone().into());
+    registry.put_as("a", &digest, &wrong.into());
     let url = registry.blob_url("a", &digest);
     let client = world.host(0).client();
-    // Either the client gets the corrupt bytes, as without a proxy, or the node detects them and aborts the body.
     let got = timeout(Duration::from_secs(30), collect(client.get(&url))).await;
-    match got.unwrap() {
-        Ok(got) => assert!(got.body == wrong),
-        Err(error) => assert!(error.is_body() || error.is_decode(), "{error:?}"),
-    }
+    assert!(got.unwrap().is_err());
     registry.put_as("a", &digest, &bytes);
     eventually("the registry's better bytes arrive", async || {
         collect(client.get(&url))

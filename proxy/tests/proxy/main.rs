@@ -4,6 +4,7 @@
 mod access;
 mod clients;
 mod differential;
+mod digests;
 mod drain;
 mod faults;
 mod hub_files;

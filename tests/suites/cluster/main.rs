@@ -13,6 +13,7 @@ mod deltas;
 mod failures;
 mod fixture;
 mod forgers;
+mod guests;
 mod large_cache;
 mod layers;
 mod liars;

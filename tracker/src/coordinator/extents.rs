@@ -116,6 +116,7 @@ impl Table {
 fn is_content(task: &TaskId, meta: &Meta) -> bool {
     let digest = meta.digest.as_ref();
     digest.is_some_and(|digest| TaskId::of_digest(digest) == *task)
+        || TaskId::of_authority(meta.version) == *task
 }
 
 impl Leases {

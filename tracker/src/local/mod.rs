@@ -3,6 +3,7 @@
 mod claims;
 mod config;
 mod confirmations;
+mod content;
 mod dispatch;
 mod footprint;
 mod holders;

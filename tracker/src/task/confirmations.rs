@@ -166,7 +166,8 @@ impl Task {
         let is_ours = self.version() == Some(meta.version);
         let is_named = self.is_named();
         let Some(inquiry) = self.inquiry.as_mut().filter(|_| !is_named) else {
-            if is_ours || is_named {
+            // Another authority's version may be unfinished or wrong, so it does not replace a complete one.
+            if is_ours || is_named && !self.session.is_complete() {
                 self.adopt_meta(cx, meta);
                 self.apply_rule(cx);
             }

@@ -1,5 +1,7 @@
 //! Tracks a task's version and whether its callers are authorized for it.
 
+use dfnode_gossip::Now;
+
 use super::Task;
 use super::arbitration::Dispute;
 use crate::blocks::BlockSet;
@@ -31,6 +33,16 @@ impl Task {
             .zip(self.session.meta.as_ref())
             .is_none_or(|(named, meta)| named == meta.version || meta.has_no_source());
         wish.can_read && is_theirs && !self.is_refused
+    }
+
+    /// Lets this node read `version` of content that is named by its digest.
+    pub(crate) fn allow_reading(&mut self, now: Now, version: VersionId) {
+        if let Some(wish) = &mut self.wish
+            && wish.named.is_some_and(|named| named != version)
+        {
+            (wish.named, wish.can_read, self.is_refused) = (Some(version), true, false);
+            self.registration.register_now(now);
+        }
     }
 
     /// Whether blocks of the current version may be taken from peers for the present callers.

@@ -117,6 +117,7 @@ fn explain(
         }
     }
     let detail = match reason {
+        WaitReason::Digest => return format!("waiting for {reason} ({seconds} s)"),
         WaitReason::Source => format!(", {host}"),
         WaitReason::Lease => format!(": another host may be reading {host}"),
         WaitReason::Validation => format!(" by {host}"),

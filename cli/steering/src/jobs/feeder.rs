@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started};
+use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started, WaitReason};
 use dfnode_node::hooks::{ReplicaName, plain, url_for_replicas};
 use dfnode_node::store::Pin;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::model::{End, Feed, File, feed_key, in_lists, key_of, list_key};
@@ -27,6 +27,8 @@ pub(super) const FILES_AT_ONCE: usize = 8;
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_LIST_PAUSE: Duration = Duration::from_secs(3);
+/// How often a file that has not begun is asked what it waits for.
+const START_POLL: Duration = Duration::from_secs(1);
 /// The limit on the length of a listed URL.
 const MAX_URL_BYTES: usize = 2048;
 /// How often the hosts are asked whether they are ready.
@@ -44,7 +46,8 @@ pub(super) struct Feeder {
 
 struct Begun {
     download: Download,
-    started: Started,
+    /// `None` while the file comes from another authority, and has yet to match its digest.
+    started: Option<Started>,
     url: String,
 }
 
@@ -135,11 +138,15 @@ impl Feeder {
     ) -> Result<(), GetError> {
         let Begun {
             mut download,
-            mut started,
+            started,
             url,
         } = match begun {
             Some(begun) => begun,
             None => begin(shared, self.caller, wanted).await?,
+        };
+        let mut started = match started {
+            Some(started) => started,
+            None => start_of(&mut download).await?,
         };
         let listed = (url.as_str(), wanted.base);
         self.note(shared, &started, started.length, listed)?;
@@ -231,15 +238,26 @@ async fn begin(shared: &Shared, caller: Caller, wanted: &Wanted) -> Result<Begun
     let mut url = plain(&fetch.url);
     url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
     let mut download = Box::pin(shared.node.fetch(caller, fetch.in_background())).await?;
+    let started = loop {
+        match timeout(START_POLL, start_of(&mut download)).await {
+            Ok(started) => break Some(started?),
+            Err(_) if download.wait_reason().get() == Some(WaitReason::Digest) => break None,
+            Err(_) => {}
+        }
+    };
+    Ok(Begun {
+        download,
+        started,
+        url,
+    })
+}
+
+async fn start_of(download: &mut Download) -> Result<Started, GetError> {
     loop {
         if let GetEvent::Started(started) =
             download.next().await.unwrap_or(Err(GetError::Cancelled))?
         {
-            return Ok(Begun {
-                download,
-                started,
-                url,
-            });
+            return Ok(started);
         }
     }
 }

@@ -219,6 +219,14 @@ impl Job {
                 None => files.push(file),
             }
         }
+        // Content that has moved to the task of its own authority may never be complete in the common one.
+        let is_moved = |file: &&File| file.task == TaskId::of_authority(file.version);
+        let moved: BTreeSet<_> = files
+            .iter()
+            .filter(is_moved)
+            .map(|it| it.url.clone())
+            .collect();
+        files.retain(|it| matches!(it.name, ReplicaName::Task(_)) || !moved.contains(&it.url));
         let listed = files
             .iter()
             .fold(0, |sum: u64, file| sum.saturating_add(file.length));

@@ -66,7 +66,7 @@ impl Anonymous {
         }
         // The content of a host-local URL has a task of its own.
         let version = bytes.version();
-        let version = version.filter(|_| bytes.task() == Some(wanted.task()));
+        let version = version.filter(|_| bytes.task().is_some_and(|task| wanted.is_in(task)));
         let (version, length) = version.zip(length).ok_or(Reason::Unavailable)?;
         let chunks = stream::try_unfold(bytes, |mut bytes| async move {
             let next = bytes.next().await.map_err(|_| Reason::Unavailable)?;

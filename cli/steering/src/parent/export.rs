@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_node::get::GetError;
-use dfnode_node::hooks::Replica;
+use dfnode_node::get::{ContentName, GetError};
+use dfnode_node::hooks::{Replica, must_await_digest};
 use dfnode_node::store::{Pin, ReadError, Store};
 use dfnode_source::authority;
 use dfnode_source::parent::protocol::Reason;
@@ -35,10 +35,11 @@ pub(super) fn find(shared: &Shared, wanted: &Wanted) -> Option<File> {
             |url: Url| authority(&url) == authority(&wanted.url) && url.path().starts_with("/v2/");
         wanted.content.is_none() || file.url.parse().is_ok_and(is_there)
     };
-    let (task, jobs) = (wanted.task(), shared.jobs.all());
+    let own = wanted.content.as_ref().map(ContentName::own_task);
+    let (tasks, jobs) = ([Some(wanted.task()), own], shared.jobs.all());
     let exported = jobs.values().filter(|job| job.spec.is_exported);
     let mut files = exported.flat_map(|job| &job.files);
-    let newest = files.rfind(|file| file.task == task && is_from_there(file));
+    let newest = files.rfind(|file| tasks.contains(&Some(file.task)) && is_from_there(file));
     newest.cloned()
 }
 
@@ -65,7 +66,12 @@ pub(super) async fn open(
     };
     let meta = loop {
         let stored = reader.store.summary(task).filter(|stored| {
-            stored.meta.version == file.version || wanted.content.is_some() && stored.complete
+            if wanted.content.is_none() {
+                return stored.meta.version == file.version;
+            }
+            // Older releases list another registry's bytes unchecked. A copy ends only once the digest has matched.
+            !must_await_digest(&wanted.fetch(), &stored.meta)
+                || reader.copy.is_terminated() && stored.complete
         });
         if let Some(stored) = stored {
             break stored.meta;

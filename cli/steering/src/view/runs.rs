@@ -352,7 +352,7 @@ const fn wait(reason: WaitReason) -> Wait {
         WaitReason::Lease => Wait::Lease,
         WaitReason::Validation => Wait::Validation,
         WaitReason::Source => Wait::Source,
-        WaitReason::Peers => Wait::Peers,
+        WaitReason::Peers | WaitReason::Digest => Wait::Peers,
         WaitReason::Room => Wait::Room,
         WaitReason::Limit => Wait::Limit,
         WaitReason::Unknown | _ => Wait::Unknown,

@@ -3,11 +3,10 @@
 use dfnode_gossip::Now;
 use dfnode_source::is_web;
 use dfnode_tracker::{Meta, SourceFailure, VersionId};
-use tracing::{debug, info};
+use tracing::debug;
 
 use super::authorizations::AUTHORIZATION_TTL_SOURCE_DOWN;
-use super::{Access, CallerId, Decision, Dismissal, Output};
-use crate::get::GetError;
+use super::{Access, CallerId, Decision, Dismissal, Output, must_await_digest};
 
 /// The source's response to an authorization request or a content proof.
 #[derive(Debug, Clone)]
@@ -25,13 +24,15 @@ pub enum Answer {
 }
 
 impl Access {
-    /// Handles the answer about version `asked`. `meta` is the task's version by now. A review must follow.
+    /// Handles the answer about version `asked`. `meta` is the task's version by now, and `has_matched` is as for
+    /// the [review](Self::review) that must follow.
     pub fn handle_answer(
         &mut self,
         now: Now,
         caller: CallerId,
         (asked, answer): (VersionId, Answer),
         meta: Option<&Meta>,
+        has_matched: bool,
     ) {
         let Some(applicant) = self.callers.get_mut(&caller) else {
             return;
@@ -40,9 +41,9 @@ impl Access {
             applicant.asked.take_if(|version| *version == asked);
             return;
         };
-        if let Some(content) = &applicant.request.content {
-            let authority = content.authority.clone();
-            return self.handle_proof(caller, authority, answer);
+        if applicant.request.content.is_some() {
+            let is_right = has_matched || !must_await_digest(&applicant.request, meta);
+            return self.handle_proof(caller, answer, is_right);
         }
         let credential = applicant.credential;
         // These callers may read the cached version unless the source varies on their headers. The tracker decides
@@ -96,26 +97,6 @@ impl Access {
         }
     }
 
-    fn handle_proof(&mut self, caller: CallerId, authority: String, answer: Answer) {
-        let task = caller.task;
-        match answer {
-            Answer::Same => {
-                info!(authority, task = %task.short(), "another source has proved that it has the same content");
-                self.tasks
-                    .entry(task)
-                    .or_default()
-                    .add_authority(&authority);
-                self.outputs
-                    .push_back(Output::KeepAuthority(task, authority));
-            }
-            Answer::Other | Answer::Newer | Answer::Varies => {
-                info!(task = %task.short(), "the source has other bytes under the digest, or none");
-                self.dismiss(caller, Dismissal::Failed(GetError::Unproved));
-            }
-            Answer::Failed(failure) => self.dismiss(caller, Dismissal::Failed(failure.into())),
-        }
-    }
-
     /// Handles the failure of a read on a caller's behalf. After a refusal, reads use other callers' requests.
     pub fn handle_read_failure(&mut self, caller: CallerId, failure: &SourceFailure) {
         let (Some(known), Some(applicant)) = (
@@ -125,6 +106,7 @@ impl Access {
             return;
         };
         let is_refused = matches!(failure, SourceFailure::Refused { .. });
+        applicant.has_failed = true;
         applicant.is_refused |= is_refused;
         if is_denial(failure) {
             known.revoke(applicant.credential);

@@ -13,7 +13,7 @@
 //! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
 //!
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
-//! enough only if the bytes were read from the same authority, or if it proves that it holds them.
+//! enough only if the bytes were read from the same authority; `guests.rs` has the rule for other bytes.
 //!
 //! [`Access`] is a pure state machine: facts and the time go in, and [`Output`]s come out. Only it can grant.
 
@@ -21,6 +21,7 @@ mod answers;
 mod authorizations;
 mod bases;
 mod credentials;
+mod guests;
 mod moves;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ use dfnode_tracker::{Meta, TaskId, VersionId};
 pub use self::answers::{Answer, is_denial};
 use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Authorizations};
 pub use self::credentials::{Credential, task_of, task_of_url};
+pub use self::guests::{Separation, is_in_common_task, must_await_digest};
 use crate::get::{Fetch, GetError, SourcePolicy};
 
 /// A local caller while it waits for one task. Later callers have higher numbers.
@@ -87,6 +89,8 @@ pub enum Destination {
     ThisHost,
     /// The previous version of its task.
     Previous,
+    /// The task that only its own authority supplies.
+    OwnAuthority(Separation),
 }
 
 /// What the loop must do.
@@ -117,6 +121,8 @@ pub struct Applicant {
     asked: Option<VersionId>,
     /// Whether reads must not use this caller's request, because the source refused it or varies on its headers.
     is_refused: bool,
+    /// Whether a read with this caller's request has failed.
+    has_failed: bool,
 }
 
 impl Applicant {
@@ -129,6 +135,7 @@ impl Applicant {
             decision: Decision::Pending,
             asked: None,
             is_refused: false,
+            has_failed: false,
         }
     }
 }
@@ -234,11 +241,13 @@ impl Access {
     /// Grants `meta` to the pending callers that are authorized, and asks the source about the others.
     ///
     /// A caller on whose behalf the source `is_read` is not asked about, because that read will authorize it.
+    /// `has_matched` says whether this node has compared all of `meta` with the digest that names the task.
     pub fn review(
         &mut self,
         now: Now,
         task: TaskId,
         meta: &Meta,
+        has_matched: bool,
         is_read: impl Fn(CallerId) -> bool,
     ) {
         let Some(known) = self.tasks.get(&task) else {
@@ -260,6 +269,9 @@ impl Access {
                 }
             };
             let output = if is_authorized {
+                if !has_matched && must_await_digest(request, meta) {
+                    continue;
+                }
                 Output::Decided(caller, Decision::Granted(meta.version))
             } else if applicant.asked == Some(meta.version) {
                 continue;

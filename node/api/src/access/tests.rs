@@ -63,6 +63,7 @@ fn meta(public: bool, etag: u8) -> Meta {
 struct Scene {
     access: Access,
     meta: Meta,
+    has_matched: bool,
     now: Now,
     last: CallerId,
 }
@@ -72,6 +73,7 @@ impl Scene {
         Self {
             access: Access::default(),
             meta: meta(public, 5),
+            has_matched: false,
             now: Now::from_micros(0),
             last: CallerId {
                 task: task_of(&request(ANONYMOUS), None),
@@ -103,13 +105,19 @@ impl Scene {
             self.last,
             (self.meta.version, answer),
             Some(&self.meta),
+            self.has_matched,
         );
         self.review()
     }
 
     fn review(&mut self) -> Is {
-        self.access
-            .review(self.now, self.last.task, &self.meta, |_| false);
+        self.access.review(
+            self.now,
+            self.last.task,
+            &self.meta,
+            self.has_matched,
+            |_| false,
+        );
         let mut is = Is::Waiting;
         while let Some(output) = self.access.poll_output() {
             is = match output {
@@ -257,7 +265,7 @@ fn an_answer_about_another_version_grants_nothing() {
     scene.meta = meta(PRIVATE, 6);
     scene
         .access
-        .handle_answer(scene.now, scene.last, earlier, Some(&scene.meta));
+        .handle_answer(scene.now, scene.last, earlier, Some(&scene.meta), false);
     assert_eq!(scene.review(), Is::Asked);
 }
 
@@ -296,18 +304,24 @@ fn another_callers_single_response_is_not_shared() {
 }
 
 #[test]
-fn another_authority_must_prove_its_content() {
+fn a_guest_needs_the_digest_and_a_proof() {
     let from = |url: &str| {
         let mut request = Fetch::new(url.parse().unwrap());
         request.content = Some(ContentName::new(Digest::Sha256([1; 32]), &request.url));
         request
     };
-    for (answer, expected, next_time) in [
-        (Answer::Same, Is::Granted, Is::Granted),
-        (Answer::Other, Is::Failed, Is::Proving),
-        (DOWN, Is::Failed, Is::Proving),
+    for (has_matched, answer, expected, next_time) in [
+        (true, Answer::Same, Is::Granted, Is::Granted),
+        (true, Answer::Other, Is::Failed, Is::Proving),
+        (true, REFUSED, Is::Failed, Is::Proving),
+        (true, DOWN, Is::Moved, Is::Proving),
+        (false, Answer::Same, Is::Waiting, Is::Waiting),
+        (false, Answer::Other, Is::Moved, Is::Proving),
+        (false, REFUSED, Is::Moved, Is::Proving),
+        (false, DOWN, Is::Moved, Is::Proving),
     ] {
         let mut scene = Scene::new(PUBLIC);
+        scene.has_matched = has_matched;
         scene.meta.version = from("https://one/x").content.clone().unwrap().version();
         assert_eq!(scene.come(from("https://one/x")), Is::Granted);
         let first = scene.last;
@@ -323,6 +337,20 @@ fn another_authority_must_prove_its_content() {
         assert_eq!(scene.answer(answer), expected);
         assert_eq!(scene.come(from("https://two/x")), next_time);
     }
+}
+
+#[test]
+fn a_stored_proof_does_not_replace_the_digest() {
+    let (mut scene, mut request) = (Scene::new(PUBLIC), request(ANONYMOUS));
+    let content = ContentName::new(Digest::Sha256([1; 32]), &request.url);
+    let proved = BTreeSet::from([content.authority.clone()]);
+    request.content = Some(content);
+    scene
+        .access
+        .restore(task_of(&request, None), false, &proved);
+    assert_eq!(scene.come(request), Is::Waiting);
+    scene.has_matched = true;
+    assert_eq!(scene.review(), Is::Granted);
 }
 
 #[test]

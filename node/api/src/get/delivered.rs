@@ -10,21 +10,25 @@ use bytes::Bytes;
 use dfnode_base::budget::chunk_bytes;
 use dfnode_base::buffers::Buffer;
 use dfnode_base::disk::read_resident;
+use dfnode_store::whole_digest::Hasher;
 use tokio::task::{spawn_blocking, yield_now};
 
 /// The chunks of a stream: one that its reader is sending, and the next.
 const CHUNKS_PER_STREAM: usize = 2;
 
 /// The ranges that a stream has delivered, and their hash.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Delivered {
     /// The ranges, in order. The reader filled any gaps from elsewhere.
     runs: Vec<Range<u64>>,
     hash: Box<blake3::Hasher>,
+    /// The file of the last bytes, which had the earlier ones too.
+    file: Option<Arc<File>>,
 }
 
 impl Delivered {
-    pub(super) fn add(&mut self, at: u64, bytes: &[u8]) {
+    pub(super) fn add(&mut self, file: &Arc<File>, at: u64, bytes: &[u8]) {
+        self.file = Some(Arc::clone(file));
         let end = at + bytes.len() as u64;
         match self.runs.last_mut() {
             Some(last) if last.end == at => last.end = end,
@@ -53,8 +57,17 @@ impl Delivered {
     /// Whether `file` has the same bytes in the delivered ranges. Returns `false` if it cannot be read.
     pub(super) async fn matches_file(&self, file: Arc<File>) -> bool {
         let runs = self.runs.clone();
-        let found = spawn_blocking(move || hash_of(&file, &runs)).await;
+        let found = spawn_blocking(move || hash_of(&file, &runs, |_| {})).await;
         matches!(found, Ok(Ok(found)) if found == self.hash.finalize())
+    }
+
+    /// Feeds the delivered bytes to `hasher`. Returns `None` if their file has changed or cannot be read. Blocking.
+    pub(super) fn replay(&self, mut hasher: Hasher) -> Option<Hasher> {
+        let Some(file) = &self.file else {
+            return Some(hasher);
+        };
+        let found = hash_of(file, &self.runs, |bytes| hasher.update(bytes)).ok()?;
+        (found == self.hash.finalize()).then_some(hasher)
     }
 }
 
@@ -83,13 +96,18 @@ fn read(file: &File, range: Range<u64>) -> io::Result<Bytes> {
     Ok(buffer.freeze(length))
 }
 
-fn hash_of(file: &File, runs: &[Range<u64>]) -> io::Result<blake3::Hash> {
+fn hash_of(
+    file: &File,
+    runs: &[Range<u64>],
+    mut each: impl FnMut(&[u8]),
+) -> io::Result<blake3::Hash> {
     let mut hash = blake3::Hasher::new();
     for run in runs {
         let mut at = run.start;
         while at < run.end {
             let bytes = read(file, first_chunk(at..run.end))?;
             hash.update(&bytes);
+            each(&bytes);
             at += bytes.len() as u64;
         }
     }

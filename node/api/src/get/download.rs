@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use dfnode_tracker::TaskId;
@@ -55,6 +56,8 @@ pub struct Gone;
 struct Shared {
     wait_reason: WaitReasonCell,
     output: OutputSlot,
+    /// Whether the node compares the whole file with a digest.
+    has_digest: AtomicBool,
     queue: Mutex<Queue>,
     ready: Notify,
     fetched: Notify,
@@ -126,6 +129,10 @@ impl Download {
         self.shared.wait_reason.clone()
     }
 
+    pub(super) fn has_digest(&self) -> bool {
+        self.shared.has_digest.load(Relaxed)
+    }
+
     /// Always `false`: an output is never a link to the cache file.
     pub const fn offers_file(&self) -> bool {
         false
@@ -195,6 +202,12 @@ impl DownloadSender {
         if let Some(tally) = &mut *self.shared.tally() {
             tally.set_task(task);
         }
+    }
+
+    /// Says whether the version that starts next has a digest.
+    #[doc(hidden)]
+    pub fn set_has_digest(&self, has_digest: bool) {
+        self.shared.has_digest.store(has_digest, Relaxed);
     }
 
     /// Ends the download with an error.

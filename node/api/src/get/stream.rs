@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::budget::Share;
-use dfnode_tracker::{TaskId, VersionId};
+use dfnode_store::whole_digest::Hasher;
+use dfnode_tracker::{Digest, TaskId, VersionId, WaitReason};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
 use super::background;
@@ -71,6 +73,8 @@ pub struct ByteStream {
     stall_timeout: Duration,
     lingers: bool,
     is_done: bool,
+    /// The digest with which the download has ended.
+    digest: Option<Digest>,
     _share: Share,
 }
 
@@ -103,6 +107,7 @@ impl ByteStream {
             stall_timeout,
             lingers: false,
             is_done: false,
+            digest: None,
             _share: Share::take(),
         }
     }
@@ -208,7 +213,7 @@ impl ByteStream {
                 let readable = end.map_or(self.readable, |end| self.readable.min(end));
                 if let Some(file) = self.file.as_ref().filter(|_| readable > self.at) {
                     let bytes = read_chunk(Arc::clone(file), self.at..readable).await?;
-                    self.delivered.add(self.at, &bytes);
+                    self.delivered.add(file, self.at, &bytes);
                     self.at += bytes.len() as u64;
                     return Ok(Some(bytes));
                 }
@@ -223,7 +228,9 @@ impl ByteStream {
             let before = self.seen.done_bytes;
             let waited = self.wait(deadline).await;
             waited.map_err(|error| {
-                if self.in_doubt && !matches!(error, StreamError::Changed) {
+                let has_other_version = matches!(error, StreamError::Changed)
+                    || matches!(error, StreamError::Stalled(_)) && self.awaits_digest();
+                if self.in_doubt && !has_other_version {
                     StreamError::Untrue
                 } else {
                     error
@@ -234,6 +241,41 @@ impl ByteStream {
                 deadline = Instant::now() + self.stall_timeout;
             }
         }
+    }
+
+    /// Whether the node withholds another authority's bytes until they have matched the digest.
+    #[doc(hidden)]
+    pub fn awaits_digest(&self) -> bool {
+        let reason = self.download.as_ref().and_then(|it| it.wait_reason().get());
+        self.file.is_none() && reason == Some(WaitReason::Digest)
+    }
+
+    /// Waits, after the last byte of a whole file, until the node has checked the file. Returns the digest that the
+    /// delivered bytes have, or `None` if the node has not compared them with any.
+    ///
+    /// # Errors
+    /// If the download fails, takes longer than `limit`, or ends with other bytes than the delivered ones.
+    #[doc(hidden)]
+    pub async fn checked(&mut self, limit: Duration) -> Result<Option<Digest>, StreamError> {
+        if !self.download.as_ref().is_some_and(Download::has_digest) {
+            return Ok(None);
+        }
+        let deadline = Instant::now() + limit;
+        self.follows = true;
+        while !self.is_done {
+            self.wait(deadline).await?;
+        }
+        if self.in_doubt {
+            self.compare().await?;
+        }
+        Ok(self.digest.clone())
+    }
+
+    /// Feeds the delivered bytes to `hasher` in the background. The result is `None` if the node's file has lost them.
+    #[doc(hidden)]
+    pub fn replay(&self, hasher: Hasher) -> JoinHandle<Option<Hasher>> {
+        let delivered = self.delivered.clone();
+        spawn_blocking(move || delivered.replay(hasher))
     }
 
     /// Whether all delivered ranges are readable again.
@@ -298,7 +340,7 @@ impl ByteStream {
                 self.seen.done_bytes = 0;
             }
             GetEvent::Done(summary) => {
-                self.is_done = true;
+                (self.is_done, self.digest) = (true, summary.digest);
                 self.seen.from_peers = summary.from_peers;
                 self.seen.from_source = summary.from_source;
                 self.seen.from_cache = summary.from_cache;

@@ -5,8 +5,10 @@ mod audit;
 mod bypassed;
 mod direct;
 mod direct_sink;
+mod guests;
 mod hub_check;
 mod job;
+mod patience;
 mod replica;
 mod reported;
 mod runs;
@@ -36,6 +38,7 @@ use self::audit::Audit;
 use self::bypassed::Bypassed;
 use self::hub_check::HubCheck;
 pub(crate) use self::job::DownloadJob;
+use self::patience::Patience;
 use self::reported::LastReported;
 use self::runs::clip;
 use self::serve::Stage;
@@ -109,6 +112,8 @@ struct Waiting {
     admission: watch::Sender<Option<Admission>>,
     decision: watch::Sender<Decision>,
     wait_reason: WaitReasonCell,
+    /// Present while the caller is in the common task of a digest.
+    patience: Option<Patience>,
 }
 
 impl Callers {
@@ -276,7 +281,14 @@ impl Callers {
         let credential = Credential::of(&job.request, &self.context.credential_key);
         let owner = machines.access.owner_of(&job.request, credential);
         let (task, owner) = match moved {
-            None | Some((_, Destination::ThisHost)) => (task_of(&job.request, owner), owner),
+            None | Some((_, Destination::ThisHost)) => {
+                let task = task_of(&job.request, owner);
+                (guests::first_task(tasks, &job.request, task), owner)
+            }
+            Some((from, Destination::OwnAuthority(why))) => {
+                tasks.remove_remnant(now, machines, from);
+                (self.separate(&job.request, from, why), None)
+            }
             Some((_, Destination::Private)) => {
                 let owner = owner.or_else(|| Some(credential.as_owner()));
                 (task_of(&job.request, owner), owner)
@@ -350,6 +362,7 @@ impl Callers {
             admission: admit,
             decision: decide,
             wait_reason: job.sender.wait_reason(),
+            patience: guests::patience_of(now, request, task),
         };
         self.register(now, machines, tasks, task, &waiting, part_of(request));
         tasks.report_limit(now, &mut machines.tracker, &task);

@@ -68,7 +68,9 @@ impl Callers {
 }
 
 fn register(now: Now, tracker: &mut LocalTracker, replica: &Replica) {
-    let has_one_version = replica.digest().is_some() || is_share(&replica.url);
+    let has_one_version = replica.digest().is_some()
+        || is_share(&replica.url)
+        || replica.task() == TaskId::of_authority(replica.version);
     let named = has_one_version.then_some(replica.version);
     tracker.register_replica(now, replica.task(), named, replica.wants_newest);
 }

@@ -4,10 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Decision, Destination, Dismissal};
+use dfnode_api::access::{
+    CallerId, Decision, Destination, Dismissal, Separation, is_in_common_task,
+};
 use dfnode_api::get::{
-    CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone, Role,
-    SourcePolicy, Started, UNCONFIRMED_NOTE,
+    CacheFile, ContentName, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary,
+    Gone, Role, SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
 use dfnode_base::ambient::Clock;
 use dfnode_store::Progress;
@@ -217,6 +219,13 @@ impl Session {
 
     /// Reports a failure to the caller, unless a fallback applies.
     fn fail(&mut self, error: GetError, state: &TaskState) -> Step {
+        let is_own = |it: &ContentName| state.failed_authorities.contains(&it.version());
+        if is_in_common_task(&self.request, self.caller.task)
+            && !self.request.content.iter().any(is_own)
+        {
+            let to = Destination::OwnAuthority(Separation::Failed);
+            return self.leave(Dismissal::Moved(to), state);
+        }
         if state.is_contradicted && self.can_ask_plainly(&error) {
             self.fall_back(
                 &error,
@@ -334,6 +343,7 @@ impl Session {
             file,
         };
         self.reported.started = Some(started.clone());
+        self.sender.set_has_digest(ready.meta.digest.is_some());
         self.sender.send(GetEvent::Started(started))
     }
 

@@ -108,7 +108,10 @@ impl Callers {
             tasks.report_limit(now, tracker, &task);
             let reason = self.wait_reason(tracker, tasks, task);
             for (_, caller) in self.callers_of(task) {
-                caller.wait_reason.set(reason);
+                let own = caller
+                    .awaits_digest(tasks, task)
+                    .then_some(WaitReason::Digest);
+                caller.wait_reason.set(own.or(reason));
             }
             let bytes = self.context.store.readable_bytes(task);
             let stalled = self

@@ -1,7 +1,8 @@
 //! Checks that an authority holds the bytes that are cached under a digest.
 //!
 //! Anyone who knows a digest could run a server that authorizes every request. Bytes read from one authority are
-//! therefore served to callers of another only after it has returned a few random samples of them.
+//! therefore served to callers of another only after it has returned a few random samples of them. That shows
+//! only that its callers may read the content; whether the bytes are right is for the digest to show.
 
 use std::ops::Range;
 use std::time::Duration;

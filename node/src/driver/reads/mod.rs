@@ -14,7 +14,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dfnode_api::access::CallerId;
+use dfnode_api::access::{CallerId, Separation};
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Lease, LocalTracker, ReadPlan, SourceFailure, SourceHead, TaskId};
@@ -42,6 +42,8 @@ pub(super) struct Reads {
     running: BTreeMap<ReadKey, Running>,
     /// Recent authorization requests, until a validation lease takes them.
     checks: BTreeMap<CallerId, SharedCheck>,
+    /// Stops the request for samples that runs for a caller when this is dropped.
+    sampling: BTreeMap<CallerId, DropGuard>,
     intake: Arc<Intake>,
     /// The reads that yield to the foreground, and their rates.
     paced: Vec<((TaskId, u64), u64)>,
@@ -72,6 +74,7 @@ impl Reads {
             context,
             running: BTreeMap::new(),
             checks: BTreeMap::new(),
+            sampling: BTreeMap::new(),
             intake: Arc::new(Intake::new()),
             paced: Vec::new(),
         }
@@ -194,7 +197,9 @@ impl Reads {
     ) {
         if let Some(meta) = tasks.meta(task) {
             let is_read = |caller| self.running.values().any(|read| read.caller == caller);
-            machines.access.review(now, task, meta, is_read);
+            machines
+                .access
+                .review(now, task, meta, tasks.has_matched(task), is_read);
         }
     }
 
@@ -261,6 +266,11 @@ impl Reads {
                 self.review_callers(now, machines, tasks, key.task);
                 return notice;
             }
+            Report::AuthorityResponds(caller) => {
+                if tasks.meta(caller.task).is_none() {
+                    machines.access.separate(caller, Separation::Slow);
+                }
+            }
             Report::Answer {
                 caller,
                 version,
@@ -271,6 +281,7 @@ impl Reads {
                     caller,
                     (version, answer),
                     tasks.meta(caller.task),
+                    tasks.has_matched(caller.task),
                 );
                 self.review_callers(now, machines, tasks, caller.task);
             }

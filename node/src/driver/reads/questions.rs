@@ -5,12 +5,15 @@
 
 use std::time::Duration;
 
-use dfnode_api::access::{Access, Answer, CallerId};
+use dfnode_api::access::{Access, Answer, Applicant, CallerId};
+use dfnode_api::get::{ContentName, SourcePolicy};
 use dfnode_gossip::Now;
 use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent, is_web};
 use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
+use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{Reads, Report, content_proof};
 use crate::driver::context::{DriverContext, Machines};
@@ -68,6 +71,7 @@ impl Reads {
     /// Drops what was kept for a caller that has left.
     pub(in crate::driver) fn forget_caller(&mut self, caller: CallerId) {
         self.checks.remove(&caller);
+        self.sampling.remove(&caller);
     }
 
     /// Sends an authorization request on behalf of a caller.
@@ -135,7 +139,7 @@ impl Reads {
 
     /// Asks the authority that authorized a caller to prove that it holds the cached bytes.
     pub(in crate::driver) fn ask_for_proof(
-        &self,
+        &mut self,
         now: Now,
         machines: &mut Machines,
         caller: CallerId,
@@ -153,7 +157,7 @@ impl Reads {
         }
         let request = applicant.request.for_source(Extent::Probe, Vec::new());
         let context = self.context.clone();
-        self.context.spawn(async move {
+        self.sample(caller, async move {
             let version = meta.version;
             let answer = content_proof::ask(&context, caller.task, &meta, samples, request).await;
             context
@@ -164,6 +168,41 @@ impl Reads {
                 })
                 .await;
         });
+    }
+
+    /// Asks a caller's authority for one byte, because nobody has begun to read the content. If it responds first, the
+    /// cluster is waiting for another authority.
+    pub(in crate::driver) fn try_own_authority(&mut self, access: &Access, caller: CallerId) {
+        let Some(Applicant { request, .. }) = access.applicant(caller) else {
+            return;
+        };
+        let own = request.content.as_ref().map(ContentName::version);
+        let mut readers = self
+            .running
+            .values()
+            .filter_map(|read| access.applicant(read.caller));
+        let is_tried = readers.any(|reader| reader.request.content == request.content)
+            || own.is_some_and(|own| access.failed_authorities(caller.task).contains(&own));
+        if is_tried || request.source == SourcePolicy::Never {
+            return;
+        }
+        let (request, context) = (
+            request.for_source(Extent::Probe, Vec::new()),
+            self.context.clone(),
+        );
+        self.sample(caller, async move {
+            if context.source.fetch_sample(&request, 0..1).await.is_ok() {
+                context.report(Report::AuthorityResponds(caller)).await;
+            }
+        });
+    }
+
+    /// Runs a request for samples until the caller leaves or needs another.
+    fn sample(&mut self, caller: CallerId, work: impl Future<Output = ()> + Send + 'static) {
+        let stop = CancellationToken::new();
+        self.sampling.insert(caller, stop.clone().drop_guard());
+        let work = stop.run_until_cancelled_owned(Box::pin(work));
+        self.context.spawn(work.map(drop));
     }
 }
 

@@ -45,6 +45,8 @@ pub(in crate::driver) enum Report {
     },
     /// A read ended by itself.
     End { key: ReadKey, end: ReadEnd },
+    /// A caller's own authority has sent a byte of content for which the caller was still waiting.
+    AuthorityResponds(CallerId),
     /// An authorization request or a content proof ended.
     Answer {
         caller: CallerId,

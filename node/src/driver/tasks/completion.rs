@@ -7,7 +7,7 @@ use dfnode_store::{ReadError, whole_digest};
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, VersionId};
 use tracing::{debug, warn};
 
-use super::entry::{Completion, FileState};
+use super::entry::{Completion, EarlyHash, Entry, FileState};
 use super::{Context, Report, Tasks, same_kind};
 use crate::driver::context::Machines;
 
@@ -17,6 +17,42 @@ impl Tasks {
         self.entries
             .get(&task)
             .is_some_and(|entry| entry.disputed.is_some())
+    }
+
+    /// Whether all blocks are here. They may not have been hashed yet.
+    pub(in crate::driver) fn is_complete(&self, task: TaskId) -> bool {
+        self.entries.get(&task).is_some_and(Entry::is_complete)
+    }
+
+    /// Whether this process has found the whole file to have the digest that names the task.
+    pub(in crate::driver) fn has_matched(&self, task: TaskId) -> bool {
+        self.entries.get(&task).is_some_and(Entry::has_matched)
+    }
+
+    /// The next task that [has matched](Self::has_matched), and whose guests may get it.
+    pub(in crate::driver) fn poll_matched(&mut self) -> Option<TaskId> {
+        self.matched.pop_front()
+    }
+
+    /// Hashes a file while it arrives if a client of the proxy reads all of it, because its last bytes wait for that.
+    pub(super) fn hash_early(&mut self, task: TaskId) {
+        let Some(entry) = self.entries.get_mut(&task) else {
+            return;
+        };
+        let mut requests = entry.requests.values();
+        let is_awaited = requests.any(|it| it.is_for_proxy() && it.range.is_none());
+        if !is_awaited || entry.is_complete() || entry.early_hash.is_some() {
+            return;
+        }
+        let (store, wanted) = (self.context.store.clone(), entry.expected_digests());
+        if let Some(meta) = entry.meta.clone().filter(|_| !wanted.is_empty()) {
+            let work = async move {
+                whole_digest::of_task(&store, task, &meta, &wanted)
+                    .await
+                    .ok()
+            };
+            entry.early_hash = Some(EarlyHash::new(tokio::spawn(work)));
+        }
     }
 
     /// The tracker has all blocks.
@@ -64,8 +100,11 @@ impl Tasks {
             return;
         }
         let context = self.context.clone();
+        // An early hash would wait for ever for blocks that went to another caller's output.
+        let early = entry.early_hash.take();
+        let early = early.filter(|_| !context.store.has_outside(task));
         self.context.spawn(async move {
-            check(&context, task, meta, &wanted).await;
+            check(&context, task, meta, &wanted, early).await;
         });
     }
 
@@ -97,8 +136,10 @@ impl Tasks {
                         .iter()
                         .any(|wanted| same_kind(got, wanted) && got != wanted)
                 };
-                let is_wrong = found.iter().any(differs);
-                if is_wrong {
+                // Content with the digest in its name is right, and only a caller that expects another fails.
+                let is_right =
+                    entry.has_matched() || entry.named.iter().any(|it| found.contains(it));
+                if !is_right && found.iter().any(differs) {
                     entry.disputed = Some(found);
                     entry.completion = Completion::Partial;
                     warn!(url = %self.url(task), task = %task.short(), "the file does not match an expected digest");
@@ -122,6 +163,7 @@ impl Tasks {
             state.completed = Some(state.attempt);
         });
         (entry.base, entry.last_used_unix_ms) = (None, unix_millis());
+        self.matched.extend(entry.has_matched().then_some(task));
         self.hub_files.note(task, entry);
         self.context.store.complete(task);
         self.retire_previous(now, machines, task);
@@ -149,8 +191,21 @@ impl Tasks {
 }
 
 /// Reports the file's digests of the `wanted` kinds, or else its damaged blocks.
-async fn check(context: &Context, task: TaskId, meta: Meta, wanted: &[Digest]) {
-    let found = whole_digest::of_task(&context.store, task, &meta, wanted).await;
+async fn check(
+    context: &Context,
+    task: TaskId,
+    meta: Meta,
+    wanted: &[Digest],
+    early: Option<EarlyHash>,
+) {
+    let found = if let Some(early) = early
+        && let Ok(Some(found)) = early.await
+        && wanted.iter().all(|digest| found.contains(digest))
+    {
+        Ok(found)
+    } else {
+        whole_digest::of_task(&context.store, task, &meta, wanted).await
+    };
     let differs = |got: &Digest| wanted.iter().any(|one| same_kind(got, one) && got != one);
     let is_wrong = found.as_ref().is_ok_and(|found| found.iter().any(differs));
     // Rule out local disk damage before suspecting a signer.

@@ -11,10 +11,14 @@ use dfnode_gossip::PeerId;
 use dfnode_store::Pin;
 use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::bases::ChosenBase;
 use super::same_kind;
 use super::state::TaskState;
+
+/// A background task that computes whole-file digests.
+pub(super) type EarlyHash = AbortOnDropHandle<Option<Vec<Digest>>>;
 
 /// One task.
 pub(super) struct Entry {
@@ -33,6 +37,8 @@ pub(super) struct Entry {
     pub(super) in_use: Option<Pin>,
     pub(super) state: watch::Sender<TaskState>,
     pub(super) completion: Completion,
+    /// Hashes the file while it arrives.
+    pub(super) early_hash: Option<EarlyHash>,
     /// The computed digests, while the tracker investigates a mismatch.
     pub(super) disputed: Option<Vec<Digest>>,
     pub(super) limiter: Limiter,
@@ -80,6 +86,7 @@ impl Entry {
             in_use: None,
             state: watch::Sender::new(TaskState::default()),
             completion: Completion::Partial,
+            early_hash: None,
             disputed: None,
             limiter: Limiter::of(limit),
             suppliers: BTreeSet::new(),
@@ -103,6 +110,12 @@ impl Entry {
         self.requests
             .values()
             .any(|request| request.content.is_some())
+    }
+
+    /// Whether this process has found the whole file to have the digest that names the task.
+    pub(super) fn has_matched(&self) -> bool {
+        let named = self.named.as_ref();
+        named.is_some_and(|named| self.state.borrow().digests.contains(named))
     }
 
     /// The digests that the whole file must match, the most trusted first.
@@ -129,6 +142,7 @@ impl Entry {
         if !matches!(self.file, FileState::Reserving) {
             self.file = FileState::Absent;
         }
+        self.early_hash = None;
         self.state.send_modify(|state| state.ready = None);
     }
 
@@ -137,6 +151,7 @@ impl Entry {
         self.meta = None;
         self.file = FileState::Absent;
         self.completion = Completion::Partial;
+        self.early_hash = None;
         self.disputed = None;
         self.base = None;
         self.suppliers.clear();

@@ -35,7 +35,16 @@ impl Tasks {
         let is_corrupt = matches!(failure, TaskFailure::WrongDigest) && entry.is_content();
         let is_contradicted = is_contradiction(failure) && !entry.is_content();
         let error = of_task(failure.clone(), entry);
+        let mut failed = machines.access.failed_authorities(task);
+        // Only the version's own authority can cause these. Any other failure may be that of another's first request.
+        if matches!(
+            failure,
+            TaskFailure::WrongDigest | TaskFailure::Source(SourceFailure::Transient { .. })
+        ) {
+            failed.extend(entry.meta.as_ref().map(|meta| meta.version));
+        }
         entry.state.send_modify(|state| {
+            state.failed_authorities = failed;
             state.failures += 1;
             state.failure = Some(error);
             state.space_needed = None;
@@ -108,6 +117,7 @@ impl Tasks {
         };
         entry.file = FileState::Absent;
         entry.state.send_modify(|state| {
+            state.failed_authorities = entry.meta.iter().map(|meta| meta.version).collect();
             state.ready = None;
             state.failures += 1;
             state.failure = Some(error);

@@ -177,6 +177,7 @@ impl Tasks {
                     entry.completion = Completion::Complete;
                     self.check_whole(now, machines, task);
                 }
+                self.hash_early(task);
                 self.choose_base(now, machines, task);
             }
             Err(failure) => {

@@ -64,6 +64,7 @@ pub(super) struct Tasks {
     context: Context,
     entries: PackedMap<Entry>,
     stopped: VecDeque<TaskId>,
+    matched: VecDeque<TaskId>,
     /// By the task that had the version.
     superseded: BTreeMap<TaskId, Superseded>,
     hub_files: HubFiles,
@@ -75,6 +76,7 @@ impl Tasks {
             entries: PackedMap::new(context.clone()),
             context,
             stopped: VecDeque::new(),
+            matched: VecDeque::new(),
             superseded: BTreeMap::new(),
             hub_files: HubFiles::default(),
         }

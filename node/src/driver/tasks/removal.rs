@@ -4,7 +4,7 @@ use dfnode_api::names::TaskUrl;
 use dfnode_gossip::Now;
 use dfnode_store::StoredTask;
 use dfnode_store::outside::{HashedFile, OfferError};
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{TaskId, VersionId};
 use tracing::info;
 
 use super::Tasks;
@@ -42,6 +42,25 @@ impl Tasks {
             }
         }
         freed
+    }
+
+    /// Removes unfinished content that this host has fetched only for guests, the last of which has left it for good.
+    pub(in crate::driver) fn remove_remnant(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+    ) {
+        let Some(stored) = self.context.store.summary(task) else {
+            return;
+        };
+        let was_for_supplier = stored.about.digest.as_ref().is_some_and(|digest| {
+            let mut authorities = stored.about.authorities.iter();
+            authorities.any(|it| VersionId::of_content(digest, it) == stored.meta.version)
+        });
+        if !was_for_supplier && !self.is_complete(task) && !self.context.policy.is_pinned(&task) {
+            self.remove(now, machines, task);
+        }
     }
 
     /// Drops an evicted task. Callers may have come between the eviction and its event.

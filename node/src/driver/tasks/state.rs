@@ -1,11 +1,12 @@
 //! The state of a task that the loop publishes to its callers' sessions.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
 
 use dfnode_api::get::GetError;
 use dfnode_store::Progress;
-use dfnode_tracker::{Digest, Meta};
+use dfnode_tracker::{Digest, Meta, VersionId};
 use tokio::sync::watch;
 
 /// The state shared by all callers of a task.
@@ -25,6 +26,8 @@ pub(in crate::driver) struct TaskState {
     pub(in crate::driver) failures: u64,
     /// The last failure.
     pub(in crate::driver) failure: Option<GetError>,
+    /// For content by digest, the authorities that the last failure is known to concern, each by its version.
+    pub(in crate::driver) failed_authorities: BTreeSet<VersionId>,
     /// The file's length (0 if unknown), if the last failure was caused by local storage.
     pub(in crate::driver) space_needed: Option<u64>,
     /// Whether the source's responses were inconsistent, in which case a plain GET may still work.

@@ -2,14 +2,16 @@
 
 mod upstream;
 mod validator;
+mod whole_file;
 
+use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
-use dfnode_node::get::{ByteStream, Fetch, GetError, StreamError};
+use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::store::{SpaceWatch, WORTH_BYTES};
 use dfnode_tracker::{TaskId, VersionId};
 use futures::stream;
@@ -23,6 +25,7 @@ use tracing::{info, warn};
 
 use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
+use self::whole_file::WholeFile;
 use crate::body::{Body, BodyError};
 use crate::origin::Origin;
 use crate::s3::is_signed;
@@ -34,6 +37,8 @@ const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes read from the upstream before a stalled node is tried again; doubles each time. This keeps a stalled cluster
 /// from fetching one copy per host.
 const INITIAL_FAILOVER_BYTES: u64 = 4 * 1024 * 1024;
+/// Bytes read from the upstream at each stall while the node waits for a digest. They keep the client from timing out.
+const KEEP_ALIVE_BYTES: u64 = 64;
 /// A shorter range that is not signed may be a lazy pull's, whose reader must not wait behind others.
 const MIN_PART_BYTES: u64 = 2 * INITIAL_FAILOVER_BYTES;
 /// Maximum consecutive node stalls when the upstream cannot take over.
@@ -65,6 +70,8 @@ pub(crate) struct FailoverBody {
     /// Node stalls since the last byte that led to no failover.
     stalls: u32,
     retry: Retry,
+    /// Present if the response is the whole file.
+    whole: Option<Box<WholeFile>>,
 }
 
 /// When to retry a failed node.
@@ -102,7 +109,10 @@ impl FailoverBody {
         if matches!(source.validator, Validator::Unknown | Validator::Digest) {
             node.follow_equal_versions();
         }
+        let named = source.get.content.as_ref().map(|it| it.digest.clone());
         Self {
+            whole: (range == (0..source.length))
+                .then(|| Box::new(WholeFile::new(named, source.length))),
             is_one_of_many: is_one_of_many(&source.request, &range),
             source,
             node: Some(node),
@@ -134,8 +144,9 @@ impl FailoverBody {
         failover.fail_over(error).ok()?;
         let upstream = failover.upstream.as_mut()?;
         upstream.request(&failover.source).await.ok()?;
-        // An upstream without range support must send the whole response.
-        upstream.sends_range().then_some(failover)
+        // An upstream without range support must send the whole response, which is relayed unless it can be checked.
+        let is_checked = failover.whole.as_deref().is_some_and(WholeFile::has_digest);
+        (upstream.sends_range() || upstream.sends_whole() && is_checked).then_some(failover)
     }
 
     pub(crate) fn into_body(self) -> Body {
@@ -151,6 +162,32 @@ impl FailoverBody {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        loop {
+            if let Some(whole) = &mut self.whole {
+                let released = whole.release().await;
+                if let Some(bytes) = released.map_err(|error| self.abort(&error))? {
+                    return Ok(Some(bytes));
+                }
+            }
+            match (self.next_unchecked().await?, &mut self.whole) {
+                (Some(bytes), Some(whole)) => {
+                    whole.hold(bytes, self.at >= self.end, &mut self.node);
+                }
+                (bytes, _) => return Ok(bytes),
+            }
+        }
+    }
+
+    /// Ends a response whose client must not keep what it has got.
+    fn abort(&self, error: &impl Display) -> BodyError {
+        warn!(host = %self.source.origin.authority, at = self.at, %error, "aborting a response: the bytes already sent are corrupt or outdated");
+        if let Some(content) = &self.source.get.content {
+            self.source.shared.spoilt.insert(content.version(), ());
+        }
+        error.to_string().into()
+    }
+
+    async fn next_unchecked(&mut self) -> Result<Option<Bytes>, BodyError> {
         while self.at < self.end {
             let bytes = if self.upstream.is_some() {
                 self.next_of_upstream().await?
@@ -208,16 +245,38 @@ impl FailoverBody {
         is_queued
     }
 
+    /// Whether the node's `error` shows that the response cannot end right.
+    fn is_invalidated_by(&self, error: &StreamError) -> bool {
+        let is_unused = self.node_bytes == 0;
+        let is_harmless = if self.whole.as_deref().is_some_and(WholeFile::has_digest) {
+            // The digest settles any doubt about the delivered bytes.
+            is_unused || matches!(error, StreamError::Untrue)
+        } else {
+            is_unused && matches!(error, StreamError::Changed)
+        };
+        self.source.validator.is_invalidated_by(error) && !is_harmless
+    }
+
     /// Fails over to the upstream at the current offset. A node that only stalled is tried again later.
     fn fail_over(&mut self, error: &StreamError) -> Result<(), BodyError> {
         let at = self.at;
-        // A version mismatch is harmless if the node has delivered nothing.
-        let is_unused = self.node_bytes == 0 && matches!(error, StreamError::Changed);
-        if self.source.validator.is_invalidated_by(error) && !is_unused {
-            warn!(host = %self.source.origin.authority, at, %error, "aborting a response: the bytes already sent are corrupt or outdated");
-            return Err(error.to_string().into());
+        if self.is_invalidated_by(error) {
+            return Err(self.abort(error));
         }
         let node = self.node.as_ref();
+        if let Some((whole, node)) = self.whole.as_mut().zip(node) {
+            whole.leave(node);
+        }
+        // The node limits this wait. Only a short range is not worth it.
+        if matches!(error, StreamError::Stalled(_))
+            && node.is_some_and(|node| node.awaits_digest())
+            && (self.whole.is_some() || self.is_one_of_many)
+        {
+            let few = at..self.end.min(at + KEEP_ALIVE_BYTES);
+            let has_upstream = !self.has_changed && self.source.get.source != SourcePolicy::Never;
+            self.upstream = has_upstream.then(|| Upstream::new(few, self.end));
+            return Ok(());
+        }
         // Treat a node that has not started after the first upstream range as failed. Every further range takes another
         // request, and the upstream's response may change in between.
         let never_begins = node.is_some_and(|node| node.task().is_none());
@@ -292,7 +351,7 @@ impl FailoverBody {
                     // No bytes of another version were sent, but bytes that fail the digest may have been.
                     let has_other = matches!(error, StreamError::Changed);
                     if self.source.validator.is_invalidated_by(&error) && !has_other {
-                        return Err(error.to_string().into());
+                        return Err(self.abort(&error));
                     }
                     self.retry = self.next_retry(&error, task);
                 }

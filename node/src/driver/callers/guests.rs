@@ -1,0 +1,153 @@
+//! Looks after callers whose content another authority supplies, and moves them if that keeps them waiting.
+//!
+//! [`dfnode_api::access`] decides when such a guest gets the bytes.
+
+use std::collections::BTreeMap;
+
+use dfnode_api::access::{Separation, is_in_common_task, must_await_digest};
+use dfnode_api::get::{ContentName, GetRequest, SourcePolicy};
+use dfnode_gossip::Now;
+use dfnode_source::Redacted;
+use dfnode_tracker::{TaskId, WaitReason};
+use tracing::info;
+
+use super::patience::{Patience, Supply};
+use super::{Callers, Waiting};
+use crate::driver::context::Machines;
+use crate::driver::reads::Reads;
+use crate::driver::stats::SEPARATIONS;
+use crate::driver::tasks::Tasks;
+use crate::here::has_host_marker;
+
+/// The task in which a caller begins: `usual`, unless this host is better off with that of the caller's authority.
+pub(super) fn first_task(tasks: &Tasks, request: &GetRequest, usual: TaskId) -> TaskId {
+    let own = request.content.as_ref().map(ContentName::own_task);
+    let is_better = |own: &TaskId| {
+        let can_continue = request.source != SourcePolicy::Never && tasks.contains(*own);
+        tasks.is_complete(*own) || can_continue && !tasks.is_complete(usual)
+    };
+    own.filter(is_better).unwrap_or(usual)
+}
+
+/// The patience of a caller that joins `task`, if other authorities may supply that.
+pub(super) fn patience_of(now: Now, request: &GetRequest, task: TaskId) -> Option<Patience> {
+    let is_host_local = has_host_marker(&request.content.as_ref()?.authority);
+    is_in_common_task(request, task).then(|| Patience::new(now, is_host_local, request.timeout))
+}
+
+impl Waiting {
+    /// Whether this is a guest of content that has not matched its digest yet.
+    pub(super) fn awaits_digest(&self, tasks: &Tasks, task: TaskId) -> bool {
+        let meta = tasks.meta(task);
+        meta.is_some_and(|meta| must_await_digest(&self.request, meta)) && !tasks.has_matched(task)
+    }
+
+    fn authority(&self) -> String {
+        let content = self.request.content.as_ref();
+        content.map(|it| it.authority.clone()).unwrap_or_default()
+    }
+}
+
+impl Callers {
+    /// Tells the tracker what follows from a task's version: callers of its authority read it, and guests need all of it.
+    pub(in crate::driver) fn sort_by_authority(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        task: TaskId,
+    ) {
+        let mut needs_whole = None;
+        for (caller, waiting) in self.callers_of(task) {
+            if waiting.awaits_digest(tasks, task) {
+                waiting.wait_reason.set(Some(WaitReason::Digest));
+                needs_whole = waiting.request.range.map(|_| caller).or(needs_whole);
+            }
+        }
+        let Some(meta) = tasks.meta(task).filter(|_| !tasks.is_complete(task)) else {
+            return;
+        };
+        if let Some(caller) = needs_whole {
+            self.register_whole(now, machines, tasks, caller);
+        }
+        let reader = machines.access.reader_of(task, Some(meta));
+        let content = reader.and_then(|(_, reader)| reader.request.content.as_ref());
+        if content.is_some_and(|content| content.version() == meta.version) {
+            machines.tracker.allow_reading(now, &task, meta.version);
+        }
+    }
+
+    /// Moves the guests whose wait will not end soon. Call it about once a second.
+    pub(in crate::driver) fn watch_guests(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        reads: &mut Reads,
+    ) {
+        let mut watched = Vec::new();
+        for (caller, waiting) in &self.waiting {
+            if waiting.patience.is_some() {
+                watched.push((*caller, self.supply(now, machines, tasks, caller.task)));
+            }
+        }
+        // The layers of one image share the link to their source, so its speed shows only in their sum.
+        let mut gains: BTreeMap<String, BTreeMap<TaskId, u64>> = BTreeMap::new();
+        for (caller, supply) in &watched {
+            if let Some(waiting) = self.waiting.get_mut(caller)
+                && let Some(gain) = waiting.patience.as_mut().map(|it| it.observe(now, *supply))
+            {
+                let of_authority = gains.entry(waiting.authority()).or_default();
+                of_authority.entry(caller.task).or_insert(gain);
+            }
+        }
+        for (caller, supply) in watched {
+            let Some(waiting) = self.waiting.get_mut(&caller) else {
+                continue;
+            };
+            let gain = gains[&waiting.authority()].values().sum();
+            let is_over = waiting
+                .patience
+                .as_mut()
+                .is_some_and(|it| it.is_over(now, gain));
+            if is_over && supply.is_none() {
+                reads.try_own_authority(&machines.access, caller);
+            } else if waiting.awaits_digest(tasks, caller.task) {
+                if tasks.is_disputed(caller.task) {
+                    machines.access.separate(caller, Separation::Failed);
+                } else if is_over {
+                    machines.access.separate(caller, Separation::Slow);
+                }
+            }
+        }
+    }
+
+    /// How far a task has come. `None` until its version is known.
+    fn supply(&self, now: Now, machines: &Machines, tasks: &Tasks, task: TaskId) -> Option<Supply> {
+        let (meta, tracker) = (tasks.meta(task)?, &machines.tracker);
+        let (nearby, awaits_source) = tracker.bytes_nearby(now, &task).unwrap_or((0, true));
+        let is_limited = matches!(
+            self.wait_reason(tracker, tasks, task),
+            Some(WaitReason::Room | WaitReason::Limit)
+        );
+        Some(Supply {
+            version: meta.version,
+            length: meta.layout.length().unwrap_or(u64::MAX),
+            here: self.context.store.readable_bytes(task),
+            nearby,
+            awaits_source,
+            awaits_this_host: is_limited || tasks.is_complete(task),
+        })
+    }
+
+    /// Counts and logs a caller's move out of the common task `from`. Returns its new task.
+    pub(super) fn separate(&self, request: &GetRequest, from: TaskId, why: Separation) -> TaskId {
+        let own = request.content.as_ref().map_or(from, ContentName::own_task);
+        let reason = why.label();
+        self.context
+            .metrics
+            .add(SEPARATIONS, &[("reason", reason)], 1);
+        info!(url = %Redacted(&request.url), reason, task = %own.short(), "cannot use the download that all sources of this digest share; going on with this source alone");
+        own
+    }
+}

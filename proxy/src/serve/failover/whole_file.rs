@@ -1,0 +1,157 @@
+//! Holds back the end of a whole file until it has matched its digest, because many clients check nothing themselves.
+//!
+//! The node hashes the file anyway, so its result counts as long as every byte of the response came from it. After a
+//! failover the proxy hashes the response itself.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_node::get::{ByteStream, GetError, StreamError};
+use dfnode_node::whole_digest::{Algorithm, Hasher};
+use dfnode_tracker::Digest;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+/// A client gets one of the held bytes this often, so that it does not time out while a large file is hashed.
+const DRIP_PERIOD: Duration = Duration::from_secs(2);
+/// The node has this long for its check, and as long as hashing takes at [`SLOW_HASH_BYTES_PER_SEC`].
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+const SLOW_HASH_BYTES_PER_SEC: u64 = 50_000_000;
+
+/// The bytes of a response do not have their digest, or are not there to be compared with it.
+#[derive(Debug, thiserror::Error)]
+#[error("the file has not matched its digest")]
+pub(super) struct Mismatch;
+
+/// The check of one response. Each chunk passes through [`Self::hold`] and [`Self::release`].
+pub(super) struct WholeFile {
+    /// The digest in the file's name. Without one, the node may know a checksum from the source.
+    named: Option<Digest>,
+    length: u64,
+    state: State,
+    held: Bytes,
+    /// The work for which the held bytes wait.
+    pending: Option<BoxFuture<'static, Result<State, Mismatch>>>,
+}
+
+/// Who has the hash of the bytes so far.
+enum State {
+    Node,
+    /// The proxy is hashing the bytes that came from the node.
+    CatchingUp(JoinHandle<Option<Hasher>>),
+    Proxy(Hasher),
+    /// There is nothing more to check.
+    Ended,
+}
+
+impl WholeFile {
+    pub(super) const fn new(named: Option<Digest>, length: u64) -> Self {
+        Self {
+            named,
+            length,
+            state: State::Node,
+            held: Bytes::new(),
+            pending: None,
+        }
+    }
+
+    /// Whether the check works without the node.
+    pub(super) const fn has_digest(&self) -> bool {
+        self.named.is_some()
+    }
+
+    /// Prepares for bytes that do not come from `node`.
+    pub(super) fn leave(&mut self, node: &ByteStream) {
+        if matches!(self.state, State::Node) {
+            self.state = catch_up(self.named.as_ref(), node);
+        }
+    }
+
+    /// Takes the next chunk. With the last one, it may take `node` too.
+    pub(super) fn hold(&mut self, chunk: Bytes, is_last: bool, node: &mut Option<Box<ByteStream>>) {
+        self.held = chunk.clone();
+        let (state, named) = (
+            std::mem::replace(&mut self.state, State::Ended),
+            self.named.clone(),
+        );
+        let node = node.take_if(|_| is_last && matches!(state, State::Node));
+        self.pending = Some(match node {
+            Some(node) => ask_node(node, named, self.length).boxed(),
+            None => hash(state, chunk, named.filter(|_| is_last)).boxed(),
+        });
+    }
+
+    /// The held bytes that the client may have next. `None` if none are held.
+    pub(super) async fn release(&mut self) -> Result<Option<Bytes>, Mismatch> {
+        while let Some(pending) = &mut self.pending {
+            match timeout(DRIP_PERIOD, pending).await {
+                Ok(state) => {
+                    self.pending = None;
+                    self.state = state?;
+                    return Ok(Some(std::mem::take(&mut self.held)));
+                }
+                Err(_) if self.held.len() > 1 => return Ok(Some(self.held.split_to(1))),
+                Err(_) => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn catch_up(named: Option<&Digest>, node: &ByteStream) -> State {
+    named.map_or(State::Ended, |named| {
+        State::CatchingUp(node.replay(Hasher::new(&[Algorithm::of(named)])))
+    })
+}
+
+/// Adds a chunk to the proxy's hash, if it keeps one, and compares that with `expected`, if given.
+async fn hash(state: State, chunk: Bytes, expected: Option<Digest>) -> Result<State, Mismatch> {
+    let mut hasher = match state {
+        State::Node | State::Ended => return Ok(state),
+        State::CatchingUp(work) => work.await.ok().flatten().ok_or(Mismatch)?,
+        State::Proxy(hasher) => hasher,
+    };
+    hasher.update(&chunk);
+    let Some(expected) = expected else {
+        return Ok(State::Proxy(hasher));
+    };
+    (hasher.finish() == [expected])
+        .then_some(State::Ended)
+        .ok_or(Mismatch)
+}
+
+/// Checks a response whose bytes have all come from `node`.
+async fn ask_node(
+    mut node: Box<ByteStream>,
+    named: Option<Digest>,
+    length: u64,
+) -> Result<State, Mismatch> {
+    let limit = CHECK_TIMEOUT + Duration::from_secs(length / SLOW_HASH_BYTES_PER_SEC);
+    match node.checked(limit).await {
+        Ok(found) if found == named => Ok(State::Ended),
+        Err(StreamError::Untrue | StreamError::Get(GetError::DigestMismatch { .. })) => {
+            Err(Mismatch)
+        }
+        Ok(_) | Err(_) => hash(catch_up(named.as_ref(), &node), Bytes::new(), named).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_check_releases_all_but_one_byte() {
+        let mut whole = WholeFile::new(Some(Digest::Sha256([1; 32])), 3);
+        let slowly = sleep(10 * DRIP_PERIOD).map(|()| Some(Hasher::new(&[Algorithm::Sha256])));
+        whole.state = State::CatchingUp(tokio::spawn(slowly));
+        whole.hold(Bytes::from_static(b"abc"), true, &mut None);
+        assert_eq!(whole.release().await.unwrap().unwrap(), "a");
+        assert_eq!(whole.release().await.unwrap().unwrap(), "b");
+        assert!(whole.release().await.is_err());
+    }
+}

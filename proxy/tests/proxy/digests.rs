@@ -1,0 +1,130 @@
+//! A response with a whole file ends only if the file has its digest.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_proxy::Tools;
+
+use crate::registry::{Kind, ToNodes, content, digest_of};
+use crate::scripted::{Scripted, file, reply};
+use crate::world::{World, collect};
+
+/// The length of the content.
+const LENGTH: usize = 2_000_000;
+
+/// Some content, and a copy with one other bit.
+fn real_and_altered(length: usize) -> (Bytes, Bytes) {
+    let real = content(70, length);
+    let mut altered = real.to_vec();
+    altered[0] ^= 1;
+    (real, altered.into())
+}
+
+async fn impatient_world(hosts: usize) -> World {
+    World::start_with(hosts, |config| {
+        config.timeouts.node = Duration::from_secs(1);
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_bytes_never_make_a_whole_response() {
+    // The node gives all of the bytes, or none.
+    for (length, to_nodes) in [
+        (LENGTH, ToNodes::AsToAll),
+        (100, ToNodes::AsToAll),
+        (LENGTH, ToNodes::Silent),
+    ] {
+        let (world, (real, altered)) = (impatient_world(1).await, real_and_altered(length));
+        let registry = world
+            .registry(Kind {
+                to_nodes,
+                ..Kind::default()
+            })
+            .await;
+        registry.put_as("a", &digest_of(&real), &altered);
+        let request = || {
+            world
+                .host(0)
+                .client()
+                .get(registry.blob_url("a", &digest_of(&real)))
+        };
+        for request in [request(), request().header("range", "bytes=0-")] {
+            let status = collect(request).await.map(|got| got.status);
+            assert!(status.is_err(), "{length} bytes, {to_nodes:?}: {status:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failover_does_not_complete_wrong_bytes() {
+    let (world, (real, altered)) = (impatient_world(1).await, real_and_altered(LENGTH));
+    let registry = world
+        .registry(Kind {
+            stalls: Some(LENGTH * 3 / 4),
+            ..Kind::default()
+        })
+        .await;
+    registry.put_as("a", &digest_of(&real), &altered);
+    let url = registry.blob_url("a", &digest_of(&real));
+    let mut answer = world.host(0).client().get(url).send().await.unwrap();
+    assert_eq!(answer.chunk().await.unwrap().unwrap()[0], altered[0]);
+    registry.put("a", &real);
+    assert!(answer.bytes().await.is_err_and(|error| !error.is_timeout()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_guest_gets_a_few_own_bytes() {
+    let (world, real) = (impatient_world(2).await, content(71, LENGTH));
+    let other = world
+        .registry(Kind {
+            stalls: Some(LENGTH / 2),
+            ..Kind::default()
+        })
+        .await;
+    let own = world.registry(Kind::default()).await;
+    let begin = async |host, url| world.host(host).client().get(url).send().await.unwrap();
+    let _first = begin(0, other.blob_url("a", &other.put("a", &real))).await;
+    let mut guest = begin(1, own.blob_url("a", &own.put("a", &real))).await;
+    let few = guest.chunk().await.unwrap().unwrap();
+    other.resume();
+    assert!([few, guest.bytes().await.unwrap()].concat() == real);
+    let sent = own.counts().blob_bytes.load(SeqCst);
+    assert!(sent < LENGTH as u64 / 100, "{sent} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hubs_wrong_file_cannot_be_resumed() {
+    let (real, altered) = real_and_altered(LENGTH);
+    let (digest, length) = (digest_of(&real).replace("sha256:", ""), LENGTH.to_string());
+    let hub = Scripted::start(move |request| {
+        if request.uri().path() == "/cdn" {
+            return file(request, &altered, "\"1\"");
+        }
+        let commit = "c0".repeat(20);
+        reply(
+            302,
+            &[
+                ("x-linked-etag", &digest),
+                ("x-linked-size", &length),
+                ("x-repo-commit", &commit),
+                ("location", "/cdn"),
+            ],
+            "",
+        )
+    })
+    .await;
+    let (world, mut tools) = (World::start(1).await, Tools::default());
+    tools.hub = hub.url.parse().ok();
+    world.set_tools(&tools);
+    let request = || {
+        world
+            .host(0)
+            .client()
+            .get(format!("{}/o/r/resolve/main/weights", hub.url))
+    };
+    assert!(collect(request()).await.is_err());
+    let resumed = collect(request().header("range", "bytes=1999000-")).await;
+    assert_eq!(resumed.unwrap().status, 502);
+}
