@@ -1,5 +1,6 @@
 //! Released programs and their data, beside the program under test.
 
+mod altered_model;
 mod api;
 mod hub;
 mod lent_outputs;
