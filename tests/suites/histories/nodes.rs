@@ -4,6 +4,7 @@ use std::env;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Mutex;
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{Absence, Cause, Clock};
+use crate::timeline::{Absence, Cause, Clock};
 
 pub(crate) const NODES: usize = 4;
 /// The nodes' `--max-age`.
@@ -28,6 +29,7 @@ pub(crate) const MAX_AGE: Duration = Duration::from_secs(2);
 /// The ports lie below those that the kernel assigns, so they stay free while a node restarts.
 const FIRST_PEER_PORT: u16 = 21_000;
 const FIRST_PROXY_PORT: u16 = 21_100;
+const HUB_PORT: u16 = 21_200;
 /// Far more than the files in use need, so a node keeps what it has delivered.
 const CACHE_SIZE: &str = "1G";
 const START_TIMEOUT: Duration = Duration::from_mins(2);
@@ -38,7 +40,9 @@ const SLOW_AFTER: Duration = Duration::from_millis(140);
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     absences: Mutex<Vec<Absence>>,
-    clock: Clock,
+    pub(crate) clock: Clock,
+    /// The hub behind every node's `/hf`.
+    pub(crate) hub: SocketAddr,
 }
 
 pub(crate) struct Node {
@@ -48,28 +52,38 @@ pub(crate) struct Node {
     pub(crate) log: PathBuf,
     listen: SocketAddr,
     folder: PathBuf,
+    program: PathBuf,
     process: tokio::sync::Mutex<Option<Child>>,
 }
 
 impl Cluster {
     /// Starts the nodes and waits until they know each other.
     pub(crate) async fn start(ip: Ipv4Addr, folder: &Path, logs: &Path, clock: Clock) -> Self {
+        // Other users run the program too, and may not enter the folder in which it was built.
+        let built = env::var_os("DFNODE_HISTORIES_PROGRAM");
+        let program = folder.join("dfnode");
+        fs::copy(built.unwrap_or_else(|| dfnode_path().into()), &program).unwrap();
+        open_to_all(&[folder, &program]);
         let nodes = (0..u16::try_from(NODES).unwrap()).map(|number| Node {
             proxy: (ip, FIRST_PROXY_PORT + number).into(),
             is_up: watch::Sender::new(false),
             log: logs.join(format!("node-{number}.log")),
             listen: (ip, FIRST_PEER_PORT + number).into(),
             folder: folder.join(format!("node-{number}")),
+            program: program.clone(),
             process: tokio::sync::Mutex::default(),
         });
         let cluster = Self {
             nodes: nodes.collect(),
             absences: Mutex::default(),
             clock,
+            hub: (ip, HUB_PORT).into(),
         };
         for node in &cluster.nodes {
             fs::create_dir_all(node.outputs()).unwrap();
-            fs::write(node.folder.join("empty.toml"), "").unwrap();
+            let config = node.folder.join("empty.toml");
+            fs::write(&config, "").unwrap();
+            open_to_all(&[&node.folder, &node.outputs(), &config]);
             node.start(&cluster.nodes).await;
         }
         for node in &cluster.nodes {
@@ -206,8 +220,7 @@ impl Node {
 
     /// `dfnode VERB` for this node, without the settings and proxies of whoever runs the tests.
     pub(crate) fn command(&self, verb: &str) -> Command {
-        let program = env::var_os("DFNODE_HISTORIES_PROGRAM");
-        let mut command = Command::new(program.unwrap_or_else(|| dfnode_path().into()));
+        let mut command = Command::new(&self.program);
         command
             .env_clear()
             .env("HOME", &self.folder)
@@ -234,6 +247,12 @@ impl Node {
             .args(["--open", "--status=off", "--drain-timeout=1s"])
             .args(["--proxy-rule=/files/", "--cache-size", CACHE_SIZE])
             .arg(format!("--proxy={}", self.proxy))
+            // The first releases ignore these variables, but would refuse the flags.
+            .env("DFNODE_CONTAINERD_ROOT", "off")
+            .env(
+                "DFNODE_HUB_UPSTREAM",
+                format!("http://{}:{HUB_PORT}", self.listen.ip()),
+            )
             .arg(format!("--max-age={}s", MAX_AGE.as_secs()))
             .envs(env::var("DFNODE_E2E_LOG").map(|level| ("DFNODE_LOG_LEVEL", level)))
             .stdout(log.try_clone().unwrap())
@@ -297,5 +316,11 @@ impl Node {
             let output = command.arg(self.listen.port().to_string()).output().await;
             assert!(output.as_ref().unwrap().status.success(), "{output:?}");
         }
+    }
+}
+
+fn open_to_all(paths: &[&Path]) {
+    for path in paths {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 }

@@ -9,22 +9,18 @@ use std::time::Duration;
 use futures::{Stream, stream};
 use http_body_util::StreamBody;
 use hyper::body::{Bytes, Frame, Incoming};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
-use crate::history::{Clock, Name};
-use crate::site::Site;
-use crate::story::{Outage, Setting};
+use super::history::Name;
+use super::site::Site;
+use super::story::Setting;
+use crate::listener::{Listener, Outage};
+use crate::timeline::Clock;
 
 /// A slow body comes in this many parts, with [`SLOW_GAP`] between them.
 const SLOW_PARTS: usize = 8;
 const SLOW_GAP: Duration = Duration::from_millis(200);
-const BIND_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A file's site and its address, shared by the server and the callers.
 pub(crate) struct Source {
@@ -37,7 +33,7 @@ pub(crate) struct Source {
 /// The listener of a [`Source`].
 pub(crate) struct Server {
     source: Arc<Source>,
-    listening: Option<JoinHandle<()>>,
+    listening: Option<Listener>,
     down_since: Duration,
 }
 
@@ -94,35 +90,14 @@ impl Server {
     /// Closes the port and all its connections.
     pub(crate) async fn close(&mut self) {
         if let Some(listening) = self.listening.take() {
-            listening.abort();
-            assert!(listening.await.unwrap_err().is_cancelled());
+            listening.close().await;
         }
     }
 
     async fn listen(&mut self) {
-        // A child process holds a copy of the closed listener between its fork and its exec.
-        let give_up = self.source.clock.now() + BIND_TIMEOUT;
-        let listener = loop {
-            match TcpListener::bind(self.source.addr).await {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                    assert!(self.source.clock.now() < give_up, "{error}");
-                    sleep(Duration::from_millis(10)).await;
-                }
-                bound => break bound.unwrap(),
-            }
-        };
         let source = Arc::clone(&self.source);
-        self.listening = Some(tokio::spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                let (stream, _) = listener.accept().await.unwrap();
-                stream.set_nodelay(true).unwrap();
-                let source = Arc::clone(&source);
-                let service = service_fn(move |request| respond(Arc::clone(&source), request));
-                let stream = TokioIo::new(stream);
-                connections.spawn(http1::Builder::new().serve_connection(stream, service));
-            }
-        }));
+        let respond = move |request| respond(Arc::clone(&source), request);
+        self.listening = Some(Listener::start(self.source.addr, respond).await);
     }
 }
 

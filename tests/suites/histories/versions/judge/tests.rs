@@ -1,7 +1,8 @@
 //! Hand-written histories. Each test shows a violation beside the nearest history that the rule allows.
 
 use super::*;
-use crate::history::Change;
+use crate::timeline::Absence;
+use crate::versions::history::Change;
 
 const OLD: Version = Version(0);
 const NEW: Version = Version(1);

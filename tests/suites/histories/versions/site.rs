@@ -14,8 +14,10 @@ use hyper::header::HeaderMap;
 use hyper::http::response::Builder;
 use ring::digest::{SHA256, digest};
 
-use crate::history::{Change, Clock, Got, History, Name, Reply, Says, Version};
-use crate::story::{Edit, Freshness, Outage, Setting, Validator};
+use super::history::{Change, Got, History, Name, Reply, Says, Version};
+use super::story::{Edit, Freshness, Setting, Validator};
+use crate::listener::{Outage, first_and_last};
+use crate::timeline::Clock;
 
 /// The URLs with content.
 const TARGETS: [Name; 2] = ["a", "b"];
@@ -366,11 +368,6 @@ fn state_freshness(head: Builder, freshness: Freshness) -> (Builder, Duration) {
     };
     let head = head.header("cache-control", directive);
     (head, Duration::from_secs(secs))
-}
-
-fn first_and_last(range: &str) -> Option<(usize, usize)> {
-    let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
-    Some((first.parse().ok()?, last.parse().unwrap_or(usize::MAX)))
 }
 
 fn http_date(unix_secs: u64) -> String {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dfnode_tracker::Rng;
 
-use crate::history::Way;
+use super::history::Way;
+use crate::listener::Outage;
 use crate::nodes::NODES;
 
 /// The size of a piece. A longer file takes several requests.
@@ -96,14 +97,6 @@ pub(crate) enum Edit {
     RollBack { keeps_date: bool },
     /// The redirect moves to the other target. With `as_twin`, that has new content under the present validators.
     Move { as_twin: bool },
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Outage {
-    /// Nothing listens, and running responses break.
-    Refuses,
-    Answers503,
-    HangsUp,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -1,10 +1,9 @@
 //! The record of one file: what its source answered, what its callers got, and which nodes were absent meanwhile.
-//!
-//! Every time is the duration since the start of the run, read from one monotonic clock.
 
-use std::fmt::Write as _;
 use std::ops::Range;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+use crate::timeline::{Absence, Outcome, list_events};
 
 /// The last segment of a URL. All URLs of a file are in one folder.
 pub(crate) type Name = &'static str;
@@ -12,32 +11,6 @@ pub(crate) type Name = &'static str;
 /// One content of a file. A rollback brings an earlier number back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Version(pub(crate) usize);
-
-/// The clock of a run.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Clock {
-    start: Instant,
-    pub(crate) wall_start: SystemTime,
-}
-
-impl Clock {
-    pub(crate) fn start() -> Self {
-        Self {
-            start: Instant::now(),
-            wall_start: SystemTime::now(),
-        }
-    }
-
-    pub(crate) fn now(self) -> Duration {
-        self.start.elapsed()
-    }
-
-    /// The source's calendar time, which never steps back.
-    pub(crate) fn unix_secs(self) -> u64 {
-        let now = self.wall_start + self.now();
-        now.duration_since(UNIX_EPOCH).unwrap().as_secs()
-    }
-}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
@@ -160,44 +133,9 @@ impl Got {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Done,
-    /// The caller left.
-    Cancelled,
-    Failed(String),
-    /// The download had no result when the test stopped waiting.
-    Hung,
-}
-
-/// A time in which a node could not take part as usual.
-#[derive(Debug, Clone)]
-pub(crate) struct Absence {
-    pub(crate) node: usize,
-    pub(crate) during: Range<Duration>,
-    pub(crate) cause: Cause,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// SIGSTOP.
-    Paused,
-    /// SIGTERM and a new start.
-    Restarted,
-    /// SIGKILL and a new start.
-    Killed,
-    /// It reached the source and its callers, but no peer.
-    CutOff,
-    /// It answered the test's heartbeat late, for example because the machine is busy.
-    Slow,
-    /// It did not list every other node as alive, or another node did not list it.
-    Suspected,
-}
-
 impl History {
     /// Lists the events up to `until` in the order of their beginnings, one per line.
     pub(crate) fn to_text(&self, until: Duration) -> String {
-        let first = self.downloads.iter().map(|download| download.came).min();
         let replies = self.replies.iter().map(|reply| {
             let Reply { url, detail, .. } = reply;
             (reply.asked..reply.ended, format!("source /{url} {detail}"))
@@ -210,24 +148,8 @@ impl History {
         let outages = outages.map(|during| (during.clone(), "OUTAGE".to_owned()));
         let downloads = self.downloads.iter();
         let downloads = downloads.map(|one| (one.came..one.ended, one.to_text()));
-        let absences = self
-            .absences
-            .iter()
-            .filter(|absence| Some(absence.during.end) >= first);
-        let absences = absences.map(|absence| {
-            let Absence { node, cause, .. } = absence;
-            (absence.during.clone(), format!("node {node} is {cause:?}"))
-        });
         let events = replies.chain(changes).chain(outages).chain(downloads);
-        let events = events.chain(absences);
-        let mut events: Vec<_> = events.filter(|(when, _)| when.start <= until).collect();
-        events.sort_by_key(|(when, _)| when.start);
-        let mut text = String::new();
-        for (when, what) in events {
-            let (start, end) = (when.start.as_secs_f64(), when.end.as_secs_f64());
-            writeln!(text, "{start:9.3} to {end:8.3}  {what}").unwrap();
-        }
-        text
+        list_events(events.collect(), &self.absences, until)
     }
 }
 

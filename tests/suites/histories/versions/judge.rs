@@ -17,22 +17,17 @@ mod tests;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::history::{
-    Absence, Cause, Download, Got, History, Name, Outcome, Reply, Says, Version, Way,
+use super::history::{Download, Got, History, Name, Reply, Says, Version, Way};
+use crate::timeline::{
+    CALLER_TIMEOUT, Cause, HANG_TIME, Outcome, TRANSIT, calm_time, delay, delays, length, overlap,
 };
 
-/// The time that messages may take over all their hops, while no node is absent.
-const TRANSIT: Duration = Duration::from_millis(500);
 /// The messages that an age travels in: from the reader to the coordinator, to its backup, and to the caller's node.
 const HOPS: u32 = 3;
 /// The time after its absence until a node counts as reachable for its peers.
 const REJOIN_TIME: Duration = Duration::from_secs(5);
 /// A node that stands still for this long may see its check of the source time out.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node that stands still for this long may lose its callers and its connections.
-const CALLER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A download that has no result after this much calm time hangs.
-const HANG_TIME: Duration = Duration::from_secs(30);
 /// A download to a file may give up after this many changes.
 const MAX_CHANGES: usize = 3;
 
@@ -76,7 +71,7 @@ pub(crate) type Verdict = Result<Allowed, Violation>;
 pub(crate) fn judge(history: &History) -> Vec<Verdict> {
     let judge = Judge {
         history,
-        delays: delays(history),
+        delays: delays(&history.absences),
     };
     let downloads = history.downloads.iter();
     downloads.map(|download| judge.verdict(download)).collect()
@@ -305,42 +300,4 @@ impl Judge<'_> {
         let at_least = length(&span).saturating_sub(HOPS * longest.unwrap_or_default());
         at_least.max(calm_time(&self.delays, span))
     }
-}
-
-/// Returns the times in which messages between nodes may have been held up, sorted and disjoint.
-pub(crate) fn delays(history: &History) -> Vec<Range<Duration>> {
-    let mut spans: Vec<_> = history.absences.iter().filter_map(delay).collect();
-    spans.sort_by_key(|span| span.start);
-    let mut merged: Vec<Range<Duration>> = Vec::new();
-    for span in spans {
-        match merged.last_mut() {
-            Some(last) if span.start <= last.end => last.end = last.end.max(span.end),
-            Some(_) | None => merged.push(span),
-        }
-    }
-    merged
-}
-
-/// The *calm* part of `span`, which lies outside `delays`. It is zero if `span` ends before it starts.
-pub(crate) fn calm_time(delays: &[Range<Duration>], span: Range<Duration>) -> Duration {
-    length(&span).saturating_sub(delays.iter().map(|delay| overlap(delay, &span)).sum())
-}
-
-/// The time in which `absence` may have held messages up.
-fn delay(absence: &Absence) -> Option<Range<Duration>> {
-    let Range { start, end } = absence.during;
-    match absence.cause {
-        Cause::Paused | Cause::Slow => Some(start..end),
-        // Retransmissions back off exponentially, so the last may come as late again.
-        Cause::CutOff => Some(start..end + length(&absence.during)),
-        Cause::Restarted | Cause::Killed | Cause::Suspected => None,
-    }
-}
-
-fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> Duration {
-    length(&(one.start.max(other.start)..one.end.min(other.end)))
-}
-
-const fn length(span: &Range<Duration>) -> Duration {
-    span.end.saturating_sub(span.start)
 }
