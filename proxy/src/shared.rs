@@ -117,7 +117,7 @@ impl ProxyContext {
             listen,
             upstream,
             allowlist: None,
-            given_to_pods: Recent::new(std::time::Duration::MAX),
+            given_to_pods: Recent::new(Duration::MAX),
             hosts: Hosts::new(&config.registries),
             distrust: Distrust::default(),
             probing: KeyedLocks::default(),
