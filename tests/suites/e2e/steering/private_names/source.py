@@ -44,14 +44,14 @@ class Handler(BaseHTTPRequestHandler):
                 data = json.dumps({"schemaVersion": 2, "mediaType": MANIFEST, "layers": layers}).encode()
         if data.startswith(b"broken") and self.command == "GET" and self.headers["Range"] != "bytes=0-0":
             return self.head(400, 0, {})
-        headers["ETag"] = '"%s"' % keep(data).removeprefix("sha256:")
+        headers["ETag"] = '"{}"'.format(keep(data).removeprefix("sha256:"))
         if path.startswith("/v2/"):
             headers["Docker-Content-Digest"] = keep(data)
         part, wanted = data, re.fullmatch(r"bytes=(\d+)-(\d*)", self.headers.get("Range", ""))
         if wanted:
             first = int(wanted[1])
             part = data[first:int(wanted[2] or len(data)) + 1]
-            headers["Content-Range"] = "bytes %d-%d/%d" % (first, first + len(part) - 1, len(data))
+            headers["Content-Range"] = f"bytes {first}-{first + len(part) - 1}/{len(data)}"
         self.head(206 if wanted else 200, len(part), headers)
         if self.command == "HEAD":
             return
