@@ -17,7 +17,7 @@ use crate::get::{GetError, GetRequest};
 /// Why a caller leaves the common task of a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Separation {
-    /// Its authority sent other samples, or none.
+    /// Its authority sent no samples.
     Unproved,
     /// The download did not match the digest, was abandoned, or failed otherwise.
     Failed,
@@ -91,6 +91,11 @@ impl Access {
                 return self
                     .outputs
                     .push_back(Output::KeepAuthority(task, authority));
+            }
+            Answer::Other if !is_right => {
+                // Only the digest tells which of the two authorities is wrong.
+                applicant.disproved = applicant.asked;
+                return;
             }
             Answer::Other | Answer::Newer | Answer::Varies => (GetError::Unproved, is_right),
             Answer::Failed(failure) => {

@@ -123,6 +123,8 @@ pub struct Applicant {
     is_refused: bool,
     /// Whether a read with this caller's request has failed.
     has_failed: bool,
+    /// The version from which the samples of this caller's authority differ.
+    disproved: Option<VersionId>,
 }
 
 impl Applicant {
@@ -136,6 +138,7 @@ impl Applicant {
             asked: None,
             is_refused: false,
             has_failed: false,
+            disproved: None,
         }
     }
 }
@@ -273,6 +276,9 @@ impl Access {
                     continue;
                 }
                 Output::Decided(caller, Decision::Granted(meta.version))
+            } else if has_matched && applicant.disproved == Some(meta.version) {
+                let why = Dismissal::Failed(GetError::Unproved);
+                Output::Decided(caller, Decision::Dismissed(why))
             } else if applicant.asked == Some(meta.version) {
                 continue;
             } else if request.content.is_some() {

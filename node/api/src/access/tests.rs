@@ -316,7 +316,7 @@ fn a_guest_needs_the_digest_and_a_proof() {
         (true, REFUSED, Is::Failed, Is::Proving),
         (true, DOWN, Is::Moved, Is::Proving),
         (false, Answer::Same, Is::Waiting, Is::Waiting),
-        (false, Answer::Other, Is::Moved, Is::Proving),
+        (false, Answer::Other, Is::Waiting, Is::Proving),
         (false, REFUSED, Is::Moved, Is::Proving),
         (false, DOWN, Is::Moved, Is::Proving),
     ] {
