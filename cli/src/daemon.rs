@@ -1,10 +1,10 @@
 //! The parts of a daemon beside its node: the proxy and the steering.
 
 use anyhow::{Context as _, anyhow};
+use dfnode_cluster::{Saved, Steering, check_card};
 use dfnode_node::Handle;
 use dfnode_node::metrics::{Metric, Metrics};
 use dfnode_proxy::Proxy;
-use dfnode_steering::{Saved, Steering, check_card};
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
@@ -24,7 +24,7 @@ pub(crate) struct Services {
 #[derive(Debug)]
 pub(crate) struct ServicesConfig {
     proxy: Option<dfnode_proxy::Config>,
-    steering: dfnode_steering::Config,
+    steering: dfnode_cluster::Config,
 }
 
 impl ServicesConfig {
@@ -43,7 +43,7 @@ impl ServicesConfig {
             .values
             .proxy
             .take_if(|proxy| *proxy == StatusAddr::Off);
-        let steering = dfnode_steering::Config {
+        let steering = dfnode_cluster::Config {
             admins: values.admins(),
             name: values.host_name.clone().unwrap_or_else(system_name),
             labels: values

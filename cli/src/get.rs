@@ -24,7 +24,7 @@ mod sums_place;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dfnode_folders::destination::Destination;
+use dfnode_content::destination::Destination;
 use dfnode_source::share::Address;
 use tokio::sync::Mutex;
 use tokio::time::timeout;

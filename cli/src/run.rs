@@ -6,6 +6,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_cluster::Saved;
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::Role;
@@ -13,7 +14,6 @@ use dfnode_node::transport::BindError;
 use dfnode_node::trusted_path::writable_key;
 use dfnode_node::{Config, Handle, Node, StartError, StartOptions};
 use dfnode_proxy::Proxy;
-use dfnode_steering::Saved;
 use tokio::signal::unix::Signal;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};

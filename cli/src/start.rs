@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
+use dfnode_cluster::StatusTls;
 use dfnode_gossip::Zone;
 use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_node::control::{ListenError, SOCKET_NAME};
@@ -16,7 +17,6 @@ use dfnode_node::parent::ParentConfig;
 use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
 use dfnode_node::{Config, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
-use dfnode_steering::StatusTls;
 use rustix::io::Errno;
 
 use crate::args::NodeArgs;
@@ -101,7 +101,7 @@ pub(crate) fn status_tls(values: &NodeArgs) -> Result<Option<StatusTls>, Failure
         (None, Some(_)) => Err(Failure::usage("--status-key needs --status-cert")),
         (Some(certificate), key) => {
             let loaded =
-                dfnode_steering::status_tls(certificate, key.as_ref().unwrap_or(certificate));
+                dfnode_cluster::status_tls(certificate, key.as_ref().unwrap_or(certificate));
             loaded.map(Some).map_err(Failure::usage)
         }
     }

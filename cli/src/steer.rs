@@ -10,15 +10,15 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::anyhow;
+use dfnode_cluster::commands::blocks::{AddBlock, ListBlocks, RemoveBlock};
+use dfnode_cluster::commands::host::{ListHosts, ReadAudit};
+use dfnode_cluster::commands::{Command, WithKey, Written};
+use dfnode_cluster::jobs::CancelJob;
+use dfnode_cluster::shares::Unshare;
+use dfnode_cluster::{Error, SecretKey};
 use dfnode_node::control::Client;
 use dfnode_node::ops::{OpError, OpErrorKind};
 use dfnode_node::trusted_path;
-use dfnode_steering::commands::blocks::{AddBlock, ListBlocks, RemoveBlock};
-use dfnode_steering::commands::host::{ListHosts, ReadAudit};
-use dfnode_steering::commands::{Command, WithKey, Written};
-use dfnode_steering::jobs::CancelJob;
-use dfnode_steering::shares::Unshare;
-use dfnode_steering::{Error, SecretKey};
 
 use crate::args::{DataDirArgs, KeyArg, SteerArgs, SteerCommand};
 use crate::data_dir::DataDir;

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_steering::commands::view::{ExplainDownload, FindContent, FindHosts, ShowCluster};
+use dfnode_cluster::commands::view::{ExplainDownload, FindContent, FindHosts, ShowCluster};
 use dfnode_view::content::MAX_ROWS;
 use dfnode_view::hosts::Host;
 use dfnode_view::replies::{Asked, ContentList};

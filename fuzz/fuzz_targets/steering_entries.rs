@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| dfnode_steering::fuzzing::entries(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| dfnode_cluster::fuzzing::entries(bytes));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| dfnode_steering::fuzzing::lists(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| dfnode_cluster::fuzzing::lists(bytes));

@@ -6,13 +6,13 @@ use std::num::NonZeroU8;
 use std::path::PathBuf;
 
 use clap::Args;
+use dfnode_cluster::{Label, PublicKey};
 use dfnode_node::OutagePulls;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
 use dfnode_node::parent::ParentUrl;
 use dfnode_node::source::NodeKey;
 use dfnode_proxy::{HostPattern, HubUrl, Rule, StoreUrl};
-use dfnode_steering::{Label, PublicKey};
 use serde::{Deserialize, Serialize};
 use url::Url;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use dfnode_cluster::PublicKey;
 use dfnode_node::{Config, OutagePulls, Settings};
 use dfnode_proxy::Tools;
-use dfnode_steering::PublicKey;
 
 use super::NodeArgs;
 use super::folder::FolderOrOff;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use dfnode_cluster::shares::MAX_REPLICAS;
 use dfnode_source::share::Name;
-use dfnode_steering::shares::MAX_REPLICAS;
 
 use super::SteerArgs;
 use crate::value_parsers::Span;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use dfnode_cluster::Label;
 use dfnode_source::share::Name;
-use dfnode_steering::Label;
 use glob::Pattern;
 
 use super::{DataDirArgs, NetrcArgs, ShareArgs, StoreArgs};

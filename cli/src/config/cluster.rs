@@ -1,6 +1,6 @@
 //! The settings that operators make for the whole cluster. They apply where a host sets nothing itself.
 
-use dfnode_steering::commands::settings::ClusterSettings;
+use dfnode_cluster::commands::settings::ClusterSettings;
 use toml::{Table, Value};
 
 use super::{Origin, Settings, keys, overlay, table_of};
@@ -98,7 +98,7 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_steering::commands::settings::SettingView;
+    use dfnode_cluster::commands::settings::SettingView;
 
     use super::*;
     use crate::config::tests::loaded;

@@ -10,11 +10,11 @@ use std::time::Duration;
 use std::{env, process};
 
 use anyhow::{Context as _, anyhow};
+use dfnode_cluster::Role;
+use dfnode_cluster::commands::access::GrantRole;
 use dfnode_node::cluster_key::{KEY_VARIABLE, Token};
 use dfnode_node::control::Client;
 use dfnode_node::get::{GetEvent, GetRequest, GetSummary, Status};
-use dfnode_steering::Role;
-use dfnode_steering::commands::access::GrantRole;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::num::NonZeroU8;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
-use dfnode_folders::Selection;
+use dfnode_content::Selection;
 use dfnode_node::limits::ByteSize;
 
 use super::command_line::{CommandLine, assignment};

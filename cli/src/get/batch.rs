@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use dfnode_folders::destination::Destination;
-use dfnode_folders::{Selection, stamp};
+use dfnode_content::destination::Destination;
+use dfnode_content::{Selection, stamp};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_source::is_web;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use dfnode_folders::stamp;
+use dfnode_content::stamp;
 use dfnode_source::Entry;
 use dfnode_tracker::{TaskId, VersionId};
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_content::helper::Helper;
+use dfnode_content::local;
 use dfnode_credentials::{Environment, Login, Options};
-use dfnode_folders::helper::Helper;
-use dfnode_folders::local;
 use dfnode_node::get::{Auth, Fetch, GetError, Role};
 use dfnode_source::hubs::{Place, is_hash};
 use dfnode_source::share::is_share;

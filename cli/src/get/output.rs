@@ -18,8 +18,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dfnode_folders::destination::{Destination, HeldPath, real};
-use dfnode_folders::share::Unpacker;
+use dfnode_content::destination::{Destination, HeldPath, real};
+use dfnode_content::share::Unpacker;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
 
 use tokio_util::sync::CancellationToken;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
-use dfnode_folders::destination::Destination;
-use dfnode_folders::hub_cache::Snapshot;
-use dfnode_folders::{Files, Selection, Walk, local};
+use dfnode_content::destination::Destination;
+use dfnode_content::hub_cache::Snapshot;
+use dfnode_content::{Files, Selection, Walk, local};
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_node::ops::{Entry, ListFolder, Page};
 use dfnode_source::hubs::Place;
@@ -50,7 +50,7 @@ pub(super) struct Plan {
 
 /// Whether `url` is downloaded as a folder.
 pub(super) fn is_folder(args: &GetArgs, url: &Url) -> bool {
-    args.folder.recursive || dfnode_folders::is_folder(url)
+    args.folder.recursive || dfnode_content::is_folder(url)
 }
 
 /// Lists the folders among `urls`.

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_folders::destination::{Destination, HeldPath};
-use dfnode_folders::stamp;
+use dfnode_content::destination::{Destination, HeldPath};
+use dfnode_content::stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError, RemoteDownload};

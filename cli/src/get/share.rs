@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
-use dfnode_folders::destination::Destination;
-use dfnode_folders::share::List;
+use dfnode_cluster::shares::{FindShare, ShareVersion};
+use dfnode_content::destination::Destination;
+use dfnode_content::share::List;
 use dfnode_node::get::Fetch;
 use dfnode_source::share::{Address, Name, Target, is_share};
-use dfnode_steering::shares::{FindShare, ShareVersion};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
 

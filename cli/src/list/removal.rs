@@ -1,9 +1,9 @@
 //! The requests and the output of `dfnode rm`.
 
+use dfnode_cluster::commands::removal::RemoveFile;
 use dfnode_node::control::Client;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_node::ops::{ClusterRemoval, HostReply, OpErrorKind, RemoveEverywhere, Removed};
-use dfnode_steering::commands::removal::RemoveFile;
 use dfnode_tracker::TaskId;
 use serde_json::{Value, json};
 

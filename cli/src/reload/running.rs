@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use dfnode_cluster::commands::settings::ClusterSettings;
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::get::Role;
 use dfnode_node::ops::Principal;
 use dfnode_node::{Handle, text};
-use dfnode_steering::commands::settings::ClusterSettings;
 use serde::{Deserialize, Serialize};
 use toml::Table;
 use tracing::{error, info, warn};

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use dfnode_base::{ambient, private_file};
-use dfnode_steering::commands::access::{Adopt, GrantRole, ListRoles, Resigned, RevokeRole};
-use dfnode_steering::{Role, SecretKey, Signer as _};
+use dfnode_cluster::commands::access::{Adopt, GrantRole, ListRoles, Resigned, RevokeRole};
+use dfnode_cluster::{Role, SecretKey, Signer as _};
 
 use super::{Steer, read_key, table_or, time};
 use crate::args::{AccessCommand, GrantedRole};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use dfnode_base::locality::is_name_of_host;
-use dfnode_folders::is_folder;
+use dfnode_cluster::jobs::{CancelJob, Has, ListJobs, Prepared, ShowJob, StartJob, shown_name};
+use dfnode_cluster::logins;
+use dfnode_content::is_folder;
 use dfnode_proxy::image::{ImageName, RegistryLogin};
-use dfnode_steering::jobs::{CancelJob, Has, ListJobs, Prepared, ShowJob, StartJob, shown_name};
-use dfnode_steering::logins;
 
 use super::{Steer, progress, table_or, time, warn_of_old_hosts};
 use crate::args::{JobArgs, JobsArgs, SteerArgs};

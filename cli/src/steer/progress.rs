@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_steering::jobs::{HostProgress, JobState, JobView, ShowJob};
+use dfnode_cluster::jobs::{HostProgress, JobState, JobView, ShowJob};
 use tokio::time::{Instant, sleep};
 
 use super::{Steer, table_or};

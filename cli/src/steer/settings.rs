@@ -1,7 +1,7 @@
 //! `dfnode config set`, `unset` and `list`, and the cluster's settings for `config print`.
 
-use dfnode_steering::commands::WithKey;
-use dfnode_steering::commands::settings::{
+use dfnode_cluster::commands::WithKey;
+use dfnode_cluster::commands::settings::{
     ClusterSettings, ListSettings, SetSetting, UnsetSetting, for_zone,
 };
 

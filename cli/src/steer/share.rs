@@ -9,13 +9,13 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use dfnode_base::ambient::random_bytes;
 use dfnode_base::descriptor::is_on_fuse;
-use dfnode_folders::share::{List, Part, Source, Tree, open_file};
-use dfnode_node::control::Client;
-use dfnode_source::share::{Address, Key};
-use dfnode_steering::jobs::JobState;
-use dfnode_steering::shares::{
+use dfnode_cluster::jobs::JobState;
+use dfnode_cluster::shares::{
     FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareView, SharedPart,
 };
+use dfnode_content::share::{List, Part, Source, Tree, open_file};
+use dfnode_node::control::Client;
+use dfnode_source::share::{Address, Key};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{Steer, progress, table_or, time};

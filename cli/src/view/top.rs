@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
-use dfnode_steering::commands::view::{ExplainDownload, ShowCluster};
+use dfnode_cluster::commands::view::{ExplainDownload, ShowCluster};
 use dfnode_view::downloads::State;
 use dfnode_view::traffic::Traffic;
 use rustix::termios::tcgetwinsize;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_folders::Selection;
-use dfnode_folders::destination::Destination;
-use dfnode_folders::share::{File, List, MAX_LIST_BYTES, Target};
+use dfnode_content::Selection;
+use dfnode_content::destination::Destination;
+use dfnode_content::share::{File, List, MAX_LIST_BYTES, Target};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::share::Address;

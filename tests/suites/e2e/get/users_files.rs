@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{lchown, symlink};
 
-use dfnode_folders::hub_cache::Snapshot;
+use dfnode_content::hub_cache::Snapshot;
 use dfnode_source::hubs::Place;
 use dfnode_tests::lab::share_turn;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-use dfnode_folders::share::List;
+use dfnode_content::share::List;
 use dfnode_node::hooks::block_rule;
 use dfnode_proxy::image::{ImageName, listed_parts};
 use dfnode_record::{Draft, Hint, Page, PublicKey, Pull, Record, SecretKey, Signer as _};

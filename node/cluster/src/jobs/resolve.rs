@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_folders::{Selection, Walk, is_folder};
+use dfnode_content::{Selection, Walk, is_folder};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::hooks::plain;

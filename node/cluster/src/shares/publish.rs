@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_folders::share::MAX_PARTS;
+use dfnode_content::share::MAX_PARTS;
 use dfnode_node::hooks::{ReplicaName, plain};
 use dfnode_record::{Draft, Entry, Record, Role, Signer as _, shares_of};
 use dfnode_source::share::{Address, Name};
