@@ -13,7 +13,7 @@ use crate::bypass::Bypass;
 use crate::origin::Origin;
 use crate::registry::path::{self, ContentPath};
 use crate::serve::outage::{HasAlternative, IsPull};
-use crate::serve::{blob, file, lookup, manifest, relay, test_image, token};
+use crate::serve::{blob, checked_blob, file, lookup, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
 use crate::tools::packages;
 use crate::upstream::head;
@@ -124,7 +124,16 @@ async fn route(
     if let Some(link) = link.filter(|_| may_need_http2) {
         request.extensions_mut().insert(link);
     }
-    relay::relay(shared, origin, request, why).await
+    // With `OtherTarget`, the path may not be what the server answers for.
+    let is_download = request.method() == Method::GET && why != Bypass::OtherTarget;
+    let blob =
+        ContentPath::of(request.uri().path()).filter(|path| is_download && !path.is_manifest);
+    let digest = blob.map(|path| path.reference.to_owned());
+    let answer = relay::relay(shared, origin, request, why).await;
+    match digest {
+        Some(digest) => checked_blob::response(answer, &digest, || ()),
+        None => answer,
+    }
 }
 
 /// Serves a GET from the node, or says why it must be relayed.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dfnode_node::get::{Fetch, SourcePolicy};
+use dfnode_node::get::{ContentName, Fetch, SourcePolicy};
 use dfnode_source::held;
 use dfnode_source::hubs::{FileHasher, Mismatch};
 use dfnode_tracker::{Extent, MAX_SMALL_FILE_BYTES};
@@ -60,6 +60,7 @@ pub(super) async fn response(
         }
         return answer;
     }
+    let content = pinned.content.as_ref().map(ContentName::version);
     let (parts, body) = answer.into_parts();
     let mut checked = Checked {
         shared: Arc::clone(shared),
@@ -86,9 +87,11 @@ pub(super) async fn response(
         Ok::<_, BodyError>(checked.next().await?.map(|bytes| (bytes, checked)))
     });
     let shared = Arc::clone(shared);
-    let rest = rest.inspect_err(move |_| {
+    let rest = rest.inspect_err(move |error| {
         if is_in_git {
             shared.hubs.broken_off.insert(key, ());
+        } else if let Some(version) = content.filter(|_| error.is::<Mismatch>()) {
+            shared.spoilt.insert(version, ());
         }
     });
     let frames = stream::iter(front).map(Ok).chain(rest).map_ok(Frame::data);

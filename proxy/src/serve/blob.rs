@@ -26,7 +26,7 @@ use crate::serve::download::{Whole, open, part, set, url_of};
 use crate::serve::failover::Validator;
 use crate::serve::question::DIGEST;
 use crate::serve::range::RequestedRange;
-use crate::serve::{multipart, redirect};
+use crate::serve::{checked_blob, multipart, redirect};
 use crate::shared::ProxyContext;
 use crate::upstream::{copy, head};
 
@@ -148,10 +148,13 @@ impl Blob {
         let (request, get) = (head(&self.request), self.get.clone());
         let answer = part(shared, &self.origin, request, get, started, wanted, whole);
         let answer = answer.await.ok_or(Bypass::NodeFailed)?;
-        if self.get.content.is_some() || wanted != RequestedRange::All {
+        if self.get.content.is_some() {
             return Ok(answer);
         }
-        Ok(answer.map(|body| shared.corrupt_blobs.check(body, digest.clone(), length)))
+        let (corrupt, name) = (shared.corrupt_blobs.clone(), digest.clone());
+        Ok(checked_blob::response(answer, digest, move || {
+            corrupt.add(name.clone())
+        }))
     }
 
     /// Reads a range from the registry alone.

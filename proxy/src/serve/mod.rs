@@ -3,6 +3,7 @@
 pub(crate) mod anonymous;
 pub(crate) mod authorize;
 pub(crate) mod blob;
+pub(crate) mod checked_blob;
 pub(crate) mod download;
 pub(crate) mod expect;
 pub(crate) mod failover;

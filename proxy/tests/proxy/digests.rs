@@ -128,3 +128,26 @@ async fn a_hubs_wrong_file_cannot_be_resumed() {
     let resumed = collect(request().header("range", "bytes=1999000-")).await;
     assert_eq!(resumed.unwrap().status, 502);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relayed_blob_is_checked_too() {
+    let (world, (real, altered)) = (World::start(1).await, real_and_altered(LENGTH));
+    let (honest, lying) = (
+        world.registry(Kind::default()).await,
+        world.registry(Kind::default()).await,
+    );
+    let (host, digest) = (world.host(0), honest.put("a", &real));
+    assert!(host.get(&honest.blob_url("a", &digest)).await.body == real);
+    let longer = [&real[..], b"more"].concat().into();
+    // The proxy relays a request with a condition, and one for another length than the node has.
+    for (name, wrong, header) in [
+        ("longer", longer, "accept"),
+        ("shorter", real.slice(..LENGTH - 1), "accept"),
+        ("altered", altered, "if-none-match"),
+    ] {
+        lying.put_as(name, &digest, &wrong);
+        let request = host.client().get(lying.blob_url(name, &digest));
+        let got = collect(request.header(header, "x/y")).await;
+        assert!(got.is_err(), "{name}: {:?}", got.map(|got| got.status));
+    }
+}
