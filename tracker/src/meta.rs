@@ -179,6 +179,14 @@ impl Meta {
         self.digest.as_ref().is_some_and(is_it)
     }
 
+    /// Whether both describe the same bytes. A version that a digest names keeps its id if the source changes the length.
+    #[doc(hidden)]
+    pub fn is_same_version(&self, other: &Self) -> bool {
+        let lengths = self.layout.length().zip(other.layout.length());
+        let contradicts = self.digest.is_some() && lengths.is_some_and(|(a, b)| a != b);
+        self.version == other.version && !contradicts
+    }
+
     /// Whether this version's validators belong to the URL that gave `head`. A version with a digest belongs to none.
     pub fn is_from_url_of(&self, head: &SourceHead) -> bool {
         let there = SourceHead {

@@ -107,7 +107,9 @@ impl Inner {
 
     /// Finds or creates the entry for a version. The flag is `true` if the entry is new and needs [`Self::open`].
     pub(super) fn enter(&self, task: TaskId, meta: &Meta, about: About) -> (Arc<Entry>, bool) {
-        if let Some(entry) = self.version(task, meta.version) {
+        if let Some(entry) = self.version(task, meta.version)
+            && entry.meta().is_same_version(meta)
+        {
             entry.refresh(meta, about);
             self.catalog().charge(task, entry.needed_bytes());
             self.committer.touch(&entry, 0);

@@ -238,3 +238,24 @@ async fn a_callers_wrong_digest_fails_only_that_caller() {
     ));
     assert!(collect(right).await.unwrap().bytes == scene.real);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_can_correct_its_length() {
+    join_all([LENGTH - 7, LENGTH + 7, 2 * LENGTH].map(async |length| {
+        let (scene, mut wrong) = (Scene::start().await, real());
+        wrong.resize(length, 0);
+        let resource = withheld(&wrong, &CancellationToken::new());
+        let (origin, abandoned) = scene.begin_elsewhere(resource).await;
+        drop(abandoned);
+        eventually("the caller has left", async || {
+            scene.cluster.node(0).status().await.downloads == 0
+        })
+        .await;
+        origin.put("/blob", Resource::file(&scene.real));
+        for node in [1, 0, 2] {
+            let download = scene.begin(node, origin.url("/blob")).await;
+            assert!(collect(download).await.unwrap().bytes == scene.real);
+        }
+    }))
+    .await;
+}

@@ -39,7 +39,7 @@ impl Leases {
         let (Some(ours), Some(theirs)) = (&self.meta, &copy.meta) else {
             return self.meta.is_none();
         };
-        if ours.version != theirs.version {
+        if !ours.is_same_version(theirs) {
             let known = self.knowledge.newest().map(|known| known.earliest);
             return Some(validated_at(now, copy.validated_ms)) > known;
         }
@@ -107,7 +107,7 @@ impl Leases {
             self.out.extend(out);
             return;
         };
-        if ours.version != theirs.version || ours.single {
+        if !ours.is_same_version(theirs) || ours.single {
             return;
         }
         for (holder, lease, read_to) in copy.leases {

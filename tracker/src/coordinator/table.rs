@@ -248,7 +248,8 @@ impl Table {
         }
         let ours = self.leases.meta.as_ref();
         let unknown = ours.is_none();
-        let same = ours.is_some() && version == ours.map(|meta| meta.version);
+        let both = ours.zip(register.meta.as_ref());
+        let same = both.is_some_and(|(ours, theirs)| ours.is_same_version(theirs));
         let blocks = ours.and_then(|meta| meta.layout.blocks());
         let of_ours = |holds: &Holds| {
             let unpacked = same.then(|| holds.unpack(blocks)).flatten();

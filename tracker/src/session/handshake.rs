@@ -151,7 +151,11 @@ impl Session {
             .entry(from)
             .or_insert_with(|| Neighbour::new(cx, &from));
         let greeted = known.state != HandshakeState::Dialling;
-        let theirs = hello.meta.as_ref().map(|meta| meta.version);
+        // The id says nothing if it is this node's with another length.
+        let both = self.meta.as_ref().zip(hello.meta.as_ref());
+        let is_void = both.is_some_and(|(a, b)| a.version == b.version && !a.is_same_version(b));
+        let theirs = hello.meta.as_ref().filter(|_| !is_void);
+        let theirs = theirs.map(|meta| meta.version);
         let changed = std::mem::replace(&mut known.version, theirs) != theirs;
         let old = std::mem::take(&mut known.have);
         let version = self.meta.as_ref().map(|meta| meta.version);

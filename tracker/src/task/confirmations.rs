@@ -163,7 +163,7 @@ impl Task {
 
     /// Handles the version in a `Welcome`. A node without callers keeps the version that it has.
     pub(super) fn consider(&mut self, cx: &mut Context<'_>, meta: Meta) {
-        let is_ours = self.version() == Some(meta.version);
+        let is_ours = self.has_version(&meta);
         let is_named = self.is_named();
         let Some(inquiry) = self.inquiry.as_mut().filter(|_| !is_named) else {
             // Another authority's version may be unfinished or wrong, so it does not replace a complete one.

@@ -232,7 +232,7 @@ impl Task {
 
     fn take_lease(&mut self, cx: &mut Context<'_>, from: PeerId, lease: &Lease) {
         let is_of_other_version = match &lease.extent {
-            Extent::Blocks { meta, .. } => Some(meta.version) != self.version(),
+            Extent::Blocks { meta, .. } => !self.has_version(meta),
             Extent::Probe | Extent::Validate { .. } => false,
         };
         if !self.may_read() || is_of_other_version || self.reads.len() >= MAX_READS {

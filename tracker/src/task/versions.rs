@@ -20,6 +20,11 @@ impl Task {
         self.session.meta.as_ref().map(|meta| meta.version)
     }
 
+    pub(super) fn has_version(&self, meta: &Meta) -> bool {
+        let own = self.session.meta.as_ref();
+        own.is_some_and(|own| own.is_same_version(meta))
+    }
+
     /// Whether the version comes from a single response.
     pub(super) fn is_single(&self) -> bool {
         self.session.meta.as_ref().is_some_and(|meta| meta.single)
@@ -85,7 +90,7 @@ impl Task {
     }
 
     pub(super) fn adopt_meta(&mut self, cx: &mut Context<'_>, meta: Meta) {
-        if self.version().is_some_and(|old| old != meta.version) {
+        if self.version().is_some() && !self.has_version(&meta) {
             // A slow host may lose each version before its first block arrives.
             let begun = self.current || !self.session.have.is_empty();
             self.restarts += u32::from(begun && self.wish.is_some());
@@ -99,7 +104,7 @@ impl Task {
                 .filter(|(_, read)| {
                     read.meta
                         .as_ref()
-                        .is_some_and(|read| read.version != meta.version)
+                        .is_some_and(|read| !read.is_same_version(&meta))
                 })
                 .map(|(id, _)| *id)
                 .collect();

@@ -49,7 +49,7 @@ impl Tasks {
         let entry = self.entry(task);
         let is_longer_known = match &entry.meta {
             Some(known) if *known == meta => return News::Known,
-            Some(known) if known.version == meta.version => true,
+            Some(known) if known.is_same_version(&meta) => true,
             Some(_) => {
                 entry.restart();
                 machines.access.restart(task);
@@ -151,7 +151,7 @@ impl Tasks {
         if entry
             .meta
             .as_ref()
-            .is_none_or(|current| current.version != meta.version)
+            .is_none_or(|current| !current.is_same_version(meta))
         {
             return;
         }
