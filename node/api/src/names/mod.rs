@@ -11,7 +11,7 @@ use std::fmt;
 
 use dfnode_source::share::is_share;
 
-pub use self::task_url::{Privacy, TaskUrl, url_for_replicas};
+pub use self::task_url::{Privacy, TaskUrl, presume_private, url_for_replicas};
 use crate::get::{Fetch, SourcePolicy, TaskView};
 use crate::principal::Principal;
 

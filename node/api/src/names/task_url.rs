@@ -91,7 +91,8 @@ impl TaskUrl {
     pub fn note_request(&mut self, request: &Fetch, uid: Option<u32>) -> bool {
         if self.url.is_none() {
             self.url = Some(redacted(request.url.clone()));
-            if request.content.is_some() && !is_share(&request.url) {
+            let is_marked = uid.is_none() && request.url.fragment().is_some();
+            if (request.content.is_some() || is_marked) && !is_share(&request.url) {
                 self.privacy = Privacy::Private(Vec::new());
             }
         }
@@ -174,6 +175,13 @@ pub fn url_for_replicas(url: &str, stored: &TaskSummary) -> String {
         return format!("{url}#{PUBLIC}");
     }
     url.to_owned()
+}
+
+/// Marks the URL of a replica of content whose digest this host does not know, unless it is marked as public.
+pub fn presume_private(url: &mut Url) {
+    if url.fragment() != Some(PUBLIC) {
+        url.set_fragment(Some(PRIVATE));
+    }
 }
 
 /// Drops the user info and the query, which may hold credentials, and the fragment.

@@ -91,3 +91,17 @@ fn debug_output_lacks_the_name() {
     let name = Confidential::new("secret", Audience::OPERATORS);
     assert!(!format!("{name:?}").contains("secret"));
 }
+
+#[test]
+fn a_replica_without_its_digest_has_a_private_url() {
+    for (mark, stored) in [("", "#private"), ("#public", "#public")] {
+        let mut replica = Fetch::new(format!("{SECRET_WITHOUT_LOGIN}{mark}").parse().unwrap());
+        presume_private(&mut replica.url);
+        let mut url = TaskUrl::default();
+        url.note_request(&replica, None);
+        assert_eq!(
+            url.for_store(),
+            Some(format!("{SECRET_WITHOUT_LOGIN}{stored}"))
+        );
+    }
+}

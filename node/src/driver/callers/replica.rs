@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::access::CallerId;
 use dfnode_api::get::{ContentName, Fetch, GetError, SourcePolicy};
+use dfnode_api::names::presume_private;
 use dfnode_gossip::Now;
 use dfnode_source::share::is_share;
 use dfnode_store::Store;
@@ -35,6 +36,9 @@ impl Callers {
         request.source = SourcePolicy::Never;
         let named = |digest| ContentName::new(digest, &replica.url);
         request.content = replica.digest().map(named);
+        if replica.task() == TaskId::of_authority(replica.version) {
+            presume_private(&mut request.url);
+        }
         if let Err(blocked) = self.context.policy.check_request(&request) {
             return drop(reply.send(Err(blocked.into())));
         }

@@ -80,10 +80,15 @@ impl Callers {
     /// Tells the callers of a task what its source does.
     pub(in crate::driver) fn publish_notice(&self, notice: &Notice) {
         let (Notice::Sending(task) | Notice::Failed(task, _)) = notice;
+        let mut names = self.callers_of(*task).map(|(_, it)| &it.request.content);
+        let first = names.next();
+        let has_one_source = names.all(|name| Some(name) == first);
         for (_, caller) in self.callers_of(*task) {
             let (wait, url) = (&caller.wait_reason, &caller.request.url);
             match notice {
                 Notice::Sending(_) => wait.reset_source(),
+                // The failure may be that of another caller's source, and may name it.
+                Notice::Failed(..) if !has_one_source => {}
                 Notice::Failed(_, failure) => wait.note_failure(url, failure, MAX_FAILURES),
             }
         }
