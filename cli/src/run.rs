@@ -103,6 +103,7 @@ async fn start_serving(
     options.policy = Some(saved.policy());
     // `serve_reloads` adds the last operation, and lets the node answer.
     options.answers_later = true;
+    options.awaits_card = true;
     let node = start(config, options, settings, is_restart).await?;
     dfnode_proxy::answer_without_proxy(&node.handle());
     if let Some(key) = named_key {

@@ -79,6 +79,9 @@ pub struct StartOptions {
     /// Whether commands, HTTP requests and members' requests wait for [`crate::hooks::Hooks::start_answering`].
     #[doc(hidden)]
     pub answers_later: bool,
+    /// Whether the node joins only once it has its card. Members take a node without one for an older release.
+    #[doc(hidden)]
+    pub awaits_card: bool,
 }
 
 impl StartOptions {
@@ -93,6 +96,7 @@ impl StartOptions {
             status_tls: None,
             policy: None,
             answers_later: false,
+            awaits_card: false,
         }
     }
 }
@@ -225,7 +229,7 @@ impl Node {
             store: Arc::downgrade(&store),
         };
         let (gossip, tracker) = resources.machines(&config, now);
-        let joining = Joining::new(now, &config);
+        let joining = Joining::new(now, &config, options.awaits_card);
         let discovery = start_discovery(&config, &joining, &resources.transport);
         let transport = resources.transport;
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());

@@ -184,7 +184,7 @@ impl Driver {
             command = inputs.commands.recv() => command.map(Input::Command),
             arrival = inputs.incoming.recv() => arrival.map(Input::Arrival),
             report = self.reports.recv() => report.map(Input::Report),
-            search = inputs.discovery.next() => Some(Input::Search(search)),
+            search = inputs.discovery.next(), if self.mesh.may_join() => Some(Input::Search(search)),
             Some(event) = inputs.stored.recv() => Some(Input::Store(event)),
         }
     }

@@ -42,13 +42,14 @@ pub(crate) struct Joining {
     /// When to start serving even if no member has responded.
     pub(super) give_up_at: Option<Now>,
     pub(super) ready: bool,
+    pub(super) awaits_card: bool,
     /// The deadline for pending name lookups.
     names_until: Now,
 }
 
 impl Joining {
     /// Combines the configured members with those that the data folder remembers.
-    pub(crate) fn new(now: Now, config: &Config) -> Self {
+    pub(crate) fn new(now: Now, config: &Config, awaits_card: bool) -> Self {
         let remembered = Remembered::load(&config.data, &config.keys);
         let is_configured = !config.join.is_empty() || config.join_file.is_some();
         let targets = if is_configured || config.role == Role::Embedded {
@@ -69,6 +70,7 @@ impl Joining {
             remembered,
             give_up_at,
             ready: false,
+            awaits_card,
             names_until: give_up_at.unwrap_or(now) + LOOKUP_TIMEOUT,
         }
     }
@@ -86,6 +88,11 @@ impl Joining {
 }
 
 impl Mesh {
+    /// Whether the node looks for members yet.
+    pub(in crate::driver) const fn may_join(&self) -> bool {
+        !self.joining.awaits_card
+    }
+
     /// Looks for the members that `settings` name, if those have changed.
     pub(in crate::driver) fn set_targets(
         &mut self,

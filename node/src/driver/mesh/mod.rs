@@ -131,6 +131,7 @@ impl Mesh {
 
     /// Replaces this node's card.
     pub(super) fn set_card(&mut self, now: Now, card: Bytes) {
+        self.joining.awaits_card = false;
         if let Err(error) = self.gossip.set_card(now, card) {
             debug!(%error, "the node's card was not published");
         }
