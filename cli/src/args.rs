@@ -2,34 +2,29 @@
 //!
 //! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
-mod bool_flag;
 mod doctor;
 mod examples;
 mod exec;
-mod folder;
 mod get;
 mod groups;
 pub(crate) mod habits;
-mod node;
-mod node_settings;
 mod share;
 mod steer;
 mod view;
+pub(crate) mod warnings;
 
 use std::path::PathBuf;
 
-use clap::{ArgMatches, Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, Args, Parser, Subcommand};
+use dfnode_daemon::settings::{self, Filter, StatusAddr};
 use dfnode_engines::engine::{Engine, Mode};
-use serde::{Deserialize, Serialize};
 
-use crate::value_parsers::StatusAddr;
-
+pub(crate) use dfnode_daemon::settings::{GetOptions, LogArgs, NodeArgs, ignore_empty_variables};
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use examples::with_examples;
 pub(crate) use exec::{EnvArgs, EnvFormat, ExecArgs};
-pub(crate) use get::{EmbeddedArgs, GetArgs, GetOptions, NetrcArgs, StoreArgs};
+pub(crate) use get::{EmbeddedArgs, GetArgs, NetrcArgs, StoreArgs};
 pub(crate) use groups::with_groups;
-pub(crate) use node::NodeArgs;
 pub(crate) use share::ShareArgs;
 pub(crate) use steer::{
     AccessCommand, GrantedRole, JobArgs, JobsArgs, KeyArg, SettingArgs, SteerArgs, SteerCommand,
@@ -339,8 +334,8 @@ pub(crate) struct RmArgs {
     pub(crate) cluster: bool,
 
     /// The --filter that the download used
-    #[arg(long, value_name = "K1&K2", value_parser = crate::value_parsers::filter)]
-    pub(crate) filter: Option<crate::value_parsers::Filter>,
+    #[arg(long, value_name = "K1&K2", value_parser = settings::filter)]
+    pub(crate) filter: Option<Filter>,
 
     /// The --tag that the download used
     #[arg(
@@ -360,55 +355,6 @@ pub(crate) struct RmArgs {
 
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
-}
-
-/// Logging options. The log goes to stderr.
-#[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Log")]
-pub(crate) struct LogArgs {
-    /// The log format [default: text]
-    #[arg(long, global = true, value_name = "FORMAT", env = "DFNODE_LOG_FORMAT")]
-    pub(crate) log_format: Option<LogFormat>,
-
-    /// The log level: error, warn, info, debug, trace, or `RUST_LOG` directives [default: `RUST_LOG`, else info for `run`
-    /// and error otherwise]
-    #[arg(long, global = true, value_name = "LEVEL", env = "DFNODE_LOG_LEVEL")]
-    pub(crate) log_level: Option<String>,
-}
-
-/// The format of log lines.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum LogFormat {
-    /// Human-readable text.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
-}
-
-/// Makes `command` and its subcommands treat empty environment variables as unset. `config check` does so
-/// with invalid ones too, and reports them with the other errors.
-pub(crate) fn ignore_empty_variables(command: clap::Command) -> clap::Command {
-    let names: Vec<_> = command
-        .get_subcommands()
-        .map(|command| command.get_name().to_owned())
-        .collect();
-    let is_check = command.get_name() == "check";
-    let command = command.mut_args(|argument| {
-        let is_empty = argument
-            .get_env()
-            .and_then(std::env::var_os)
-            .is_some_and(|value| value.is_empty());
-        if is_empty || is_check && crate::config::variable_error(&argument).is_some() {
-            argument.env(None::<&'static str>)
-        } else {
-            argument
-        }
-    });
-    names.iter().fold(command, |command, name| {
-        command.mut_subcommand(name, ignore_empty_variables)
-    })
 }
 
 /// Returns the matches of the innermost subcommand.

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
+use dfnode_daemon::start::make_folder;
 use dfnode_engines::Host;
 use dfnode_engines::trust::Store;
 use dfnode_proxy::{Ca, is_own_certificate};
@@ -13,7 +14,6 @@ use crate::args::{CaArgs, CaCommand};
 use crate::config::node_folder;
 use crate::exit::{Exit, Failure};
 use crate::print;
-use crate::start::make_folder;
 
 /// `dfnode ca …`.
 pub(crate) fn command(command: CaCommand) -> Result<Exit, Failure> {

@@ -17,10 +17,11 @@ use dfnode_node::ambient::Clock;
 use rustix::fs::{Stat, fstat, stat};
 use tempfile::NamedTempFile;
 
-use crate::args::{Cli, GetArgs};
-use crate::config::{certificates, warnings};
+use crate::args::{Cli, GetArgs, warnings};
+use crate::config::certificates;
 use crate::exit::{Exit, Failure};
-use crate::{get, one_thread, print, run_on};
+use crate::runtime::{one_thread, run_on};
+use crate::{get, print};
 use command_line::CommandLine;
 
 /// The file name that selects this program.

@@ -165,7 +165,11 @@ impl Shared {
         }
         let embedded = finder.into_embedded();
         if !is_quiet && options.json != Some(true) {
-            config::ProxyVariables::read().explain(url, embedded.is_some(), failure);
+            if let Some(note) =
+                config::ProxyVariables::read().explain(url, embedded.is_some(), failure)
+            {
+                print::note(note);
+            }
         }
         if let Some(embedded) = embedded {
             if failure.is_none() {

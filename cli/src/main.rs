@@ -2,56 +2,39 @@
 
 mod args;
 mod ca;
-mod config;
 mod config_command;
-mod daemon;
 mod data_dir;
 mod demo;
 mod dfget;
 mod doctor;
 mod exec;
-mod exit;
 mod get;
-mod identity;
-mod keep_free;
 mod key;
 mod list;
-mod log;
 mod manual;
 mod print;
-mod rate;
 mod reload;
-mod run;
+mod runtime;
 mod setup;
-mod signals;
-mod start;
 mod steer;
-mod systemd;
-mod text_file;
-mod threads;
-mod traces;
 mod value_parsers;
 mod view;
-mod zone;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use dfnode_daemon::{config, exit, log, signals, text_file, threads};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Builder;
 
 use args::{
-    Cli, Command, ConfigCommand, LogArgs, NodeArgs, habits, ignore_empty_variables, leaf,
-    with_examples,
+    Cli, Command, ConfigCommand, NodeArgs, habits, ignore_empty_variables, leaf, with_examples,
 };
-use config::Settings;
+use config::{Flags, Settings};
 use exit::{Exit, Failure};
-
-/// How long to wait for blocking threads at exit.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+use runtime::{one_thread, run_on};
 
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
@@ -99,18 +82,12 @@ fn raise_file_limit() {
 }
 
 fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
+    let flags = |args: Box<NodeArgs>| Flags::new(*args, cli.log.clone(), matches.clone());
     match cli.command {
         Command::Demo(args) if !args.node.is_empty() => demo::become_node(&args.node),
         Command::Demo(_) => run_on(one_thread(&cli.log)?, demo::command()),
         Command::Run(args) => {
-            let load = |config| {
-                let args = NodeArgs {
-                    config,
-                    ..(*args).clone()
-                };
-                Settings::load(&args, &cli.log, matches)
-            };
-            let settings = load(args.config.clone())?;
+            let settings = Settings::load(flags(args))?;
             let values = &settings.values;
             log::start(
                 values.log_format,
@@ -120,10 +97,11 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
             for warning in &settings.warnings {
                 tracing::warn!("{warning}");
             }
-            run_on(threads::of_node()?, run::command(settings, &load))
+            let daemon = dfnode_daemon::run(settings, env!("DFNODE_BUILT_COMMIT"));
+            run_on(threads::of_node()?, daemon)
         }
         Command::Get(args) => {
-            print::warnings(config::warnings::of_get(&args));
+            print::warnings(args::warnings::of_get(&args));
             run_on(one_thread(&cli.log)?, get::command(*args))
         }
         Command::Exec(args) => run_on(one_thread(&cli.log)?, exec::command(&args)),
@@ -144,11 +122,9 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Key(command) => key::command(command),
         Command::Ca(command) => ca::command(command),
         Command::Setup(args) => setup::command(&args),
-        Command::Config(ConfigCommand::Check(args)) => {
-            config_command::check(&args, &cli.log, matches)
-        }
+        Command::Config(ConfigCommand::Check(args)) => config_command::check(flags(args)),
         Command::Config(ConfigCommand::Print(args)) => {
-            let settings = Settings::load(&args, &cli.log, matches)?;
+            let settings = Settings::load(flags(args))?;
             let runtime = Builder::new_current_thread().enable_all().build()?;
             run_on(runtime, config_command::print(settings))
         }
@@ -161,42 +137,5 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Config(ConfigCommand::List(args)) => {
             run_on(one_thread(&cli.log)?, steer::settings::list(args))
         }
-    }
-}
-
-/// Runs `command` on `runtime`, then shuts the runtime down with a timeout.
-///
-/// Dropping the runtime would wait forever for a thread blocked on a pipe that nobody reads.
-fn run_on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
-    let outcome = runtime.block_on(async {
-        signals::ignore_sigxfsz();
-        command.await
-    });
-    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    outcome
-}
-
-/// Starts logging and builds a single-threaded runtime, which starts quickly, for a client command.
-fn one_thread(log: &LogArgs) -> Result<Runtime, Failure> {
-    log::start(log.log_format, log.log_level.as_deref(), log::QUIET_LEVEL)?;
-    Ok(Builder::new_current_thread().enable_all().build()?)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::mpsc;
-
-    use super::*;
-
-    #[test]
-    fn a_stuck_thread_does_not_block_exit() {
-        let (news, never) = mpsc::channel::<()>();
-        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        let word = run_on(runtime, async move {
-            drop(tokio::task::spawn_blocking(move || never.recv()));
-            "done"
-        });
-        assert_eq!(word, "done");
-        drop(news);
     }
 }

@@ -6,6 +6,7 @@ mod watch;
 use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
 
+use dfnode_daemon::settings::StatusAddr;
 use dfnode_engines::engine::{Engine, Mode};
 use dfnode_engines::inspect::Survey;
 use dfnode_engines::{Host, Plan, apply, probe, report};
@@ -14,7 +15,6 @@ use dfnode_proxy::{Ca, is_own_certificate};
 use crate::args::SetupArgs;
 use crate::config::{node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
-use crate::value_parsers::StatusAddr;
 use crate::{ca, print};
 
 /// `dfnode setup …`.

@@ -1,4 +1,4 @@
-//! `dfnode config check`: finds the errors in settings that parse, and in the files that they name.
+//! Finds the errors in settings that parse, and in the files that they name.
 
 use std::fs;
 use std::io;
@@ -12,22 +12,22 @@ use dfnode_node::trusted_path;
 use dfnode_proxy::Proxy;
 
 use crate::config::{Settings, certificates};
-use crate::daemon::ServicesConfig;
 use crate::exit::{Exit, Failure};
 use crate::key;
 use crate::log;
+use crate::services::ServicesConfig;
 use crate::start::{parent_config, proxy_config, status_tls};
 
 /// Returns all errors in the settings.
-pub(crate) fn check(settings: &Settings) -> Vec<Failure> {
-    let mut faults = without_key(settings);
+pub fn faults(settings: &Settings) -> Vec<Failure> {
+    let mut faults = faults_without_key(settings);
     faults.extend(key::membership(settings).err());
     faults.extend(parent_config(settings).err());
     faults
 }
 
-/// Like [`check`], but does not read the cluster key, which may come from a pipe.
-pub(crate) fn without_key(settings: &Settings) -> Vec<Failure> {
+/// Like [`faults`], but does not read the cluster key, which may come from a pipe.
+pub(crate) fn faults_without_key(settings: &Settings) -> Vec<Failure> {
     let values = &settings.values;
     let files = [
         values.cacert.as_deref().map(trusted),
@@ -111,4 +111,41 @@ fn folder(path: &Path) -> anyhow::Result<()> {
         Err(error) => return Err(error).with_context(|| format!("cannot use {}", path.display())),
     }
     trusted_path::check(path).with_context(|| format!("cannot use {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::tests::loaded;
+
+    #[test]
+    fn a_check_finds_every_fault_at_once() {
+        let settings = loaded(
+            "cacert = '/nonexistent/a'\njoin-file = '/nonexistent/b'\nzone = 'longer than a name may be'\nlog-level = 'a=b=c'\n",
+            &[
+                "--cluster-key",
+                "/nonexistent/c",
+                "--upstream-proxy",
+                "socks5://elsewhere",
+            ],
+        );
+        let faults = faults(&settings);
+        let text: Vec<_> = faults
+            .iter()
+            .map(|fault| format!("{:#}", fault.error))
+            .collect();
+        for name in [
+            "/nonexistent/a",
+            "/nonexistent/b",
+            "/nonexistent/c",
+            "15 bytes",
+            "upstream proxy",
+            "log level",
+        ] {
+            assert!(
+                text.iter().any(|text| text.contains(name)),
+                "{name}: {text:?}"
+            );
+        }
+    }
 }

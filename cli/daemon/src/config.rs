@@ -1,6 +1,6 @@
 //! Resolves settings from flags, environment variables and the configuration file, in that order of precedence.
 //!
-//! All three are parsed into [`NodeArgs`] and merged key by key as TOML tables. A daemon puts the [`cluster`]'s below them.
+//! All three are parsed into [`NodeArgs`] and merged key by key as TOML tables. A daemon puts the cluster's below them.
 
 mod certificates;
 pub(crate) mod cluster;
@@ -8,34 +8,33 @@ mod file;
 mod folders;
 mod parse;
 mod upstream;
-pub(crate) mod warnings;
+pub mod warnings;
 
 use std::collections::BTreeMap;
-use std::error::Error as _;
 use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _};
+use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
 
-use crate::args::{Cli, Command, LogArgs, NodeArgs, ignore_empty_variables, leaf};
 use crate::exit::{Exit, Failure};
+use crate::settings::{LogArgs, NodeArgs, ignore_empty_variables, variable_of};
 
-pub(crate) use certificates::certificates;
-pub(crate) use file::DEFAULT_PATH;
+pub use certificates::certificates;
+pub use file::{DEFAULT_PATH, read as read_valid};
+pub(crate) use folders::FOLDER_MODE;
 use folders::data_folder;
-pub(crate) use folders::{
-    FOLDER_MODE, SYSTEM_DATA, fallback_folders, temporary_folders, user_folders,
-};
-pub(crate) use upstream::{Choice, ProxyVariables, Upstream, routes, without_login};
+pub use folders::{SYSTEM_DATA, absolute, fallback_folders, temporary_folders, user_folders};
+pub use upstream::{Choice, ProxyVariables, Upstream, routes, without_login};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// From this flag.
     Flag(String),
     /// From this variable.
@@ -63,9 +62,9 @@ impl fmt::Display for Origin {
 
 /// A node's settings, and where each comes from.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The merged values. Unset values are empty, not defaulted.
-    pub(crate) values: NodeArgs,
+    pub values: NodeArgs,
     /// The origin of each value, by key.
     origins: BTreeMap<String, Origin>,
     /// The keys to which the file gives another value than a flag or variable does.
@@ -73,41 +72,75 @@ pub(crate) struct Settings {
     /// The usual proxy variables, which apply where `values` say nothing.
     proxy_variables: ProxyVariables,
     /// The file that was read.
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     /// The node's folder.
-    pub(crate) data: PathBuf,
+    pub data: PathBuf,
     /// Warnings about values that probably do not mean what the user intended.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
+    /// What a reload merges over the file again.
+    pub(crate) flags: Arc<Flags>,
+}
+
+/// The settings that the command line and the variables give.
+#[derive(Debug, Clone)]
+pub struct Flags {
+    pub(crate) args: NodeArgs,
+    matches: ArgMatches,
+    /// Whether the process's variables and the files in `/etc/dfnode` are ignored.
+    pub(crate) is_isolated: bool,
+}
+
+impl Flags {
+    /// Takes `args` and `log`, which clap parsed from `matches`.
+    pub fn new(mut args: NodeArgs, log: LogArgs, matches: ArgMatches) -> Self {
+        (args.log_format, args.log_level) = (log.log_format, log.log_level);
+        Self {
+            args,
+            matches,
+            is_isolated: false,
+        }
+    }
+
+    /// Parses flags of `dfnode run` for a node that takes nothing else from its process or from `/etc/dfnode`.
+    pub fn isolated(words: Vec<OsString>) -> Result<Self, Failure> {
+        let mut flags = Self::parse(words, |run| run.mut_args(|it| it.env(None::<&'static str>)))?;
+        flags.is_isolated = true;
+        Ok(flags)
+    }
+
+    fn parse(words: Vec<OsString>, adjust: fn(Command) -> Command) -> Result<Self, Failure> {
+        let run = Command::new("dfnode run").no_binary_name(true);
+        let run = adjust(LogArgs::augment_args(NodeArgs::augment_args(run)));
+        let matches = run.try_get_matches_from(words)?;
+        let args = NodeArgs::from_arg_matches(&matches)?;
+        Ok(Self::new(
+            args,
+            LogArgs::from_arg_matches(&matches)?,
+            matches,
+        ))
+    }
 }
 
 impl Settings {
-    /// Merges `args`, which clap parsed from `matches`, over the configuration file.
+    /// Merges `flags` over the configuration file.
     ///
     /// # Errors
     ///
     /// If an explicitly named file cannot be read, or the file is invalid.
-    pub(crate) fn load(
-        args: &NodeArgs,
-        log: &LogArgs,
-        matches: &ArgMatches,
-    ) -> Result<Self, Failure> {
+    pub fn load(flags: Flags) -> Result<Self, Failure> {
         let mut faults = Vec::new();
-        let settings = Self::load_valid(args, log, matches, &mut faults);
+        let settings = Self::load_valid(flags, &mut faults);
         Failure::if_any(faults).and(settings)
     }
 
     /// Like [`Settings::load`], but skips the mistakes in the file and adds them to `faults`.
-    pub(crate) fn load_valid(
-        args: &NodeArgs,
-        log: &LogArgs,
-        matches: &ArgMatches,
-        faults: &mut Vec<Failure>,
-    ) -> Result<Self, Failure> {
-        let mut typed = args.clone();
-        typed.log_format = log.log_format;
-        typed.log_level.clone_from(&log.log_level);
-        let typed = table_of(&typed)?;
-        let read = file::read(args.config.as_deref(), faults);
+    pub fn load_valid(flags: Flags, faults: &mut Vec<Failure>) -> Result<Self, Failure> {
+        let (args, matches) = (&flags.args, &flags.matches);
+        let typed = table_of(args)?;
+        let read = match args.config.as_deref() {
+            None if flags.is_isolated => None,
+            named => file::read(named, faults),
+        };
         let warnings = warnings::of_node(args, read.as_ref());
         let (file, from_file) = match read {
             Some((path, read)) => (Some(path), table_of(&read)?),
@@ -134,32 +167,31 @@ impl Settings {
             values,
             origins,
             overridden,
-            proxy_variables: ProxyVariables::read(),
+            proxy_variables: if flags.is_isolated {
+                ProxyVariables::default()
+            } else {
+                ProxyVariables::read()
+            },
             file,
             data,
             warnings,
+            flags: Arc::new(flags),
         })
     }
 
     /// Resolves the settings as `dfnode run` would with these flags.
-    pub(crate) fn of_run(flags: Vec<OsString>) -> Result<Self, Failure> {
-        let words = ["dfnode".into(), "run".into()].into_iter().chain(flags);
-        let matches = ignore_empty_variables(Cli::command()).try_get_matches_from(words)?;
-        let cli = Cli::from_arg_matches(&matches)?;
-        let Command::Run(run) = cli.command else {
-            return Err(Failure::usage("no node to run"));
-        };
-        Self::load(&run, &cli.log, leaf(&matches))
+    pub fn of_run(flags: Vec<OsString>) -> Result<Self, Failure> {
+        Self::load(Flags::parse(flags, ignore_empty_variables)?)
     }
 
     /// Where the value of `key` comes from.
-    pub(crate) fn origin(&self, key: &str) -> &Origin {
+    pub fn origin(&self, key: &str) -> &Origin {
         self.origins.get(key).unwrap_or(&Origin::Default)
     }
 }
 
 /// Reads the configuration file, if there is one.
-pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failure> {
+pub fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failure> {
     let mut faults = Vec::new();
     let read = file::read(named, &mut faults);
     Failure::if_any(faults)?;
@@ -167,7 +199,7 @@ pub(crate) fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failur
 }
 
 /// The data folder that the configuration file names. The file's mistakes count only if it names none.
-pub(crate) fn data_in_file(named: Option<&Path>) -> Result<Option<PathBuf>, Failure> {
+pub fn data_in_file(named: Option<&Path>) -> Result<Option<PathBuf>, Failure> {
     let mut faults = Vec::new();
     let data = file::read(named, &mut faults).and_then(|(_, values)| values.data);
     if data.is_none() {
@@ -177,13 +209,13 @@ pub(crate) fn data_in_file(named: Option<&Path>) -> Result<Option<PathBuf>, Fail
 }
 
 /// Reads the configuration file for a command without `--config`: `DFNODE_CONFIG`, else the default path.
-pub(crate) fn read_default_file() -> Result<Option<NodeArgs>, Failure> {
+pub fn read_default_file() -> Result<Option<NodeArgs>, Failure> {
     let named = std::env::var_os("DFNODE_CONFIG").filter(|path| !path.is_empty());
     read_file(named.as_deref().map(Path::new))
 }
 
 /// Returns the data folder from the command line, else from the configuration file, else the default.
-pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
+pub fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(folder) = typed {
         return Ok(folder.to_owned());
     }
@@ -194,7 +226,7 @@ pub(crate) fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
 }
 
 /// Merges two tables. A top-level key of `upper` replaces the same key of `lower`.
-pub(crate) fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result<T, Failure> {
+pub fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result<T, Failure> {
     let mut merged = lower;
     for (key, value) in upper {
         merged.insert(key, value);
@@ -206,7 +238,7 @@ pub(crate) fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result
 }
 
 /// Serializes the values that are set.
-pub(crate) fn table_of<T: Serialize>(values: &T) -> Result<Table, Failure> {
+pub fn table_of<T: Serialize>(values: &T) -> Result<Table, Failure> {
     Table::try_from(values).map_err(Failure::from)
 }
 
@@ -215,40 +247,6 @@ fn origin_of(key: &str, matches: &ArgMatches) -> Origin {
         Some(ValueSource::EnvVariable) => Origin::Variable(variable_of(key)),
         _ => Origin::Flag(format!("--{key}")),
     }
-}
-
-/// Returns the environment variable for `key`.
-fn variable_of(key: &str) -> String {
-    format!("DFNODE_{}", key.replace('-', "_").to_uppercase())
-}
-
-/// Returns the error in the value of an argument's environment variable, if there is one.
-pub(crate) fn variable_error(argument: &Arg) -> Option<Failure> {
-    let name = argument.get_env()?;
-    std::env::var_os(name).filter(|value| !value.is_empty())?;
-    let alone = clap::Command::new("dfnode").arg(argument.clone());
-    let error = alone.try_get_matches_from(["dfnode"]).err()?;
-    let why = error
-        .source()
-        .map_or_else(|| error.kind().to_string(), ToString::to_string);
-    Some(Failure::usage(format!("{}: {why}", name.display())))
-}
-
-/// Returns the keys of the node settings in `--help` order.
-pub(crate) fn keys() -> Vec<String> {
-    let command = NodeArgs::augment_args(clap::Command::new("run"));
-    let flags = command
-        .get_arguments()
-        .filter_map(|argument| argument.get_long());
-    let flags = flags.filter(|flag| *flag != "config").map(str::to_owned);
-    flags
-        .chain(["log-format", "log-level", "source"].map(str::to_owned))
-        .collect()
-}
-
-/// Makes `path` absolute, or returns it unchanged if that fails.
-pub(crate) fn absolute(path: &Path) -> PathBuf {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 #[cfg(test)]

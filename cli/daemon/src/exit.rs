@@ -6,7 +6,7 @@ use dfnode_node::get::GetError;
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Exit {
+pub enum Exit {
     /// Success.
     Ok = 0,
     /// An error without a code of its own.
@@ -34,7 +34,7 @@ pub(crate) enum Exit {
 }
 
 /// For `dfnode get --help`.
-pub(crate) const HELP: &str = "\
+pub const HELP: &str = "\
 Exit codes:
     0  downloaded, and every byte verified
     1  any error not listed below
@@ -51,7 +51,7 @@ Exit codes:
 
 impl Exit {
     /// Returns the numeric exit code.
-    pub(crate) const fn code(self) -> u8 {
+    pub const fn code(self) -> u8 {
         self as u8
     }
 }
@@ -83,16 +83,16 @@ impl From<&GetError> for Exit {
 
 /// An error with an exit code, by default [`Exit::Other`].
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     /// The exit code.
-    pub(crate) exit: Exit,
+    pub exit: Exit,
     /// The error to print.
-    pub(crate) error: anyhow::Error,
+    pub error: anyhow::Error,
 }
 
 impl Failure {
     /// Creates a failure with the given exit code.
-    pub(crate) fn new(exit: Exit, error: impl Into<anyhow::Error>) -> Self {
+    pub fn new(exit: Exit, error: impl Into<anyhow::Error>) -> Self {
         Self {
             exit,
             error: error.into(),
@@ -100,7 +100,7 @@ impl Failure {
     }
 
     /// Fails with all `faults`, one per line, and the exit code of the first.
-    pub(crate) fn if_any(mut faults: Vec<Self>) -> Result<(), Self> {
+    pub fn if_any(mut faults: Vec<Self>) -> Result<(), Self> {
         if faults.len() < 2 {
             return faults.pop().map_or(Ok(()), Err);
         }
@@ -113,7 +113,7 @@ impl Failure {
     }
 
     /// Creates a usage error.
-    pub(crate) fn usage(what: impl Into<String>) -> Self {
+    pub fn usage(what: impl Into<String>) -> Self {
         Self::new(Exit::Usage, anyhow::Error::msg(what.into()))
     }
 }

@@ -8,15 +8,15 @@ use dfnode_node::Handle;
 use dfnode_node::identity::{Identity, KEY_FILE};
 use tracing::warn;
 
-/// No image can hold a key that this process has made. The limit keeps a lying member from causing further restarts.
-static IS_RENEWED: AtomicBool = AtomicBool::new(false);
-
 /// Waits until another host turns out to have the identity of `node`, and stores a new one in the folder `data`.
 ///
 /// The caller must then restart the node. Never resolves if the identity stays.
-pub(crate) async fn renewed(node: &Handle, data: &Path) {
+///
+/// `is_renewed` allows one renewal, because no image can hold a key that was made after the start. That keeps a lying
+/// member from causing further restarts.
+pub async fn renewed(node: &Handle, data: &Path, is_renewed: &AtomicBool) {
     node.identity_is_shared().await;
-    if IS_RENEWED.load(Ordering::Relaxed) {
+    if is_renewed.load(Ordering::Relaxed) {
         return pending().await;
     }
     let problem = format!(
@@ -25,7 +25,7 @@ pub(crate) async fn renewed(node: &Handle, data: &Path) {
     );
     match Identity::replace(data) {
         Ok(new) => {
-            IS_RENEWED.store(true, Ordering::Relaxed);
+            is_renewed.store(true, Ordering::Relaxed);
             let (old, new) = (node.peer().short(), new.peer().short());
             warn!(%old, %new, "{problem}; this node restarts with a new identity and keeps its cache");
         }

@@ -1,25 +1,23 @@
-//! Cluster key lookup, and `dfnode key`.
+//! Cluster key lookup.
 
 mod remember;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 use dfnode_node::cluster_key::{
-    ClusterKeys, KEY_FILE, KEY_VARIABLE, KeyError, KeyLookup, KeyOrigin, SYSTEM_KEY_FILE, Token,
+    ClusterKeys, KEY_FILE, KEY_VARIABLE, KeyError, KeyLookup, KeyOrigin, SYSTEM_KEY_FILE,
 };
 use dfnode_node::{Warning, WarningKind};
 
-use crate::args::{KeyCommand, ShowKeyArgs};
 use crate::config::{Origin, Settings, absolute, node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
-use crate::print;
 
 pub(crate) use remember::NamedKey;
 
 /// How a node belongs to a cluster.
 #[derive(Debug, Clone)]
-pub(crate) enum Membership {
+pub enum Membership {
     /// Nodes with the same key are peers.
     Keyed(ClusterKeys, KeyOrigin),
     /// Any node that can connect is a peer.
@@ -28,18 +26,11 @@ pub(crate) enum Membership {
     Alone,
 }
 
-/// `dfnode key …`.
-pub(crate) fn command(command: KeyCommand) -> Result<Exit, Failure> {
-    match command {
-        KeyCommand::New => print::line(Token::generate()),
-        KeyCommand::Show(args) => show(args),
-    }
-}
-
-fn show(args: ShowKeyArgs) -> Result<Exit, Failure> {
-    let data = node_folder(args.data.as_deref())?;
+/// Finds the keys that a node on this host would use with this `--cluster-key` and `--data`.
+pub fn find(file: Option<PathBuf>, data: Option<&Path>) -> Result<ClusterKeys, Failure> {
+    let data = node_folder(data)?;
     let in_file = read_default_file()?.and_then(|values| values.cluster_key);
-    let found = with_configured_file(KeyLookup::new(args.cluster_key, &data), in_file)
+    let found = with_configured_file(KeyLookup::new(file, &data), in_file)
         .find()
         .map_err(unusable)?;
     let Some((keys, _)) = found else {
@@ -50,11 +41,11 @@ fn show(args: ShowKeyArgs) -> Result<Exit, Failure> {
         );
         return Err(Failure::new(Exit::Cluster, anyhow!(what)));
     };
-    print::line(keys.current())
+    Ok(keys)
 }
 
 /// Resolves the membership from `settings`. Returns [`Membership::Alone`] if no cluster is configured.
-pub(crate) fn membership(settings: &Settings) -> Result<Membership, Failure> {
+pub fn membership(settings: &Settings) -> Result<Membership, Failure> {
     let values = &settings.values;
     if values.open == Some(true) {
         if values.cluster_key.is_some() {
@@ -87,12 +78,12 @@ pub(crate) fn membership_of_daemon(
 }
 
 /// Warns if the node's key comes from its data folder, although the system's key file holds another.
-pub(crate) fn hidden_system_key(membership: &Membership, settings: &Settings) -> Option<Warning> {
+pub fn hidden_system_key(membership: &Membership, settings: &Settings) -> Option<Warning> {
     let own = settings.data.join(KEY_FILE);
     let Membership::Keyed(keys, KeyOrigin::File(file)) = membership else {
         return None;
     };
-    if *file != own || settings.values.cluster_key.is_some() {
+    if *file != own || settings.values.cluster_key.is_some() || settings.flags.is_isolated {
         return None;
     }
     let system = KeyLookup::new(Some(SYSTEM_KEY_FILE.into()), &settings.data);
@@ -108,9 +99,17 @@ pub(crate) fn hidden_system_key(membership: &Membership, settings: &Settings) ->
 fn lookup(settings: &Settings) -> KeyLookup {
     let values = settings.values.cluster_key.clone();
     if let Origin::File(_) = settings.origin("cluster-key") {
-        return with_configured_file(KeyLookup::new(None, &settings.data), values);
+        return with_configured_file(lookup_of(None, settings), values);
     }
-    KeyLookup::new(values, &settings.data)
+    lookup_of(values, settings)
+}
+
+fn lookup_of(file: Option<PathBuf>, settings: &Settings) -> KeyLookup {
+    let mut lookup = KeyLookup::new(file, &settings.data);
+    if settings.flags.is_isolated {
+        (lookup.variable, lookup.system) = (None, settings.data.join(KEY_FILE));
+    }
+    lookup
 }
 
 /// Uses the configuration file's key path unless the flag or the variable is set.

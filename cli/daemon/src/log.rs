@@ -11,14 +11,14 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use self::lines::Output;
-use crate::args::LogFormat;
 use crate::exit::Failure;
+use crate::settings::LogFormat;
 
 /// The default log level of `dfnode run`.
-pub(crate) const DEFAULT_LEVEL: &str = "info";
+pub const DEFAULT_LEVEL: &str = "info";
 
 /// The default log level of the other commands, which print their own output.
-pub(crate) const QUIET_LEVEL: &str = "error";
+pub const QUIET_LEVEL: &str = "error";
 
 /// Replaces the filter of the running log.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
@@ -34,14 +34,12 @@ const INTERNAL_TARGETS: &[(&str, &str)] = &[
     ("dfnode_node::driver::access", "dfnode_api::access"),
     ("dfnode_node::get", "dfnode_api"),
     ("dfnode_node::source", "dfnode_source"),
+    ("dfnode::daemon", "dfnode_daemon::services"),
+    ("dfnode::", "dfnode_daemon::"),
 ];
 
 /// Initializes logging. The level comes from `level`, else from `RUST_LOG`, else from the given default.
-pub(crate) fn start(
-    format: Option<LogFormat>,
-    level: Option<&str>,
-    default: &str,
-) -> Result<(), Failure> {
+pub fn start(format: Option<LogFormat>, level: Option<&str>, default: &str) -> Result<(), Failure> {
     let (filter, handle) = reload::Layer::new(filter_or(level, default)?);
     let _ = FILTER.set(handle);
     let log = Registry::default().with(filter);
@@ -108,6 +106,7 @@ fn with_internal_crates(directives: &str) -> String {
 fn directives_reach_the_internal_crates() {
     for (given, added) in [
         ("warn,dfnode_proxy=debug", ""),
+        ("dfnode::run=debug", "dfnode_daemon::run=debug,"),
         (
             "dfnode_node::outbound::dial=trace",
             "dfnode_http::dial=trace,",

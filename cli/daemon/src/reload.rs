@@ -3,23 +3,19 @@
 mod running;
 
 use dfnode_node::Handle;
-use dfnode_node::get::Role;
 use dfnode_node::ops::{OpError, Operation, Right};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use self::running::Changes;
-pub(crate) use self::running::{Load, Running};
-use crate::args::ListArgs;
-use crate::exit::{Exit, Failure};
-use crate::{list, print};
+pub use self::running::Changes;
+pub(crate) use self::running::Running;
 
 /// What a reload has changed, or why it has changed nothing.
 pub(crate) type Outcome = Result<Changes, String>;
 
 /// Asks a daemon to reload.
 #[derive(Serialize, Deserialize)]
-struct Reload;
+pub struct Reload;
 
 impl Operation for Reload {
     const NAME: &'static str = "reload";
@@ -42,19 +38,4 @@ pub(crate) fn requests(node: &Handle) -> mpsc::Receiver<oneshot::Sender<Outcome>
         }
     });
     received
-}
-
-/// `dfnode reload`.
-pub(crate) async fn command(args: &ListArgs) -> Result<Exit, Failure> {
-    let (_, mut client) = list::node(&args.data_dir).await?;
-    if client.status().await?.role == Role::Embedded {
-        let what = "the node belongs to a download and ends with it; only `dfnode run` reloads";
-        return Err(Failure::new(Exit::Other, anyhow::anyhow!(what)));
-    }
-    let changes = client.call(&Reload).await??.map_err(Failure::usage)?;
-    if args.json {
-        return print::json(&changes);
-    }
-    print::warnings(&changes.warnings);
-    print::line(changes.lines().join("\n"))
 }

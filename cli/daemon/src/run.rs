@@ -1,29 +1,32 @@
-//! `dfnode run`: the daemon.
+//! The life of a daemon: its start, its restarts, its drain and its stop.
 
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::io;
-use std::pin::{Pin, pin};
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_cluster::Saved;
 use dfnode_node::cluster_key::KeyOrigin;
-use dfnode_node::control::{Client, ClientError};
+use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
 use dfnode_node::get::Role;
 use dfnode_node::transport::BindError;
 use dfnode_node::trusted_path::writable_key;
 use dfnode_node::{Config, Handle, Node, StartError, StartOptions};
 use dfnode_proxy::Proxy;
-use tokio::signal::unix::Signal;
+use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::config::{Settings, absolute};
-use crate::daemon::{Services, ServicesConfig};
-use crate::data_dir::DataDir;
+use crate::config::{Flags, Settings, absolute};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
-use crate::reload::{self, Load, Running};
+use crate::process::Process;
+use crate::reload::{self, Running};
+use crate::services::{Services, ServicesConfig};
+use crate::settings::DRAIN_TIMEOUT;
 use crate::start::{is_folder_in_use, make_folder, name_owner, node_config, start_options};
 use crate::zone::HostZone;
 use crate::{identity, log, signals};
@@ -34,56 +37,98 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of attempts, fifteen seconds in total.
 const MAX_ATTEMPTS: u32 = 300;
 
-/// The default of `--drain-timeout`.
-pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-
 /// How often a drain checks whether downloads are left.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The timeout for notifying peers and flushing the store, after the drain.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Runs a node until it is stopped. Each reload calls `load`.
-pub(crate) async fn command(settings: Settings, load: Load<'_>) -> Result<Exit, Failure> {
-    let mut hangups = signals::hangups()?;
-    // Check the key first, so that a node that cannot join leaves no folder behind.
-    let membership =
-        key::membership(&settings).map_err(|failure| name_owner(failure, &settings.data))?;
-    make_folder(&settings.data)?;
-    let membership = key::membership_of_daemon(&settings, membership)?;
-    announce(&membership, &settings);
-    let mut zone = HostZone::read(&settings.values).await;
-    let mut running = Running::new(settings, &membership, load);
-    // One listener serves all runs, so that no signal is lost between two of them.
-    let mut signal = pin!(signals::shutdown_requested());
-    let mut is_restart = false;
-    loop {
-        let (node, services) =
-            Box::pin(start_serving(&mut running, &membership, &zone, is_restart)).await?;
-        let run = run_until_stopped(
-            node,
-            services,
-            &mut running,
-            &mut zone,
-            &mut hangups,
-            signal.as_mut(),
-        );
-        if let Some(exit) = run.await? {
-            return Ok(exit);
-        }
-        is_restart = true;
+/// `dfnode run`: runs a daemon that has the process to itself, until it is stopped. The metrics show `commit`.
+pub fn run(settings: Settings, commit: &'static str) -> BoxFuture<'static, Result<Exit, Failure>> {
+    Box::pin(async move {
+        let hangups = signals::hangups()?;
+        let daemon = Box::pin(Daemon::start_in(Process::Own { hangups, commit }, settings)).await?;
+        // One listener serves all runs, so that no signal is lost between two of them.
+        daemon.serve(Box::pin(signals::shutdown_requested())).await
+    })
+}
+
+/// A node with its proxy and its steering. It answers commands once [`Daemon::serve`] runs.
+pub struct Daemon {
+    node: Node,
+    services: Services,
+    state: Box<State>,
+}
+
+/// What a daemon keeps when its node restarts.
+struct State {
+    process: Process,
+    running: Running,
+    membership: Membership,
+    zone: HostZone,
+    is_renewed: AtomicBool,
+}
+
+impl Daemon {
+    /// Starts a daemon with these flags of `dfnode run`. A process can have several, because this handles no signal,
+    /// starts no log, and takes no setting from a variable or from `/etc/dfnode`.
+    pub fn start(flags: Vec<OsString>) -> BoxFuture<'static, Result<Self, Failure>> {
+        Box::pin(async {
+            let settings = Settings::load(Flags::isolated(flags)?)?;
+            Box::pin(Self::start_in(Process::Shared, settings)).await
+        })
+    }
+
+    async fn start_in(process: Process, settings: Settings) -> Result<Self, Failure> {
+        // Check the key first, so that a node that cannot join leaves no folder behind.
+        let membership =
+            key::membership(&settings).map_err(|failure| name_owner(failure, &settings.data))?;
+        make_folder(&settings.data)?;
+        let membership = key::membership_of_daemon(&settings, membership)?;
+        announce(&membership, &settings);
+        let zone = HostZone::read(&settings.values).await;
+        let state = Box::new(State {
+            process,
+            running: Running::new(settings, &membership),
+            membership,
+            zone,
+            is_renewed: AtomicBool::new(false),
+        });
+        Box::pin(start_serving(state, false)).await
+    }
+
+    /// The node. A restart with a new identity or zone replaces it.
+    pub const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The proxy, unless it is off.
+    pub const fn proxy(&self) -> Option<&Proxy> {
+        self.services.proxy.as_ref()
+    }
+
+    /// Serves until a client stops the node, or until `stop` resolves and the downloads have drained.
+    pub fn serve(
+        mut self,
+        mut stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, Result<Exit, Failure>> {
+        Box::pin(async move {
+            loop {
+                let run = run_until_stopped(self.node, self.services, &mut self.state, &mut stop);
+                if let Some(exit) = run.await? {
+                    return Ok(exit);
+                }
+                self = Box::pin(start_serving(self.state, true)).await?;
+            }
+        })
     }
 }
 
 /// Starts the node and what runs beside it.
-async fn start_serving(
-    running: &mut Running<'_>,
-    membership: &Membership,
-    zone: &HostZone,
-    is_restart: bool,
-) -> Result<(Node, Services), Failure> {
+async fn start_serving(mut state: Box<State>, is_restart: bool) -> Result<Daemon, Failure> {
+    let (running, membership) = (&mut state.running, &state.membership);
     let own = node_config(&running.settings, membership.clone(), Role::Daemon)?;
-    let zone = zone.zone().unwrap_or(own.labels.zone);
+    let zone = state.zone.zone().unwrap_or(own.labels.zone);
     let saved = Saved::load(
         &own.data,
         &own.keys,
@@ -109,6 +154,9 @@ async fn start_serving(
     if let Some(key) = named_key {
         key.remember(node.handle());
     }
+    state
+        .process
+        .observe(&node.handle(), &of_services.steering.name);
     let services = match Services::start(of_services, saved, settings, node.handle()).await {
         Ok(services) => services,
         Err(failure) => {
@@ -134,33 +182,36 @@ async fn start_serving(
         data = %settings.data.display(),
         "serving"
     );
-    Ok((node, services))
+    Ok(Daemon {
+        node,
+        services,
+        state,
+    })
 }
 
 /// Returns `None` if the node has stopped in order to start again with a new identity or its zone.
 async fn run_until_stopped(
     node: Node,
     mut services: Services,
-    running: &mut Running<'_>,
-    zone: &mut HostZone,
-    hangups: &mut Signal,
-    signal: Pin<&mut impl Future<Output = ()>>,
+    state: &mut State,
+    stop: &mut BoxFuture<'static, ()>,
 ) -> Result<Option<Exit>, Failure> {
+    let (running, process) = (&mut state.running, &mut state.process);
     let handle = node.handle();
     let mut stopped = Box::pin(node.stopped());
     let too_slow = |_| Failure::new(Exit::Other, anyhow!("the node did not stop in time"));
     let data = running.settings.data.clone();
     let is_restart = tokio::select! {
         biased;
-        () = signal => false,
+        () = stop => false,
         // The node was stopped through the control socket.
         () = &mut stopped => {
             services.steering.stop().await;
             return Ok(Some(Exit::Ok));
         }
-        () = identity::renewed(&handle, &data) => true,
-        () = zone.appeared() => true,
-        never = serve_reloads(&handle, &mut services, running, hangups) => match never {},
+        () = identity::renewed(&handle, &data, &state.is_renewed) => true,
+        () = state.zone.appeared() => true,
+        never = serve_reloads(&handle, &mut services, running, process) => match never {},
     };
     let Services { proxy, steering } = services;
     // Nobody waits for a job, so its reads must not hold up the drain.
@@ -188,7 +239,7 @@ async fn run_until_stopped(
     };
     tokio::select! {
         biased;
-        () = signals::shutdown_requested() => Ok(Some(Exit::Interrupted)),
+        () = process.shutdown_requested() => Ok(Some(Exit::Interrupted)),
         outcome = stop => outcome.map(|()| Some(Exit::Ok)).map_err(too_slow),
     }
 }
@@ -197,16 +248,16 @@ async fn run_until_stopped(
 async fn serve_reloads(
     node: &Handle,
     services: &mut Services,
-    running: &mut Running<'_>,
-    hangups: &mut Signal,
+    running: &mut Running,
+    process: &mut Process,
 ) -> Infallible {
     let mut requests = reload::requests(node);
     // A client may reload or stop the daemon as soon as it answers, so the handlers for both come first.
     node.hooks().start_answering();
-    crate::systemd::report_ready(node.clone());
+    process.report_ready(node);
     loop {
         let reply = tokio::select! {
-            _ = hangups.recv() => None,
+            () = process.hangup() => None,
             Some(reply) = requests.recv() => Some(reply),
             cluster = services.steering.changed_settings() => {
                 running.follow(cluster, node, services).await;
@@ -273,7 +324,6 @@ async fn start(
     settings: &Settings,
     is_restart: bool,
 ) -> Result<Node, Failure> {
-    let data_dir = DataDir::new(settings.data.clone());
     let mut last = None;
     for _ in 0..MAX_ATTEMPTS {
         match Node::start_with(config.clone(), options.clone()).await {
@@ -287,7 +337,7 @@ async fn start(
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),
             Err(error) => last = Some(error),
         }
-        match stop_embedded_node(&data_dir).await {
+        match stop_embedded_node(&settings.data).await {
             Ok(()) | Err(ClientError::Absent | ClientError::Gone) => sleep(RETRY_INTERVAL).await,
             Err(error) => {
                 let error = anyhow!(error);
@@ -318,14 +368,14 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
 }
 
 /// Asks an embedded node to stop. Fails if the node is a daemon.
-async fn stop_embedded_node(data_dir: &DataDir) -> Result<(), ClientError> {
-    let mut client = Client::connect(&data_dir.socket()).await?;
+async fn stop_embedded_node(data: &Path) -> Result<(), ClientError> {
+    let mut client = Client::connect(&data.join(SOCKET_NAME)).await?;
     let status = client.status().await?;
     match status.role {
         Role::Daemon => {
             let what = format!(
                 "a node runs in {} already (process {})",
-                data_dir.folder().display(),
+                data.display(),
                 status.pid
             );
             Err(ClientError::Refused(what))

@@ -3,15 +3,14 @@
 use anyhow::{Context as _, anyhow};
 use dfnode_cluster::{Saved, Steering, check_card};
 use dfnode_node::Handle;
-use dfnode_node::metrics::{Metric, Metrics};
 use dfnode_proxy::Proxy;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
 use crate::config::{Settings, cluster};
 use crate::exit::{Exit, Failure};
-use crate::start::proxy_config;
-use crate::value_parsers::StatusAddr;
+use crate::settings::StatusAddr;
+use crate::start::{proxy_config, system_name};
 
 /// What runs beside the node.
 #[derive(Debug)]
@@ -24,7 +23,7 @@ pub(crate) struct Services {
 #[derive(Debug)]
 pub(crate) struct ServicesConfig {
     proxy: Option<dfnode_proxy::Config>,
-    steering: dfnode_cluster::Config,
+    pub(crate) steering: dfnode_cluster::Config,
 }
 
 impl ServicesConfig {
@@ -65,23 +64,6 @@ impl ServicesConfig {
     }
 }
 
-/// The host's name, in the letters that a name may have.
-pub(crate) fn system_name() -> String {
-    let name = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
-    let name = name.replace(
-        |it: char| !it.is_ascii_alphanumeric() && !".-_".contains(it),
-        "",
-    );
-    if name.is_empty() {
-        "unnamed".to_owned()
-    } else {
-        name
-    }
-}
-
 impl Services {
     pub(crate) async fn start(
         config: ServicesConfig,
@@ -89,8 +71,6 @@ impl Services {
         settings: &Settings,
         node: Handle,
     ) -> Result<Self, Failure> {
-        show_build(node.metrics());
-        crate::traces::start(&node, &config.steering.name);
         let steering = Steering::start(saved, config.steering, node.clone()).await?;
         let proxy = match config.proxy {
             Some(config) => Some(
@@ -111,18 +91,6 @@ impl Services {
         }
         self.steering.update(config.steering);
     }
-}
-
-fn show_build(metrics: &Metrics) {
-    let labels = [
-        ("version", env!("CARGO_PKG_VERSION")),
-        ("commit", env!("DFNODE_BUILT_COMMIT")),
-    ];
-    metrics.set(
-        Metric::new("build_info", "The program's version and commit"),
-        &labels,
-        1,
-    );
 }
 
 /// Starts the proxy, and its listener for pods if there is one.

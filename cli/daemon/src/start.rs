@@ -1,6 +1,7 @@
 //! Builds the node and proxy configurations from the settings, and classifies start errors.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU8;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -13,21 +14,21 @@ use dfnode_node::disk::is_full;
 use dfnode_node::folder;
 use dfnode_node::get::Role;
 use dfnode_node::identity::IdentityError;
+use dfnode_node::limits::ByteSize;
 use dfnode_node::parent::ParentConfig;
 use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
 use dfnode_node::{Config, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
 use rustix::io::Errno;
 
-use crate::args::NodeArgs;
 use crate::config::{FOLDER_MODE, Settings, absolute, certificates, routes};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
+use crate::settings::{NodeArgs, Span, StatusAddr};
 use crate::threads;
-use crate::value_parsers::StatusAddr;
 
 /// Creates the data folder if it is missing.
-pub(crate) fn make_folder(data: &Path) -> Result<(), Failure> {
+pub fn make_folder(data: &Path) -> Result<(), Failure> {
     folder::make_trusted(data, FOLDER_MODE).with_context(|| {
         format!(
             "cannot use {} as the node's folder; give another with --data",
@@ -60,10 +61,9 @@ pub(crate) fn name_owner(mut failure: Failure, data: &Path) -> Failure {
 }
 
 /// The settings that a node needs at its start, besides [`node_config`].
-pub(crate) fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, Failure> {
+pub fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, Failure> {
     let mut options = StartOptions::new(routes(settings, role)?);
-    options.standard_tls = settings.values.standard_tls == Some(true);
-    options.containerd_root = settings.values.containerd_root();
+    settings.values.set_start_options(&mut options);
     if let Some(named) = &settings.values.extra_socket
         && role == Role::Daemon
     {
@@ -108,7 +108,7 @@ pub(crate) fn status_tls(values: &NodeArgs) -> Result<Option<StatusTls>, Failure
 }
 
 /// The configuration of a node that `settings` describe.
-pub(crate) fn node_config(
+pub fn node_config(
     settings: &Settings,
     membership: Membership,
     role: Role,
@@ -193,13 +193,13 @@ pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, F
 }
 
 /// Whether the start failed because another process has locked the data folder.
-pub(crate) const fn is_folder_in_use(error: &StartError) -> bool {
+pub const fn is_folder_in_use(error: &StartError) -> bool {
     matches!(error, StartError::Store(OpenError::InUse { .. }))
 }
 
 /// Whether the start failed because of the folder's file system, or because a node on another host uses the folder.
 /// Ownership and permission errors do not count: the user should fix those.
-pub(crate) fn is_folder_unusable(error: &StartError) -> bool {
+pub fn is_folder_unusable(error: &StartError) -> bool {
     let source = match error {
         StartError::Store(OpenError::InUseElsewhere { .. }) => return true,
         StartError::Folder { source, .. }
@@ -218,7 +218,7 @@ pub(crate) fn is_folder_unusable(error: &StartError) -> bool {
 }
 
 /// The limits of the cache that `settings` describe.
-pub(crate) fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
+pub fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
     // The folder may not exist yet, so use its nearest existing ancestor.
     let data = absolute(&settings.data);
     let there = data
@@ -237,6 +237,48 @@ pub(crate) fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> 
     config.writers = threads::store_writers();
     config.idle_ttl = settings.values.cache_ttl.map(|span| span.0);
     Ok(config)
+}
+
+/// Returns the defaults that can be expressed as settings.
+pub fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
+    let alone = Membership::Alone;
+    let mut unset = settings.clone();
+    unset.values = NodeArgs::default();
+    let config = node_config(&unset, alone, Role::Daemon)?;
+    let proxy = ProxyConfig::new(settings.data.clone());
+    Ok(NodeArgs {
+        data: Some(settings.data.clone()),
+        listen: Some(config.listen),
+        status: config.status.map(StatusAddr::At),
+        proxy: Some(StatusAddr::At(proxy.listen)),
+        prefetch: Some(proxy.prefetch),
+        mirror_upstream: Some(proxy.mirror_upstream),
+        host_name: Some(system_name()),
+        leech: Some(config.labels.leech),
+        cache_size: Some(ByteSize(config.store.cache_bytes)),
+        source_concurrency: u8::try_from(config.tracker.source_readers)
+            .ok()
+            .and_then(NonZeroU8::new),
+        max_age: Some(Span(config.max_age)),
+        ..NodeArgs::constant_defaults()
+    })
+}
+
+/// The host's name, in the letters that a name may have.
+pub(crate) fn system_name() -> String {
+    let name = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let name = name.replace(
+        |it: char| !it.is_ascii_alphanumeric() && !".-_".contains(it),
+        "",
+    );
+    if name.is_empty() {
+        "unnamed".to_owned()
+    } else {
+        name
+    }
 }
 
 fn set<T>(target: &mut T, value: Option<T>) {

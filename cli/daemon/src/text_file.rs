@@ -11,12 +11,12 @@ use dfnode_node::text;
 pub(crate) const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 /// Reads a file, or stdin for `-`, as [`text::read`] does.
-pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
+pub fn read(path: &Path) -> anyhow::Result<String> {
     read_up_to(path, MAX_FILE_BYTES)
 }
 
 /// Like [`read`], with another limit.
-pub(crate) fn read_up_to(path: &Path, limit: u64) -> anyhow::Result<String> {
+pub fn read_up_to(path: &Path, limit: u64) -> anyhow::Result<String> {
     if path == Path::new("-") {
         return text::read(io::stdin(), limit).context("cannot read stdin");
     }

@@ -26,7 +26,7 @@ pub(crate) fn store_writers() -> usize {
 /// # Errors
 ///
 /// If threads cannot be spawned.
-pub(crate) fn of_node() -> io::Result<Runtime> {
+pub fn of_node() -> io::Result<Runtime> {
     let processors = processors();
     Builder::new_multi_thread()
         .worker_threads((processors / 2).clamp(processors.min(2), MAX_WORKERS))
@@ -36,7 +36,7 @@ pub(crate) fn of_node() -> io::Result<Runtime> {
 
 /// A node's runtime that shuts down in the background, so that it can be dropped inside another runtime.
 #[derive(Debug)]
-pub(crate) struct Threads {
+pub struct Threads {
     handle: Handle,
     /// `None` only during drop.
     runtime: Option<Runtime>,
@@ -48,7 +48,7 @@ impl Threads {
     /// # Errors
     ///
     /// If threads cannot be spawned.
-    pub(crate) fn of_node() -> io::Result<Self> {
+    pub fn of_node() -> io::Result<Self> {
         let runtime = of_node()?;
         Ok(Self {
             handle: runtime.handle().clone(),
@@ -57,7 +57,7 @@ impl Threads {
     }
 
     /// Spawns `work` on this runtime.
-    pub(crate) fn spawn<T: Send + 'static>(
+    pub fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {

@@ -21,7 +21,7 @@ use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::args::NodeArgs;
+use crate::settings::NodeArgs;
 
 /// Where Kubernetes mounts a pod's token and the API's certificate authority.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

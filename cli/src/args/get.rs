@@ -5,17 +5,15 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use dfnode_credentials::Options;
+use dfnode_daemon::settings::{Endpoint, GetOptions};
 use dfnode_node::get::Auth;
 use dfnode_node::source::known_schemes;
 use glob::Pattern;
-use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::bool_flag::BoolFlag as _;
 use crate::exit;
 use crate::get::Checksum;
-use crate::rate::{Rate, text_or_number};
-use crate::value_parsers::{self, Endpoint, Filter, Range, Span};
+use crate::value_parsers::{self, Range};
 
 /// What to download, and how.
 #[derive(Debug, Clone, Default, Args)]
@@ -201,64 +199,6 @@ pub(crate) struct NetrcArgs {
     /// Like --netrc, but the file may be missing, and a password in the URL takes precedence
     #[arg(long)]
     pub(crate) netrc_optional: bool,
-}
-
-/// Options that can also be set in the `[get]` table of the configuration file.
-#[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct GetOptions {
-    /// Limit this download to RATE bytes per second, such as `10M`
-    #[arg(long, value_name = "RATE", env = "DFNODE_LOCAL_LIMIT")]
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "text_or_number"
-    )]
-    pub(crate) local_limit: Option<Rate>,
-
-    /// Give up on a file after this time, such as `5m` [default: never]
-    #[arg(long, value_name = "TIME", env = "DFNODE_TIMEOUT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) timeout: Option<Span>,
-
-    /// Query parameters to ignore when identifying the file, such as `token&expires`
-    #[arg(long, value_name = "K1&K2", env = "DFNODE_FILTER", value_parser = value_parsers::filter)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) filter: Option<Filter>,
-
-    /// Distinguish downloads that have the same URL but different content
-    #[arg(long, value_name = "TAG", env = "DFNODE_TAG")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) tag: Option<String>,
-
-    /// Revalidate a cached file with the source if the last check is older than this [default: the node's setting]
-    #[arg(long, value_name = "TIME", env = "DFNODE_MAX_AGE")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) max_age: Option<Span>,
-
-    /// A PEM file of certificates to trust for this source in addition to the system's
-    #[arg(long, value_name = "FILE", env = "DFNODE_CACERT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) cacert: Option<PathBuf>,
-
-    /// Also ask the cloud's metadata service for this host's role, if a store needs a credential
-    #[arg(long, env = "DFNODE_INSTANCE_METADATA", bool_flag())]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) instance_metadata: Option<bool>,
-
-    /// If no node runs on this host: keep uploading to peers until idle for this long [default: 5s if there are peers]
-    #[arg(long, value_name = "TIME", env = "DFNODE_LINGER")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) linger: Option<Span>,
-
-    /// Print one JSON object for each file: on stdout, or on stderr with `-o -`
-    #[arg(long, env = "DFNODE_JSON", bool_flag())]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) json: Option<bool>,
-
-    /// Print only errors
-    #[arg(short, long, env = "DFNODE_QUIET", bool_flag())]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) quiet: Option<bool>,
 }
 
 /// Selects the node to use, and configures the embedded node that `get` starts if none is running.

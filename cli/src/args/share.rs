@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dfnode_cluster::shares::MAX_REPLICAS;
+use dfnode_daemon::settings::Span;
 use dfnode_source::share::Name;
 
 use super::SteerArgs;
-use crate::value_parsers::Span;
 
 /// What to share, and for how long.
 #[derive(Debug, Args)]

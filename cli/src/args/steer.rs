@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use dfnode_cluster::Label;
+use dfnode_daemon::settings::Span;
 use dfnode_source::share::Name;
 use glob::Pattern;
 
 use super::{DataDirArgs, NetrcArgs, ShareArgs, StoreArgs};
-use crate::value_parsers::{self, Span};
+use crate::value_parsers;
 
 /// The commands.
 #[derive(Debug, Subcommand)]

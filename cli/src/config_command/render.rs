@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
+use dfnode_daemon::settings::{NodeArgs, keys};
 use toml::{Table, Value};
 
-use crate::args::NodeArgs;
-use crate::config::{Choice, Origin, Settings, Upstream, keys, table_of, without_login};
+use crate::config::{Choice, Origin, Settings, Upstream, table_of, without_login};
 use crate::exit::Failure;
 
 /// Values are padded to this width to align the origins.

@@ -5,6 +5,7 @@ use std::num::NonZeroU8;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use dfnode_content::Selection;
+use dfnode_daemon::settings::{Span, bits_warning};
 use dfnode_node::limits::ByteSize;
 
 use super::command_line::{CommandLine, assignment};
@@ -12,8 +13,7 @@ use super::stores;
 use crate::args::{Cli, GetArgs, LogArgs, ignore_empty_variables, leaf};
 use crate::exit::Failure;
 use crate::get::batch::{Manner, is_batch};
-use crate::rate::bits_warning;
-use crate::value_parsers::{Span, source_url};
+use crate::value_parsers::source_url;
 
 /// The flags that select a folder's files.
 const FOLDER_FLAGS: [&str; 6] = [

@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use dfnode_daemon::start::store_config;
 use dfnode_node::checkup::Disk;
 use dfnode_node::store::{StoreConfig, disk_bytes};
 use indicatif::BinaryBytes;
@@ -12,7 +13,6 @@ use rustix::io::Errno;
 use super::node::Subject;
 use super::page::Check;
 use crate::config::absolute;
-use crate::start::store_config;
 
 const TOPIC: &str = "disk";
 const KUBELET: &str = "var/lib/kubelet";

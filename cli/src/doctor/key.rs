@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use dfnode_daemon::key::{Membership, hidden_system_key, membership};
 use dfnode_node::checkup::{Checkup, Relation};
 use dfnode_node::cluster_key::{KEY_FILE, SYSTEM_KEY_FILE};
 use dfnode_node::parent::is_about_a_parent;
@@ -14,7 +15,6 @@ use super::cluster::hosts;
 use super::node::Subject;
 use super::page::Check;
 use crate::config::absolute;
-use crate::key::{Membership, hidden_system_key, membership};
 
 const TOPIC: &str = "key";
 const OPEN: &str = "there is none (--open): any host on a private network can join, read files and send wrong ones";

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_daemon::settings::StatusAddr;
 use dfnode_engines::inspect::reachable;
 use dfnode_node::Warning;
 use dfnode_node::checkup::Checkup;
@@ -26,7 +27,6 @@ use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
 use crate::data_dir::{DataDir, Search};
 use crate::exit::Failure;
-use crate::value_parsers::StatusAddr;
 
 const TOPIC: &str = "node";
 const START: &str = "start it: `systemctl start dfnode`, or `dfnode run`";
@@ -85,7 +85,7 @@ impl Subject {
                     subject
                         .settings
                         .iter()
-                        .flat_map(crate::config_command::faults),
+                        .flat_map(dfnode_daemon::check::faults),
                 );
                 absent(missed)
             }

@@ -3,8 +3,15 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use dfnode_daemon::identity;
+use dfnode_daemon::key::{self, Membership};
+use dfnode_daemon::start::{
+    is_folder_in_use, is_folder_unusable, make_folder, node_config, start_options,
+};
+use dfnode_daemon::threads::Threads;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
 use dfnode_node::{Handle, Node, WarningKind};
@@ -15,10 +22,7 @@ use super::progress::Progress;
 use crate::args::EmbeddedArgs;
 use crate::config::{Origin, Settings, fallback_folders};
 use crate::exit::{Exit, Failure};
-use crate::key::{self, Membership};
-use crate::start::{is_folder_in_use, is_folder_unusable, make_folder, node_config, start_options};
-use crate::threads::Threads;
-use crate::{identity, signals};
+use crate::signals;
 
 /// How long a node with peers must be idle before it exits, by default.
 const DEFAULT_LINGER: Duration = Duration::from_secs(5);
@@ -31,6 +35,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether a node of this process has replaced its identity.
+static IS_RENEWED: AtomicBool = AtomicBool::new(false);
 
 const RENEWED: &str = "another host had this node's identity, probably because both were cloned from one image; \
     this node has taken a new identity";
@@ -281,7 +288,7 @@ async fn run(node: Node, data: PathBuf) -> bool {
     let mut stopped = Box::pin(node.stopped());
     tokio::select! {
         () = &mut stopped => return false,
-        () = identity::renewed(&handle, &data) => handle.shutdown(),
+        () = identity::renewed(&handle, &data, &IS_RENEWED) => handle.shutdown(),
     }
     stopped.await;
     true

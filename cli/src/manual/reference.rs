@@ -10,9 +10,9 @@ use std::path::Path;
 use std::{env, fs};
 
 use clap::{Arg, Args as _, Command, CommandFactory as _};
+use dfnode_daemon::settings::{Scope, keys, keys_with};
 
-use crate::args::{Cli, GetOptions, NodeArgs};
-use crate::config;
+use crate::args::{Cli, GetOptions};
 
 /// The environment variable that makes the tests write the pages.
 const WRITE: &str = "DFNODE_WRITE_PAGE";
@@ -102,7 +102,7 @@ fn commands() -> String {
 fn settings() -> String {
     let dfnode = Cli::command();
     let run = dfnode.find_subcommand("run").unwrap();
-    let keys = config::keys();
+    let keys = keys();
     let mut page = SETTINGS.to_owned();
     let mut section = None;
     for setting in shown(run).chain(shown(&dfnode)) {
@@ -121,7 +121,7 @@ fn settings() -> String {
     writeln!(
         page,
         "\n## Live settings\n\nA [reload](../guides/configuration.md#reloading) applies these keys; the others need a restart:\n`{}`.",
-        NodeArgs::LIVE.join("`, `")
+        keys_with(Scope::LiveOnHost).join("`, `")
     )
     .unwrap();
     let get = GetOptions::augment_args(Command::new("get"));

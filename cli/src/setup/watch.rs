@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::pull_test::PullTest;
 use crate::args::SetupArgs;
 use crate::exit::{Exit, Failure};
-use crate::{print, run_on, signals};
+use crate::runtime::run_on;
+use crate::{print, signals};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Allows for one lost query, which the resolver repeats after five seconds.

@@ -15,7 +15,7 @@ const DER_MARK: &[u8] = &[0x30, 0x82];
 const MAX_CERTIFICATES_BYTES: u64 = 768 * 1024;
 
 /// Reads a file of PEM certificates.
-pub(crate) fn certificates(path: &Path) -> anyhow::Result<Vec<u8>> {
+pub fn certificates(path: &Path) -> anyhow::Result<Vec<u8>> {
     let context = || format!("cannot read the certificates {}", path.display());
     let bytes = trusted_path::open(path)
         .and_then(|file| text::read_bytes(file, MAX_CERTIFICATES_BYTES))

@@ -3,23 +3,9 @@
 use dfnode_cluster::commands::settings::ClusterSettings;
 use toml::{Table, Value};
 
-use super::{Origin, Settings, keys, overlay, table_of};
-use crate::args::NodeArgs;
+use super::{Origin, Settings, overlay, table_of};
 use crate::log;
-
-/// The live keys that only a host itself sets. They name its files or its role, or where its credentials and requests go.
-const HOST_ONLY: &[&str] = &[
-    "join",
-    "join-file",
-    "hub-upstream",
-    "modelscope-upstream",
-    "shared-mount",
-    "source",
-    "admin-key",
-    "api-upstream",
-    "host-name",
-    "label",
-];
+use crate::settings::{NodeArgs, Scope, keys, keys_with};
 
 /// Checks a setting for the cluster, and fails with a message for the user.
 pub(crate) fn check(key: &str, text: &str) -> Result<(), String> {
@@ -28,13 +14,8 @@ pub(crate) fn check(key: &str, text: &str) -> Result<(), String> {
 
 /// Reads a value that is written as its flag takes it, or in TOML.
 fn value_of(key: &str, text: &str) -> Result<Value, String> {
-    let allowed = || {
-        NodeArgs::LIVE
-            .iter()
-            .copied()
-            .filter(|key| !HOST_ONLY.contains(key))
-    };
-    if !allowed().any(|known| known == key) {
+    let allowed = keys_with(Scope::LiveInCluster);
+    if !allowed.iter().any(|known| known == key) {
         let why = if keys().iter().any(|known| known == key) {
             "is set only on each host"
         } else {
@@ -42,7 +23,7 @@ fn value_of(key: &str, text: &str) -> Result<Value, String> {
         };
         return Err(format!(
             "{key} {why}; the cluster has {}",
-            allowed().collect::<Vec<_>>().join(", ")
+            allowed.join(", ")
         ));
     }
     let parse =
@@ -69,7 +50,7 @@ fn value_of(key: &str, text: &str) -> Result<Value, String> {
 
 impl Settings {
     /// Adds the cluster's values for the keys that are not set. One that this release cannot use becomes a warning.
-    pub(crate) fn with_cluster(&self, cluster: &ClusterSettings) -> Self {
+    pub fn with_cluster(&self, cluster: &ClusterSettings) -> Self {
         let (mut merged, mut lower) = (self.clone(), Table::new());
         let Ok(own) = table_of(&self.values) else {
             return merged;

@@ -7,17 +7,17 @@ use dfnode_node::{text, trusted_path};
 
 use super::parse::parse;
 use super::warnings;
-use crate::args::NodeArgs;
 use crate::exit::Failure;
+use crate::settings::NodeArgs;
 use crate::text_file::MAX_FILE_BYTES;
 
 /// The default path of the file.
-pub(crate) const DEFAULT_PATH: &str = "/etc/dfnode/dfnode.toml";
+pub const DEFAULT_PATH: &str = "/etc/dfnode/dfnode.toml";
 
 /// Reads the named file, or else the default file if it exists and is readable.
 ///
 /// Returns the valid settings, and adds the mistakes to `faults`.
-pub(super) fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(PathBuf, NodeArgs)> {
+pub fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(PathBuf, NodeArgs)> {
     let path = named.unwrap_or_else(|| Path::new(DEFAULT_PATH));
     let name = path.display();
     // The file names keys, certificates and folders that the node trusts.

@@ -14,7 +14,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 pub(crate) const FOLDER_MODE: u32 = 0o711;
 
 /// The folder of a node that root runs.
-pub(crate) const SYSTEM_DATA: &str = "/var/lib/dfnode";
+pub const SYSTEM_DATA: &str = "/var/lib/dfnode";
 
 /// The mode of a private folder inside a world-writable one.
 const PRIVATE_MODE: u32 = 0o700;
@@ -36,7 +36,7 @@ pub(crate) fn data_folder() -> anyhow::Result<PathBuf> {
 }
 
 /// The folders in which this user may have a node.
-pub(crate) fn user_folders() -> Vec<PathBuf> {
+pub fn user_folders() -> Vec<PathBuf> {
     home_folder()
         .into_iter()
         .chain(temporary_folders())
@@ -44,16 +44,21 @@ pub(crate) fn user_folders() -> Vec<PathBuf> {
 }
 
 /// This user's private temporary folders that exist.
-pub(crate) fn temporary_folders() -> impl Iterator<Item = PathBuf> {
+pub fn temporary_folders() -> impl Iterator<Item = PathBuf> {
     temp_dirs()
         .into_iter()
         .filter_map(|parent| find_private(&parent))
 }
 
 /// Returns private temporary folders, created lazily, for a node that cannot use its data folder.
-pub(crate) fn fallback_folders() -> impl Iterator<Item = PathBuf> {
+pub fn fallback_folders() -> impl Iterator<Item = PathBuf> {
     let parents = temp_dirs().into_iter();
     parents.filter_map(|parent| find_private(&parent).or_else(|| make_private(&parent).ok()))
+}
+
+/// Makes `path` absolute, or returns it unchanged if that fails.
+pub fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 /// Returns the data folder in the user's home, if there is a home.

@@ -4,8 +4,7 @@ use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue, Deserializer, Error};
 
-use super::keys;
-use crate::args::{GetOptions, NodeArgs};
+use crate::settings::{GetOptions, NodeArgs, keys};
 
 /// After this many syntax errors the text is taken for something other than TOML.
 const MAX_SYNTAX_ERRORS: usize = 20;

@@ -1,12 +1,11 @@
 //! Tests of precedence and error messages.
 
+use std::collections::BTreeSet;
 use std::fs;
 
-use clap::{CommandFactory, FromArgMatches};
 use tempfile::TempDir;
 
 use super::*;
-use crate::args::{Cli, Command, leaf};
 
 /// Loads the settings of `dfnode run`, with `file` as the configuration file inside the data folder.
 pub(crate) fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Settings, Failure> {
@@ -14,19 +13,10 @@ pub(crate) fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Setti
     fs::write(&path, file)?;
     let path = path.display().to_string();
     let data = folder.path().display().to_string();
-    let words = [
-        &["dfnode", "run", "--config", &path, "--data", &data],
-        words,
-    ]
-    .concat();
-    let matches = Cli::command().try_get_matches_from(words)?;
-    let cli = Cli::from_arg_matches(&matches)?;
-    let Command::Run(args) = cli.command else {
-        panic!("a run")
-    };
-    let mut settings = Settings::load(&args, &cli.log, leaf(&matches))?;
-    settings.proxy_variables = ProxyVariables::default();
-    Ok(settings)
+    let words = [&["--config", &path, "--data", &data], words].concat();
+    Settings::load(Flags::isolated(
+        words.into_iter().map(Into::into).collect(),
+    )?)
 }
 
 pub(crate) fn loaded(file: &str, words: &[&str]) -> Settings {
@@ -101,7 +91,7 @@ fn bool_flags_accept_the_common_spellings() {
 }
 
 #[test]
-fn flags_and_keys_match() {
+fn released_keys_are_read_and_written() {
     let every = "
         join = ['peer-a', 'peer-b:7000']
         join-file = '/a'
@@ -161,16 +151,16 @@ fn flags_and_keys_match() {
         ";
     let (values, mistakes) = parse::parse(every);
     assert_eq!(mistakes, []);
-    let mut in_file: Vec<_> = table_of(&values)
-        .map_err(|failure| failure.error)
-        .unwrap()
-        .keys()
-        .cloned()
-        .collect();
-    let mut all = keys();
-    in_file.sort();
-    all.sort();
-    assert_eq!(in_file, all);
+    let keys_of = |table: Table| {
+        table
+            .into_iter()
+            .map(|(key, _)| key)
+            .collect::<BTreeSet<_>>()
+    };
+    assert_eq!(
+        keys_of(table_of(&values).unwrap()),
+        keys_of(every.parse().unwrap())
+    );
 }
 
 #[test]
@@ -220,13 +210,7 @@ fn invalid_values_are_reported_with_their_line() {
 
 #[test]
 fn a_file_that_was_named_must_be_there() {
-    let matches =
-        Cli::command().get_matches_from(["dfnode", "run", "--config", "/nonexistent/dfnode.toml"]);
-    let cli = Cli::from_arg_matches(&matches).unwrap();
-    let Command::Run(args) = cli.command else {
-        panic!("a run")
-    };
-    let failure = Settings::load(&args, &cli.log, leaf(&matches))
+    let failure = Settings::of_run(vec!["--config=/nonexistent/dfnode.toml".into()])
         .map(drop)
         .unwrap_err();
     assert!(format!("{:#}", failure.error).contains("/nonexistent/dfnode.toml"));

@@ -12,8 +12,7 @@ use url::{Host, Url};
 
 use super::{Origin, Settings};
 use crate::exit::{Exit, Failure};
-use crate::print;
-use crate::value_parsers::StatusAddr;
+use crate::settings::StatusAddr;
 
 /// The variables for each purpose, in order of precedence.
 const HTTP: &[&str] = &["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
@@ -24,11 +23,11 @@ const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 
 /// The proxy variables that are set and not empty.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ProxyVariables(BTreeMap<&'static str, String>);
+pub struct ProxyVariables(BTreeMap<&'static str, String>);
 
 impl ProxyVariables {
     /// Reads this process's environment.
-    pub(crate) fn read() -> Self {
+    pub fn read() -> Self {
         // A web server passes a client's `Proxy` header to CGI programs as HTTP_PROXY.
         let is_cgi = env::var_os("REQUEST_METHOD").is_some();
         let names = [HTTP, HTTPS, DIRECT].concat().into_iter();
@@ -43,23 +42,26 @@ impl ProxyVariables {
         Self(set.collect())
     }
 
-    /// Tells the user if a download of `url` may not have used the proxy that these variables name.
-    pub(crate) fn explain(&self, url: &Url, is_embedded: bool, failure: Option<&Failure>) {
+    /// Returns a note for the user if a download of `url` may not have used the proxy that these variables name.
+    pub fn explain(
+        &self,
+        url: &Url,
+        is_embedded: bool,
+        failure: Option<&Failure>,
+    ) -> Option<String> {
         let names = if url.scheme() == "http" { HTTP } else { HTTPS };
-        let Some((name, text)) = self.among(names).next() else {
-            return;
-        };
+        let (name, text) = self.among(names).next()?;
         let exit = failure.map(|failure| failure.exit);
         let is_unreached = matches!(exit, Some(Exit::SourceFailed | Exit::Timeout));
         match parse(name, text) {
-            Err(fault) if is_embedded => print::note(fault),
+            Err(fault) if is_embedded => Some(fault),
             Ok(proxy) if !is_embedded && is_unreached && !is_at(&proxy, DEFAULT_LISTEN) => {
-                print::note(format!(
+                Some(format!(
                     "the running node uses its own proxy settings, not this command's {name}; \
                      if it has none, set upstream-proxy in its configuration and restart it"
-                ));
+                ))
             }
-            Ok(_) | Err(_) => {}
+            Ok(_) | Err(_) => None,
         }
     }
 
@@ -71,26 +73,33 @@ impl ProxyVariables {
 
 /// The proxy for one URL scheme.
 #[derive(Debug, Clone)]
-pub(crate) struct Choice {
-    pub(crate) url: Url,
-    pub(crate) origin: Origin,
+pub struct Choice {
+    /// The proxy's address.
+    pub url: Url,
+    /// Where it is set.
+    pub origin: Origin,
     /// Whether a variable names the address of dfnode's own proxy, as it does when set for the whole host.
-    pub(crate) is_own: bool,
+    pub is_own: bool,
 }
 
 /// The upstream settings in effect.
 #[derive(Debug)]
-pub(crate) struct Upstream {
-    pub(crate) http: Option<Choice>,
-    pub(crate) https: Option<Choice>,
-    pub(crate) direct: Vec<DirectRule>,
-    pub(crate) direct_origin: Origin,
+pub struct Upstream {
+    /// The proxy for http URLs.
+    pub http: Option<Choice>,
+    /// The proxy for https URLs.
+    pub https: Option<Choice>,
+    /// The hosts that are reached without a proxy.
+    pub direct: Vec<DirectRule>,
+    /// Where those are set.
+    pub direct_origin: Origin,
     /// The unusable variables and entries. They do not stop a node, because they may be meant for other programs.
-    pub(crate) ignored: Vec<String>,
+    pub ignored: Vec<String>,
 }
 
 impl Upstream {
-    pub(crate) fn of(settings: &Settings) -> Self {
+    /// Takes the settings first, and then the variables.
+    pub fn of(settings: &Settings) -> Self {
         let mut ignored = Vec::new();
         let http = choose(settings, HTTP, &mut ignored);
         let https = choose(settings, HTTPS, &mut ignored);
@@ -121,7 +130,7 @@ impl Upstream {
 }
 
 /// Returns the routes of a node with these settings, and logs them.
-pub(crate) fn routes(settings: &Settings, role: Role) -> Result<Arc<Routes>, Failure> {
+pub fn routes(settings: &Settings, role: Role) -> Result<Arc<Routes>, Failure> {
     let upstream = Upstream::of(settings);
     for fault in &upstream.ignored {
         tracing::warn!("{fault}");
@@ -152,7 +161,7 @@ pub(crate) fn routes(settings: &Settings, role: Role) -> Result<Arc<Routes>, Fai
 }
 
 /// Replaces the user and the password, for display. Either may be a secret.
-pub(crate) fn without_login(url: &Url) -> String {
+pub fn without_login(url: &Url) -> String {
     let text = url.as_str();
     let scheme = text.find("://").map_or("", |end| &text[..end + 3]);
     match text.rsplit_once('@') {

@@ -3,15 +3,13 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-use super::{file, variable_of};
-use crate::args::{GetArgs, NodeArgs};
-use crate::rate::Rate;
+use crate::settings::{NodeArgs, Rate, variable_of};
 
 /// A setting's key, and the warning about its value if the value is set.
 type Checked = (&'static str, Option<Result<(), String>>);
 
 /// Returns the warnings about a node's flags and variables, and about the values in `file` that they do not override.
-pub(super) fn of_node(typed: &NodeArgs, file: Option<&(PathBuf, NodeArgs)>) -> Vec<String> {
+pub fn of_node(typed: &NodeArgs, file: Option<&(PathBuf, NodeArgs)>) -> Vec<String> {
     let typed = check(typed);
     let mut warnings = with_origins(&typed);
     if let Some((name, values)) = file {
@@ -31,51 +29,6 @@ pub(super) fn of_node(typed: &NodeArgs, file: Option<&(PathBuf, NodeArgs)>) -> V
     warnings
 }
 
-/// Returns the warnings about a download and the node that it may start, unless only errors are wanted.
-pub(crate) fn of_get(args: &GetArgs) -> Vec<String> {
-    let named = args.node.config.as_deref();
-    // A pipe can be read only once, and the download needs it.
-    let file = named
-        .is_none_or(Path::is_file)
-        .then(|| file::read(named, &mut Vec::new()))
-        .flatten();
-    let in_file = file
-        .as_ref()
-        .and_then(|(_, values)| values.get.as_ref()?.quiet);
-    if args.options.quiet.or(in_file) == Some(true) {
-        return Vec::new();
-    }
-    let variable = |key| {
-        env::var(variable_of(key))
-            .ok()
-            .filter(|value| !value.is_empty())
-    };
-    let node = NodeArgs {
-        data: args
-            .node
-            .data
-            .clone()
-            .or_else(|| variable("data").map(PathBuf::from)),
-        join_file: variable("join-file").map(PathBuf::from),
-        cluster_key: args.node.cluster_key.clone(),
-        cacert: args.options.cacert.clone(),
-        total_limit: variable("total-limit").and_then(|text| text.parse().ok()),
-        local_limit: args.options.local_limit.clone(),
-        ..NodeArgs::default()
-    };
-    let mut own = vec![
-        ("output", args.output.as_deref().map(path)),
-        ("netrc-file", args.netrc.netrc_file.as_deref().map(path)),
-        (
-            "digest-from",
-            args.digest_from.as_deref().map(Path::new).map(path),
-        ),
-    ];
-    let header_files = args.header.iter().filter_map(|word| word.strip_prefix('@'));
-    own.extend(header_files.map(|file| ("header", Some(path(Path::new(file))))));
-    [with_origins(&own), of_node(&node, file.as_ref())].concat()
-}
-
 fn check(values: &NodeArgs) -> [Checked; 7] {
     [
         ("data", values.data.as_deref().map(path)),
@@ -89,7 +42,7 @@ fn check(values: &NodeArgs) -> [Checked; 7] {
 }
 
 /// Prefixes each warning with the variable that holds the quoted value, or else with the flag.
-fn with_origins(checked: &[Checked]) -> Vec<String> {
+pub fn with_origins(checked: &[Checked]) -> Vec<String> {
     let line = |(key, checked): &Checked| {
         let what = checked.as_ref()?.as_ref().err()?;
         let variable = variable_of(key);
@@ -109,7 +62,7 @@ fn rate(rate: &Rate) -> Result<(), String> {
 }
 
 /// Warns about a path with a part that only a shell expands.
-pub(super) fn path(path: &Path) -> Result<(), String> {
+pub fn path(path: &Path) -> Result<(), String> {
     let text = path.to_string_lossy();
     let home = text.split_once('/').map_or(&*text, |(first, _)| first);
     // A lone name such as `~notes` is more likely a file than a user's home.

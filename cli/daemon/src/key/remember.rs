@@ -4,7 +4,7 @@ use dfnode_node::Handle;
 use dfnode_node::cluster_key::{ClusterKeys, KeyLookup, KeyOrigin};
 use tracing::{info, warn};
 
-use super::Membership;
+use super::{Membership, lookup_of};
 use crate::config::{Settings, read_file};
 
 /// A key that a plain `dfnode run` would not find.
@@ -22,11 +22,13 @@ impl NamedKey {
             return None;
         };
         let named = settings.values.cluster_key.as_ref()?;
-        let usual_settings = read_file(None).ok().flatten();
-        if usual_settings.is_some_and(|usual| usual.cluster_key.as_ref() == Some(named)) {
+        let usual_settings = || read_file(None).ok().flatten();
+        if !settings.flags.is_isolated
+            && usual_settings().is_some_and(|usual| usual.cluster_key.as_ref() == Some(named))
+        {
             return None;
         }
-        let mut plain = KeyLookup::new(None, &settings.data);
+        let mut plain = lookup_of(None, settings);
         plain.variable = None;
         let replaces_another = match plain.find() {
             Ok(Some((found, _))) if found == *keys => return None,

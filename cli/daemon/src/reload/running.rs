@@ -12,27 +12,23 @@ use serde::{Deserialize, Serialize};
 use toml::Table;
 use tracing::{error, info, warn};
 
-use crate::args::NodeArgs;
-use crate::config::{DEFAULT_PATH, Settings, keys, overlay, table_of};
-use crate::config_command::faults_without_key;
-use crate::daemon::{Services, ServicesConfig};
+use crate::check::faults_without_key;
+use crate::config::{DEFAULT_PATH, Flags, Settings, overlay, table_of};
 use crate::exit::Failure;
 use crate::key::{self, Membership};
 use crate::log;
+use crate::services::{Services, ServicesConfig};
+use crate::settings::{Scope, keys, keys_with};
 use crate::start::node_config;
 use crate::text_file::MAX_FILE_BYTES;
 
-/// Resolves the daemon's flags and variables over the named file.
-pub(crate) type Load<'a> = &'a dyn Fn(Option<PathBuf>) -> Result<Settings, Failure>;
-
 /// A daemon's settings: those of its start, and the live ones of its last reload.
-pub(crate) struct Running<'a> {
+pub(crate) struct Running {
     /// The host's own.
     pub(crate) settings: Settings,
     pub(crate) cluster: ClusterSettings,
     /// The certificates that `cacert` held at the start.
     pub(crate) roots: Vec<Vec<u8>>,
-    load: Load<'a>,
     /// The files that are read only at the start: the key that names each, its path and its hash.
     files: Vec<(&'static str, PathBuf, Option<blake3::Hash>)>,
 }
@@ -40,16 +36,18 @@ pub(crate) struct Running<'a> {
 /// The result of a reload. It names keys and no values, which may hold logins.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Changes {
+pub struct Changes {
     applied: Vec<String>,
     needs_restart: Vec<String>,
     /// The keys of the file that a flag or variable of the daemon overrides.
     overridden: Vec<String>,
-    pub(super) warnings: Vec<String>,
+    /// Warnings about the new settings.
+    pub warnings: Vec<String>,
 }
 
 impl Changes {
-    pub(super) fn lines(&self) -> Vec<String> {
+    /// Describes the result for the user.
+    pub fn lines(&self) -> Vec<String> {
         let groups = [
             ("applied", &self.applied),
             ("not applied until a restart", &self.needs_restart),
@@ -69,8 +67,8 @@ impl Changes {
     }
 }
 
-impl<'a> Running<'a> {
-    pub(crate) fn new(settings: Settings, membership: &Membership, load: Load<'a>) -> Self {
+impl Running {
+    pub(crate) fn new(settings: Settings, membership: &Membership) -> Self {
         let mut files = Vec::from_iter(settings.values.cacert.clone().map(|path| ("cacert", path)));
         if let Membership::Keyed(_, KeyOrigin::File(path) | KeyOrigin::Created(path)) = membership {
             files.push(("cluster-key", path.clone()));
@@ -83,7 +81,6 @@ impl<'a> Running<'a> {
             settings,
             cluster: ClusterSettings::new(),
             roots: Vec::new(),
-            load,
         }
     }
 
@@ -182,9 +179,9 @@ impl<'a> Running<'a> {
         let mut differing = keys();
         differing.retain(|key| values.get(key) != wanted.get(key));
         check(&new, &differing)?;
-        let is_live = |key: &String| NodeArgs::LIVE.contains(&key.as_str());
+        let live = keys_with(Scope::LiveOnHost);
         let (applied, mut needs_restart): (Vec<_>, Vec<_>) =
-            differing.into_iter().partition(is_live);
+            differing.into_iter().partition(|key| live.contains(key));
         for key in &applied {
             values.remove(key);
             values.extend(wanted.get(key).map(|value| (key.clone(), value.clone())));
@@ -207,10 +204,9 @@ impl<'a> Running<'a> {
 
     /// Names the file explicitly, so that one that is gone or unreadable is an error and does not reset all settings.
     fn load(&self) -> Result<Settings, Failure> {
+        let mut flags = Flags::clone(&self.settings.flags);
         let default = || {
-            Path::new(DEFAULT_PATH)
-                .exists()
-                .then(|| DEFAULT_PATH.into())
+            (!flags.is_isolated && Path::new(DEFAULT_PATH).exists()).then(|| DEFAULT_PATH.into())
         };
         let file = self.settings.file.clone().or_else(default);
         if let Some(pipe) = file
@@ -222,7 +218,8 @@ impl<'a> Running<'a> {
                 pipe.display()
             )));
         }
-        (self.load)(file)
+        flags.args.config = file;
+        Settings::load(flags)
     }
 }
 
@@ -252,7 +249,6 @@ fn hash_of(path: &Path) -> Option<blake3::Hash> {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
     use std::fs;
 
     use dfnode_node::cluster_key::{ClusterKeys, Token};
@@ -260,15 +256,15 @@ mod tests {
 
     use super::*;
     use crate::config::tests::{load, loaded};
+    use crate::settings::NodeArgs;
 
     /// Starts with the first file and `flags`, and reloads each further one. Returns the results and the last values.
     fn reloads(flags: &[&str], files: &[&str]) -> (Vec<String>, NodeArgs) {
-        let (folder, file) = (TempDir::new().unwrap(), RefCell::new(files[0]));
-        let read = |_| load(&folder, &file.borrow(), flags);
-        let mut running = Running::new(read(None).unwrap(), &Membership::Alone, &read);
+        let folder = TempDir::new().unwrap();
+        let mut running = Running::new(load(&folder, files[0], flags).unwrap(), &Membership::Alone);
         let mut results = Vec::new();
         for &text in &files[1..] {
-            file.replace(text);
+            fs::write(folder.path().join("dfnode.toml"), text).unwrap();
             results.push(match running.read() {
                 Ok((next, changes)) => {
                     running.settings = next;
@@ -342,9 +338,8 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let (path, key) = (folder.path().join("key"), Token::generate());
         fs::write(&path, key.to_string()).unwrap();
-        let read = |_| load(&folder, "", &[]);
         let membership = Membership::Keyed(ClusterKeys::new(key), KeyOrigin::File(path.clone()));
-        let running = Running::new(read(None).unwrap(), &membership, &read);
+        let running = Running::new(load(&folder, "", &[]).unwrap(), &membership);
         assert!(running.read().unwrap().1.needs_restart.is_empty());
         fs::write(&path, Token::generate().to_string()).unwrap();
         assert_eq!(running.read().unwrap().1.needs_restart, ["cluster-key"]);
@@ -354,16 +349,8 @@ mod tests {
     fn a_file_that_is_no_file_is_refused() {
         let mut settings = loaded("", &[]);
         settings.file = Some("/dev/null".into());
-        let running = Running::new(settings, &Membership::Alone, &|_| panic!("it was read"));
+        let running = Running::new(settings, &Membership::Alone);
         let why = running.read().unwrap_err().error.to_string();
         assert!(why.contains("not a regular file"), "{why}");
-    }
-
-    #[test]
-    fn every_live_key_is_a_setting() {
-        let keys = keys();
-        for live in NodeArgs::LIVE {
-            assert!(keys.iter().any(|key| key == live), "{live}");
-        }
     }
 }

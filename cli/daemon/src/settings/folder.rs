@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// An absolute path, or `off`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct FolderOrOff(pub(crate) Option<PathBuf>);
+pub struct FolderOrOff(pub Option<PathBuf>);
 
 impl FolderOrOff {
     pub(crate) fn of_containerd() -> Self {

@@ -8,14 +8,16 @@ use serde::{Serialize, Serializer};
 
 /// The part of a disk that the cache leaves free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeepFree {
+pub enum KeepFree {
+    /// A share of the disk.
     Percent(u8),
+    /// A fixed size.
     Size(ByteSize),
 }
 
 impl KeepFree {
     /// The bytes that this means on a disk of `total` bytes.
-    pub(crate) fn of(self, total: u64) -> u64 {
+    pub fn of(self, total: u64) -> u64 {
         match self {
             Self::Percent(percent) => total / 100 * u64::from(percent),
             Self::Size(size) => size.0,

@@ -10,10 +10,11 @@ use toml::Value;
 
 /// A rate in bytes per second.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rate {
-    pub(crate) bytes: ByteRate,
+pub struct Rate {
+    /// The rate.
+    pub bytes: ByteRate,
     /// Set if the user may have meant bits. It does not survive serialization.
-    pub(crate) warning: Option<String>,
+    pub warning: Option<String>,
 }
 
 impl FromStr for Rate {
@@ -38,7 +39,7 @@ impl Serialize for Rate {
 }
 
 /// Warns if `text`, which is read as `bytes` per second, has the small `b` that usually stands for bits.
-pub(crate) fn bits_warning(text: &str, bytes: u64) -> Option<String> {
+pub fn bits_warning(text: &str, bytes: u64) -> Option<String> {
     let size = text.split('/').next()?.trim();
     size.ends_with('b').then(|| {
         let (meant, eighth) = (ByteSize(bytes), ByteSize(bytes.div_ceil(8)));

@@ -1,0 +1,50 @@
+//! The runtime on which a command runs.
+
+use std::time::Duration;
+
+use dfnode_daemon::log;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::args::LogArgs;
+use crate::exit::Failure;
+use crate::signals;
+
+/// How long to wait for blocking threads at exit.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs `command` on `runtime`, then shuts the runtime down with a timeout.
+///
+/// Dropping the runtime would wait forever for a thread blocked on a pipe that nobody reads.
+pub(crate) fn run_on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
+    let outcome = runtime.block_on(async {
+        signals::ignore_sigxfsz();
+        command.await
+    });
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    outcome
+}
+
+/// Starts logging and builds a single-threaded runtime, which starts quickly, for a client command.
+pub(crate) fn one_thread(log: &LogArgs) -> Result<Runtime, Failure> {
+    log::start(log.log_format, log.log_level.as_deref(), log::QUIET_LEVEL)?;
+    Ok(Builder::new_current_thread().enable_all().build()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_stuck_thread_does_not_block_exit() {
+        let (news, never) = mpsc::channel::<()>();
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let word = run_on(runtime, async move {
+            drop(tokio::task::spawn_blocking(move || never.recv()));
+            "done"
+        });
+        assert_eq!(word, "done");
+        drop(news);
+    }
+}
