@@ -9,9 +9,9 @@ use dfnode_node::ops::{Principal, Right};
 use dfnode_node::outbound::Allowlist;
 use dfnode_record::{Draft, Entry, Record, Role, SecretKey, Signer};
 
-use crate::audit::name_of;
+use crate::context::Shared;
 use crate::error::Error;
-use crate::shared::Shared;
+use crate::record::audit::name_of;
 
 /// The one who asks.
 #[derive(Debug, Clone)]

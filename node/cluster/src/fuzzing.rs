@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::commands::{blocks, describe, settings};
 use crate::jobs::{self, StartJob, shown_name};
-use crate::roster::{Card, Label, Roster};
+use crate::members::roster::{Card, Label, Roster};
 
 const OPERATOR: SecretKey = SecretKey::from_bytes([1; 32]);
 
@@ -38,7 +38,7 @@ pub fn messages(bytes: &[u8]) {
     if let Ok(reply) = serde_json::from_slice::<Summary>(bytes) {
         summaries(&reply);
     }
-    crate::saved::read_into(&mut record, &String::from_utf8_lossy(bytes));
+    crate::record::saved::read_into(&mut record, &String::from_utf8_lossy(bytes));
     assert_eq!(record.starting_with("").count(), 0);
 }
 
@@ -106,7 +106,7 @@ pub fn entries(bytes: &[u8]) {
     let roster = Roster::default().next(
         Instant::now(),
         (1..4)
-            .map(|number| crate::roster::example(number, |_| {}))
+            .map(|number| crate::members::roster::example(number, |_| {}))
             .collect(),
     );
     for view in jobs::unsurveyed(&record, &roster) {

@@ -15,28 +15,26 @@
 
 mod actor;
 mod api;
-mod audit;
-mod comings;
 pub mod commands;
+mod context;
+mod entries;
 mod error;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 pub mod jobs;
 pub mod logins;
+mod members;
 mod parent;
-mod roster;
-mod saved;
-mod shared;
+mod record;
 pub mod shares;
 mod steering;
-mod sync;
 mod view;
 
 pub use api::tls::{StatusTls, status_tls};
-pub use audit::AuditLine;
+pub use context::Config;
 pub use dfnode_record::{PublicKey, Role, SecretKey, Signer};
 pub use error::Error;
-pub use roster::{Label, check_card};
-pub use saved::Saved;
-pub use shared::Config;
+pub use members::roster::{Label, check_card};
+pub use record::audit::AuditLine;
+pub use record::saved::Saved;
 pub use steering::Steering;

@@ -37,9 +37,9 @@ use url::{Url, form_urlencoded};
 
 use self::anonymous::Anonymous;
 use crate::actor::Actor;
+use crate::context::Shared;
 use crate::error::Error;
 use crate::jobs::bytes_of;
-use crate::shared::Shared;
 
 const BYTES: Metric = Metric::new("child_bytes", "Bytes sent to nodes of child clusters");
 const REFUSALS: Metric = Metric::new(

@@ -16,14 +16,15 @@ use tokio_util::task::TaskTracker;
 
 use crate::actor::Actor;
 use crate::api::Routes;
-use crate::audit::Audit;
 use crate::commands::settings::{self, ClusterSettings};
 use crate::commands::{self, blocks};
+use crate::context::{Config, NodeSigner, Shared};
 use crate::jobs::{self, Jobs};
-use crate::saved::Saved;
-use crate::shared::{Config, NodeSigner, Shared};
+use crate::members::roster;
+use crate::record::audit::Audit;
+use crate::record::saved::Saved;
+use crate::record::sync;
 use crate::view::{self, View};
-use crate::{roster, sync};
 
 /// The pause between two writes of the record's file.
 const SAVE_PAUSE: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl Steering {
             stop: CancellationToken::new(),
         });
         roster::start(&shared, &data).await;
-        crate::comings::start(&shared);
+        crate::members::log::start(&shared);
         jobs::start(&shared);
         crate::shares::start(&shared);
         sync::start(&shared);

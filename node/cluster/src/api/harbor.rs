@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use super::Route;
 use crate::actor::Actor;
+use crate::context::Shared;
 use crate::error::Error;
 use crate::jobs::{self, HostProgress, JobState, JobView, ShowJob, StartJob};
-use crate::shared::Shared;
 
 /// Harbor waits 30 s for a response.
 const START_TIMEOUT: Duration = Duration::from_secs(25);

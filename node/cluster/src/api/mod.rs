@@ -34,9 +34,9 @@ use url::form_urlencoded;
 
 use crate::actor::Actor;
 use crate::commands::{self, Command};
+use crate::context::Shared;
 use crate::error::Error;
 use crate::parent::Children;
-use crate::shared::Shared;
 
 const OPENAPI_PATH: &str = "/api/v1/openapi.json";
 /// The routes from here down show private names only with a token, and the rest to anybody.

@@ -13,7 +13,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tracing::warn;
 
-use crate::shared::lock;
+use crate::context::lock;
 
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 

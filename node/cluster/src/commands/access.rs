@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::removal;
 use crate::actor::Actor;
+use crate::context::{Shared, draft};
 use crate::error::{Error, printable};
-use crate::shared::{Shared, draft};
 
 const MAX_NAME_BYTES: usize = 64;
 /// An entry that claims a later time than this from now is not adopted. It would outrank all later writes.
@@ -229,7 +229,7 @@ pub(crate) async fn list(
 ) -> Result<Vec<KeyView>, Error> {
     let record = shared.record();
     let admins = record.admins().iter().map(|key| KeyView {
-        name: crate::audit::name_of(&record, key),
+        name: crate::record::audit::name_of(&record, key),
         role: Role::Admin.to_string(),
         state: "valid".to_owned(),
         expires_unix_ms: None,

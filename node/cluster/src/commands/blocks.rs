@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::Written;
 use crate::actor::Actor;
+use crate::context::{Shared, draft};
 use crate::error::{Error, printable};
-use crate::shared::{Shared, draft};
 
 pub(super) const PREFIX: &str = "block/";
 /// The pause before another attempt at files whose callers or pins have yet to let go.
@@ -132,7 +132,7 @@ pub(crate) async fn list(
     let view = |(entry, rule, reason): (&Arc<Entry>, _, _)| BlockView {
         rule,
         reason,
-        by: crate::audit::name_of(&record, &entry.author),
+        by: crate::record::audit::name_of(&record, &entry.author),
         unix_ms: entry.body.number,
     };
     let mut views: Vec<_> = blocks(&record).map(view).collect();

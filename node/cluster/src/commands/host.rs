@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::actor::Actor;
-use crate::audit::AuditLine;
+use crate::context::Shared;
 use crate::error::Error;
-use crate::shared::Shared;
+use crate::record::audit::AuditLine;
 
 /// Lists the members, and those that went down within a day.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

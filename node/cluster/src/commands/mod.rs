@@ -25,10 +25,10 @@ use self::settings::{ListSettings, SetSetting, SettingView, UnsetSetting};
 use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster};
 use crate::actor::Actor;
 use crate::api::Route;
-use crate::audit::AuditLine;
+use crate::context::Shared;
 use crate::error::Error;
 use crate::jobs::{self, CancelJob, Has, HasReply, JobView, ListJobs, ShowJob, StartJob};
-use crate::shared::Shared;
+use crate::record::audit::AuditLine;
 use crate::shares::{self, ListShares, ShareView, Unshare};
 
 /// A request of an operator or a program.
@@ -181,7 +181,7 @@ pub(crate) fn describe(entry: &Entry) -> String {
         settings::PREFIX => settings::describe(entry),
         removal::PREFIX => removal::describe(entry),
         jobs::PREFIX => jobs::describe(entry),
-        SHARE_PREFIX => Some(shares::model::describe(entry)),
+        SHARE_PREFIX => Some(crate::entries::share::describe(entry)),
         _ => None,
     };
     crate::error::printable(&text.unwrap_or_else(|| format!("wrote {key}")))

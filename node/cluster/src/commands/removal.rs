@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::actor::Actor;
+use crate::context::{Shared, draft, lock};
 use crate::error::Error;
-use crate::shared::{Shared, draft, lock};
 
 pub(crate) const PREFIX: &str = "removal/";
 /// A host that comes back within this time still obeys.

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Written;
 use crate::actor::Actor;
+use crate::context::{Shared, draft};
 use crate::error::{Error, printable};
-use crate::roster::is_word;
-use crate::shared::{Shared, draft};
+use crate::members::roster::is_word;
 
 pub(super) const PREFIX: &str = "setting/";
 const MAX_VALUE_BYTES: usize = 4096;

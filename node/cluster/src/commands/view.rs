@@ -19,9 +19,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::actor::Actor;
+use crate::context::Shared;
 use crate::error::Error;
 use crate::jobs::bytes_of;
-use crate::shared::Shared;
 use crate::view::{Asker, members};
 
 const DEFAULT_ROWS: usize = 50;

@@ -19,10 +19,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::feeder::FILES_AT_ONCE;
-use super::model::{File, Job};
+use super::source::FILES_AT_ONCE;
+use crate::context::{Shared, lock};
+use crate::entries::job::{File, Job};
 use crate::error::printable;
-use crate::shared::{Shared, lock};
 
 /// The pauses between the attempts at a file, and then between the passes over all files.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));

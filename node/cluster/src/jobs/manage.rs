@@ -8,14 +8,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::model::{Job, Spec, key_of};
 use super::request::shown_name;
 use super::survey;
 use super::view::JobView;
 use crate::actor::Actor;
 use crate::commands::Written;
+use crate::context::{Shared, draft};
+use crate::entries::job::{Job, Spec, key_of};
 use crate::error::Error;
-use crate::shared::{Shared, draft};
 
 /// How long a node waits for a job that another has just started.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);

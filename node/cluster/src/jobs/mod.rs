@@ -9,15 +9,14 @@
 //! - `survey` asks the chosen hosts how far they are. `view` sums that up, with a `forecast`.
 
 mod copy;
-mod feeder;
 mod forecast;
-mod keeper;
+mod holdings;
 mod manage;
-pub(crate) mod model;
 mod placement;
 mod presence;
 mod request;
 mod resolve;
+mod source;
 mod survey;
 mod view;
 
@@ -33,8 +32,6 @@ use self::copy::Local;
 pub(crate) use self::copy::own_problem;
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
-use self::model::Job;
-pub(crate) use self::model::{PREFIX, bytes_of, describe};
 pub(crate) use self::presence::has;
 pub use self::presence::{Has, HasReply};
 pub use self::request::{Prepared, StartJob, shown_name};
@@ -42,7 +39,9 @@ pub(crate) use self::request::{record_failure, start_job};
 use self::survey::Surveys;
 pub(crate) use self::survey::views;
 pub use self::view::{Forecast, HostProgress, JobState, JobView};
-use crate::shared::{Shared, lock};
+use crate::context::{Shared, lock};
+use crate::entries::job::Job;
+pub(crate) use crate::entries::job::{PREFIX, bytes_of, describe};
 
 /// The limit on files that this host copies at once, over all jobs.
 const MAX_COPIES: usize = 64;
@@ -121,7 +120,7 @@ pub(crate) fn refresh(shared: &Shared) {
     // The lock keeps an older state from overtaking a newer one.
     let record = shared.record();
     let before = shared.jobs.all();
-    let all = model::read(&record, &before, unix_millis());
+    let all = crate::entries::job::read(&record, &before, unix_millis());
     if all.len() != before.len()
         || all
             .values()
@@ -136,7 +135,7 @@ pub(crate) fn refresh(shared: &Shared) {
 #[cfg(any(fuzzing, test))]
 pub(crate) fn unsurveyed(
     record: &dfnode_record::Record,
-    roster: &crate::roster::Roster,
+    roster: &crate::members::roster::Roster,
 ) -> Vec<JobView> {
     let view = |job: &Arc<Job>| {
         let placement = placement::place(
@@ -154,7 +153,7 @@ pub(crate) fn unsurveyed(
             &survey::Survey::default(),
         )
     };
-    model::read(record, &AllJobs::new(), 0)
+    crate::entries::job::read(record, &AllJobs::new(), 0)
         .values()
         .map(view)
         .collect()
@@ -164,8 +163,8 @@ pub(crate) fn unsurveyed(
 pub(crate) fn start(shared: &Arc<Shared>) {
     refresh(shared);
     survey::offer_to_members(shared);
-    keeper::start(shared);
-    feeder::resume(shared);
+    holdings::start(shared);
+    source::resume(shared);
     let (own, mut changes) = (Arc::clone(shared), shared.changes.subscribe());
     shared.spawn(async move {
         while changes.changed().await.is_ok() {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 use tokio::time::Instant;
 
-use super::model::Spec;
-use crate::roster::{Card, Host, Roster};
+use crate::entries::job::Spec;
+use crate::members::roster::{Card, Host, Roster};
 
 /// A host that is down keeps its pins for this long, so that a restart copies nothing.
 pub(super) const GRACE: Duration = Duration::from_secs(35);
@@ -131,8 +131,8 @@ const fn mix(mut word: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jobs::model::Selector;
-    use crate::roster::example;
+    use crate::entries::job::Selector;
+    use crate::members::roster::example;
 
     fn roster(
         before: &Roster,

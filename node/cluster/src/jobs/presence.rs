@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::manage::named;
 use super::{resolve, shown_name, survey};
 use crate::actor::Actor;
+use crate::context::Shared;
 use crate::error::Error;
-use crate::shared::Shared;
 
 /// Says whether the asked host has all of something. A job of that name says what the name means.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

@@ -13,15 +13,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::feeder::{self, Feeder};
-use super::model::{Feed, Selector, Spec, key_of, new_id};
 use super::placement::place;
 use super::resolve::resolve;
+use super::source::{self, Feeder};
 use super::view::JobView;
 use crate::actor::Actor;
+use crate::context::{Shared, draft};
+use crate::entries::job::{Feed, Selector, Spec, key_of, new_id};
 use crate::error::{Error, printable};
-use crate::roster::{Label, Roster};
-use crate::shared::{Shared, draft};
+use crate::members::roster::{Label, Roster};
 
 /// How long the record keeps a preheat.
 const PREHEAT_LIFETIME: Duration = Duration::from_hours(24);
@@ -258,7 +258,7 @@ fn write(shared: &Arc<Shared>, actor: &Actor, spec: &Spec, feed: &Feed) -> Resul
         .filter(|job| job.id != id && spec.is_pin && place_of(&job.spec) == place_of(spec));
     let ends = replaced.map(|job| draft(key_of(job.id), None::<&()>));
     actor.sign(shared, ends.collect::<Result<_, _>>()?)?;
-    feeder::write_feed(shared, id, feed)?;
+    source::write_feed(shared, id, feed)?;
     Ok(id)
 }
 

@@ -16,8 +16,8 @@ use url::Url;
 
 use super::request::{Prepared, StartJob};
 use crate::actor::Actor;
+use crate::context::Shared;
 use crate::error::Error;
-use crate::shared::Shared;
 
 /// The limit on the files of a job. Their list takes a third of the record.
 const MAX_FILES: usize = 50_000;

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use super::copy::{Held, Problem, held};
 use super::forecast::History;
-use super::model::Job;
 use super::placement::{Placement, place};
 use super::view::JobView;
-use crate::roster::{Host, Roster};
-use crate::shared::{Shared, lock};
+use crate::context::{Shared, lock};
+use crate::entries::job::Job;
+use crate::members::roster::{Host, Roster};
 
 /// The limit on hosts that are asked at once, and on the jobs in one question.
 const MAX_ASKED: usize = 64;
@@ -208,7 +208,7 @@ pub(crate) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> 
 fn signers(shared: &Shared, jobs: &[Arc<Job>]) -> Vec<String> {
     let record = shared.record();
     jobs.iter()
-        .map(|job| crate::audit::name_of(&record, &job.entries[0].author))
+        .map(|job| crate::record::audit::name_of(&record, &job.entries[0].author))
         .collect()
 }
 

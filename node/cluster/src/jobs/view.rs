@@ -6,11 +6,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::copy::Problem;
-use super::model::Job;
 use super::placement::Placement;
 use super::survey::{Survey, is_abandoned};
+use crate::entries::job::Job;
 use crate::error::printable;
-use crate::roster::{Host, Roster};
+use crate::members::roster::{Host, Roster};
 
 /// The limit on the hosts that a view names. The record keeps those of a preheat's end.
 const MAX_HOSTS: usize = 32;

@@ -15,7 +15,7 @@ use tracing::info;
 use url::Url;
 
 use super::{Supply, Wanted};
-use crate::shared::{Shared, lock};
+use crate::context::{Shared, lock};
 
 /// The number of repositories whose connections and anonymous tokens are kept.
 const MAX_READERS: usize = 64;

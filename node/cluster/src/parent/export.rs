@@ -17,8 +17,8 @@ use tokio::time::sleep;
 use url::Url;
 
 use super::{Supply, Wanted};
-use crate::jobs::model::File;
-use crate::shared::Shared;
+use crate::context::Shared;
+use crate::entries::job::File;
 
 /// How often the store is asked for a block that is on its way from peers.
 const POLL_PERIOD: Duration = Duration::from_millis(20);

@@ -11,14 +11,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::model::Share;
 use crate::actor::Actor;
 use crate::commands::Command;
+use crate::context::Shared;
+use crate::entries::job::{File, Job};
+use crate::entries::share::Share;
 use crate::error::Error;
-use crate::jobs::model::{File, Job};
 use crate::jobs::{self, JobView};
-use crate::shared::Shared;
-use crate::sync::pull_from;
+use crate::record::sync::pull_from;
 
 /// How long a node waits for a name that another has just written, and for the next version of one that is watched.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);

@@ -8,7 +8,6 @@
 //! - `upkeep` removes the files of shares that have ended or are blocked.
 
 mod manage;
-pub(crate) mod model;
 mod offer;
 mod publish;
 mod unshare;
@@ -24,7 +23,7 @@ pub use self::publish::{MAX_REPLICAS, Publish, Published, SharedPart};
 pub use self::unshare::Unshare;
 pub(crate) use self::unshare::unshare;
 use crate::commands::{offer as offer_operation, offer_command};
-use crate::shared::Shared;
+use crate::context::Shared;
 
 /// Offers the commands that only this host's users can run, and starts the upkeep.
 pub(crate) fn start(shared: &Arc<Shared>) {

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::actor::Actor;
-use crate::shared::{Shared, lock};
+use crate::context::{Shared, lock};
 
 /// A user's files are given up this long after the last of them, unless a share names them.
 const PATIENCE: Duration = Duration::from_mins(5);

@@ -12,13 +12,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::manage::check_owner;
-use super::model::{KEPT_VERSIONS, Owner, Share, in_effect};
 use crate::actor::Actor;
 use crate::commands::Command;
+use crate::context::{Shared, draft};
+use crate::entries::job::{Feed, File, feed_key, in_lists, list_key, new_id};
+use crate::entries::share::{KEPT_VERSIONS, Owner, Share, in_effect};
 use crate::error::Error;
 use crate::jobs;
-use crate::jobs::model::{Feed, File, feed_key, in_lists, list_key, new_id};
-use crate::shared::{Shared, draft};
 
 /// The limit on the copies that a user may ask for. An operator can pin a share on more hosts.
 pub const MAX_REPLICAS: usize = 32;

@@ -11,12 +11,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::manage::{check_owner, is_meant, is_owner, not_found, visible};
-use super::model::{Share, unexpired};
 use crate::actor::Actor;
 use crate::commands::Written;
+use crate::context::{Shared, draft};
+use crate::entries::share::{Share, unexpired};
 use crate::error::Error;
 use crate::jobs;
-use crate::shared::{Shared, draft};
 
 /// Ends all versions of a name, or one share with an address. That needs its owner or an operator.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

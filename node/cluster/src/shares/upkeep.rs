@@ -11,8 +11,8 @@ use dfnode_tracker::TaskId;
 use tokio::time::{Instant, sleep};
 
 use super::check_blocks;
+use crate::context::Shared;
 use crate::jobs;
-use crate::shared::Shared;
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.

@@ -18,8 +18,8 @@ use super::gather::{Pass, Summarize, ask_members};
 use super::here::{self, Sight};
 use super::members;
 use crate::actor::Actor;
+use crate::context::{Shared, lock};
 use crate::error::Error;
-use crate::shared::{Shared, lock};
 
 /// The limit on the replies that are kept.
 const MAX_KEPT: usize = 16;

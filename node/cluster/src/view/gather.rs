@@ -18,7 +18,7 @@ use tokio::time::{sleep_until, timeout};
 use super::here::{self, Sight};
 use super::members;
 use crate::commands::offer;
-use crate::shared::Shared;
+use crate::context::Shared;
 
 /// How far the time of a [`Pass`] may be from a host's clock.
 const PASS_MS: u64 = 120_000;

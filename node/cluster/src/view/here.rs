@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::runs::Runs;
 use super::{history, inventory, members};
-use crate::shared::Shared;
+use crate::context::Shared;
 
 /// How long requests that went past the cluster count as a problem.
 const BYPASS_MEMORY: Duration = Duration::from_hours(1);

@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::shared::{Shared, lock};
+use crate::context::{Shared, lock};
 
 const FILE: &str = "traffic.json";
 const MAX_FILE_BYTES: u64 = 256 * 1024;

@@ -13,7 +13,7 @@ use dfnode_view::content::{File, Kind};
 use tokio::task::spawn_blocking;
 
 use super::names::{Address, Catalog, ImagePart};
-use crate::shared::Shared;
+use crate::context::Shared;
 
 /// The limit on a manifest that is read, as registries have it.
 const MAX_MANIFEST_BYTES: u64 = 4 << 20;

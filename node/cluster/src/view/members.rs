@@ -6,8 +6,8 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_view::Text;
 use dfnode_view::hosts::{Host as HostView, HostState};
 
-use crate::roster::{Host, Roster};
-use crate::shared::Shared;
+use crate::context::Shared;
+use crate::members::roster::{Host, Roster};
 
 /// The limit on the hosts that this one reports as down.
 const MAX_REPORTED: usize = 16;
@@ -98,7 +98,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::roster::example;
+    use crate::members::roster::example;
 
     #[test]
     fn a_rebuilt_host_is_not_down() {

@@ -27,7 +27,7 @@ use self::asking::Recent;
 use self::history::History;
 pub(crate) use self::history::save;
 use self::names::Catalog;
-use crate::shared::Shared;
+use crate::context::Shared;
 
 /// A list with this many entries is costly to make, and so is kept for [`LARGE_LIST_AGE`].
 const LARGE_LIST: usize = 1000;

@@ -9,7 +9,7 @@ use dfnode_proxy::image::{DOCKER_HUB, ImageName};
 use dfnode_tracker::{Digest, TaskId};
 use dfnode_view::content::Kind;
 
-use crate::shared::Shared;
+use crate::context::Shared;
 
 pub(super) const SHARE_PREFIX: &str = "dfnode://";
 const HUB_SCHEMES: [&str; 2] = ["hf", "modelscope"];

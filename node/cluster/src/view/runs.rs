@@ -21,8 +21,8 @@ use dfnode_view::{Names, Summary, Text};
 use super::here::Sight;
 use super::members;
 use super::names::{Address, Catalog, ImagePart, SHARE_PREFIX};
+use crate::context::Shared;
 use crate::jobs::bytes_of;
-use crate::shared::Shared;
 
 /// How long a failed or slow download counts as a problem.
 const MEMORY_MS: u64 = 15 * 60 * 1000;

@@ -14,7 +14,7 @@ use dfnode_node::identity::KEY_FILE;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::shared::Shared;
+use crate::context::Shared;
 
 /// The limit on the jobs that a card declines.
 const MAX_DECLINED: usize = 8;

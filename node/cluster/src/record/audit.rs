@@ -15,8 +15,8 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::commands::describe;
+use crate::context::lock;
 use crate::error::printable;
-use crate::shared::lock;
 
 const FILE: &str = "audit.log";
 const OLDER_FILE: &str = "audit.log.1";

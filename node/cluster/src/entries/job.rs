@@ -12,10 +12,9 @@ use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 
-use super::AllJobs;
-use super::view::HostProgress;
+use crate::entries::share::{Share, in_effect};
 use crate::error::printable;
-use crate::shares::model::{Share, in_effect};
+use crate::jobs::{AllJobs, HostProgress};
 
 pub(crate) const PREFIX: &str = "job/";
 const FEED: &str = "feed";
@@ -275,7 +274,7 @@ impl Spec {
 }
 
 /// The record's jobs and shares. Those that have not changed are taken from `known`.
-pub(super) fn read(record: &Record, known: &AllJobs, unix_ms: u64) -> AllJobs {
+pub(crate) fn read(record: &Record, known: &AllJobs, unix_ms: u64) -> AllJobs {
     let own = record
         .starting_with(PREFIX)
         .filter(|entry| entry.body.parent().is_none() && entry.body.value.is_some());

@@ -8,12 +8,12 @@ use dfnode_record::{Entry, PublicKey, Record, SHARE_PREFIX};
 use dfnode_source::share::{Address, Name};
 use serde::{Deserialize, Serialize};
 
-use super::MAX_REPLICAS;
+use crate::entries::job::{Selector, Spec};
 use crate::error::printable;
-use crate::jobs::model::{Selector, Spec};
+use crate::shares::MAX_REPLICAS;
 
 /// How many versions a name keeps.
-pub(super) const KEPT_VERSIONS: usize = 3;
+pub(crate) const KEPT_VERSIONS: usize = 3;
 
 /// One version of a file or folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,14 +53,14 @@ impl Owner {
 
 impl Share {
     /// Whether it is a later version of the same name, or the same user's renewal of a public share without one.
-    pub(super) fn follows(&self, earlier: &Self) -> bool {
+    pub(crate) fn follows(&self, earlier: &Self) -> bool {
         let what = |it: &Self| (it.owner.host, it.uid, it.address, it.is_secret);
         self.name == earlier.name
             && (self.name.is_some() || !self.is_secret && what(self) == what(earlier))
     }
 
     /// Keeps a secret share for its owner, who counts only on their own host. `here` is this one.
-    pub(super) fn confidential(self, here: PublicKey) -> Confidential<Self> {
+    pub(crate) fn confidential(self, here: PublicKey) -> Confidential<Self> {
         let audience = match (self.is_secret, self.owner.host == here) {
             (false, _) => Audience::Everybody,
             (true, true) => Audience::Users(vec![self.owner.uid]),
@@ -87,7 +87,7 @@ impl Share {
 }
 
 /// All shares whose time has not come, the newest first, even those that their name no longer keeps.
-pub(super) fn unexpired(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
+pub(crate) fn unexpired(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
     let own = record.starting_with(SHARE_PREFIX);
     let own = own.filter(|entry| entry.body.parent().is_none());
     let mut all: Vec<_> = own

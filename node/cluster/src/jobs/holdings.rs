@@ -14,13 +14,13 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::copy::{self, Problem, report};
-use super::model::Job;
 use super::placement::{GRACE, place};
 use super::survey;
-use crate::roster::Roster;
-use crate::shared::{Shared, lock};
+use crate::context::{Shared, lock};
+use crate::entries::job::Job;
+use crate::entries::share::Share;
+use crate::members::roster::Roster;
 use crate::shares::check_blocks;
-use crate::shares::model::Share;
 
 const PINNED_BYTES: Metric = Metric::new(
     "pinned_bytes",

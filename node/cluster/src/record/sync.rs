@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
-use crate::shared::{Shared, lock};
+use crate::context::{Shared, lock};
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(10);
 

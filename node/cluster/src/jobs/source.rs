@@ -15,12 +15,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::model::{End, Feed, File, feed_key, in_lists, key_of, list_key};
 use super::resolve::{Source, Wanted};
 use super::survey;
 use super::view::JobState;
+use crate::context::{Shared, draft, lock};
+use crate::entries::job::{End, Feed, File, feed_key, in_lists, key_of, list_key};
 use crate::error::{Error, printable};
-use crate::shared::{Shared, draft, lock};
 
 /// How many files of a job a host transfers at once.
 pub(super) const FILES_AT_ONCE: usize = 8;

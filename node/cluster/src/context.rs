@@ -14,12 +14,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::audit::Audit;
 use crate::commands::removal::{self, Removals};
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::roster::Roster;
-use crate::saved::RecordFile;
+use crate::members::roster::Roster;
+use crate::record::audit::Audit;
+use crate::record::saved::RecordFile;
 use crate::shares::Offers;
 use crate::view::View;
 

@@ -8,8 +8,8 @@ use dfnode_gossip::PeerId;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::roster::{Host, Roster};
-use crate::shared::Shared;
+use crate::context::Shared;
+use crate::members::roster::{Host, Roster};
 
 /// The pause in which changes are gathered.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -146,7 +146,7 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::roster::example;
+    use crate::members::roster::example;
 
     #[test]
     fn a_new_member_waits_for_its_name() {

@@ -17,7 +17,7 @@ use tracing::warn;
 
 use crate::commands::blocks;
 use crate::commands::settings::{self, ClusterSettings};
-use crate::shared::lock;
+use crate::context::lock;
 
 const FILE_PREFIX: &str = "record-";
 const NAME_PURPOSE: &str = "dfnode 1 record file";

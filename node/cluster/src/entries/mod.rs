@@ -1,0 +1,4 @@
+//! The record's entries.
+
+pub(crate) mod job;
+pub(crate) mod share;

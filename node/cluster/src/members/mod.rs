@@ -1,0 +1,4 @@
+//! The members.
+
+pub(crate) mod log;
+pub(crate) mod roster;
