@@ -9,8 +9,9 @@ use dfnode_node::ops::{Principal, Right};
 use dfnode_node::outbound::Allowlist;
 use dfnode_record::{Draft, Entry, Record, Role, SecretKey, Signer};
 
-use crate::context::Shared;
+use crate::context::Context;
 use crate::error::Error;
+use crate::record::RecordStore;
 use crate::record::audit::name_of;
 
 /// The one who asks.
@@ -71,30 +72,35 @@ impl Actor {
     }
 
     /// The sources that this actor may name. `None` if it may name any, as a user of this host can anyway.
-    pub(crate) fn allowlist(&self, shared: &Shared) -> Option<Arc<Allowlist>> {
-        let upstreams = || shared.config.borrow().upstreams.clone();
+    pub(crate) fn allowlist(&self, cx: &Context) -> Option<Arc<Allowlist>> {
+        let upstreams = || cx.config.borrow().upstreams.clone();
         self.is_remote()
             .then(|| Arc::new(Allowlist::for_api(upstreams())))
     }
 
     /// Checks that the actor has `role`. A refusal of `what` goes into the audit log.
-    pub(crate) fn require(&self, shared: &Shared, role: Role, what: &str) -> Result<(), Error> {
-        let record = shared.record();
-        let outcome = self.check(&record, role);
+    pub(crate) fn require(
+        &self,
+        record: &RecordStore,
+        role: Role,
+        what: &str,
+    ) -> Result<(), Error> {
+        let locked = record.lock();
+        let outcome = self.check(&locked, role);
         if let Err(error) = &outcome {
-            let name = self.key.as_ref().map(|key| name_of(&record, &key.public()));
+            let name = self.key.as_ref().map(|key| name_of(&locked, &key.public()));
             let who = name.unwrap_or_else(|| "no key".to_owned());
-            shared
+            record
                 .audit
-                .add(who, &self.via(shared), what, Some(error.to_string()));
+                .add(who, &self.via(&record.cx), what, Some(error.to_string()));
         }
         outcome
     }
 
     /// Logs an action that leaves no entry in the record.
-    pub(crate) fn log(&self, shared: &Shared, what: &str) {
-        let who = name_of(&shared.record(), &self.signer(shared).public());
-        shared.audit.add(who, &self.via(shared), what, None);
+    pub(crate) fn log(&self, record: &RecordStore, what: &str) {
+        let who = name_of(&record.lock(), &self.signer(record).public());
+        record.audit.add(who, &self.via(&record.cx), what, None);
     }
 
     fn check(&self, record: &Record, role: Role) -> Result<(), Error> {
@@ -129,42 +135,42 @@ impl Actor {
     /// Writes `drafts` in the actor's name, and returns when they are on this host's disk.
     pub(crate) async fn write(
         &self,
-        shared: &Arc<Shared>,
+        record: &RecordStore,
         drafts: Vec<Draft>,
     ) -> Result<Vec<Arc<Entry>>, Error> {
-        let entries = self.sign(shared, drafts)?;
-        shared.save().await;
+        let entries = self.sign(record, drafts)?;
+        record.save().await;
         Ok(entries)
     }
 
     /// Like [`Self::write`], without the wait for the disk.
     pub(crate) fn sign(
         &self,
-        shared: &Arc<Shared>,
+        record: &RecordStore,
         drafts: Vec<Draft>,
     ) -> Result<Vec<Arc<Entry>>, Error> {
-        shared.write(self.signer(shared), &self.via(shared), drafts)
+        record.write(self.signer(record), &self.via(&record.cx), drafts)
     }
 
     /// The principal whose tasks the actor may know of. A viewer sees the names of all jobs anyway.
-    pub(crate) fn sight(&self, shared: &Shared) -> Principal {
+    pub(crate) fn sight(&self, record: &RecordStore) -> Principal {
         match self.front {
-            Front::Socket(who) if self.check(&shared.record(), Role::Viewer).is_err() => who,
+            Front::Socket(who) if self.check(&record.lock(), Role::Viewer).is_err() => who,
             Front::Api(_) if self.key.is_none() => Principal::Viewer,
             Front::Socket(_) | Front::Api(_) => Principal::Program,
         }
     }
 
-    fn signer<'a>(&'a self, shared: &'a Shared) -> &'a (dyn Signer + Sync) {
+    fn signer<'a>(&'a self, record: &'a RecordStore) -> &'a (dyn Signer + Sync) {
         match &self.key {
             Some(key) => key,
-            None => &shared.identity,
+            None => &record.identity,
         }
     }
 
     /// Where the request came from, for audit logs.
-    pub(crate) fn via(&self, shared: &Shared) -> String {
-        let host = shared.config.borrow().name.clone();
+    pub(crate) fn via(&self, cx: &Context) -> String {
+        let host = cx.config.borrow().name.clone();
         match self.front {
             Front::Socket(_) => format!("user {} on {host}", self.caller().uid),
             Front::Api(addr) => format!("{} through {host}", addr.ip().to_canonical()),

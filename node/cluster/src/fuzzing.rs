@@ -12,7 +12,7 @@ use dfnode_view::problems::Problem;
 use dfnode_view::{Question, Summary};
 use tokio::time::Instant;
 
-use crate::commands::{blocks, describe, settings};
+use crate::entries::{block, describe, setting};
 use crate::jobs::{self, StartJob, shown_name};
 use crate::members::roster::{Card, Label, Roster};
 
@@ -94,12 +94,12 @@ pub fn entries(bytes: &[u8]) {
     assert_eq!(record.hash(), reversed.hash());
     assert!(all.iter().all(|entry| is_plain(&describe(entry))));
     assert!(
-        blocks::in_effect(&record)
+        block::in_effect(&record)
             .iter()
             .all(|(rule, reason)| is_plain(rule) && is_plain(reason))
     );
     assert!(
-        settings::in_effect(&record, "z")
+        setting::in_effect(&record, "z")
             .iter()
             .all(|(key, it)| is_plain(key) && is_plain(&it.value))
     );

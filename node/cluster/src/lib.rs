@@ -3,13 +3,19 @@
 //! A [command](commands) writes signed entries into the replicated [record](dfnode_record). Every daemon checks each
 //! entry and obeys it by itself, so no host is told what to do by another.
 //!
-//! - [`Steering`] starts and stops it all. `shared` holds what its tasks have in common.
-//! - `actor` decides who may run a command. [`commands`] has the table for the control socket and the HTTP `api`.
-//! - `sync` exchanges the record with members, `saved` keeps it on disk, and `audit` logs its changes.
-//! - `roster` knows each member's name and labels. `parent` serves the nodes of child clusters.
-//! - `view` answers questions about the whole cluster, with [`dfnode_view`].
-//! - [`jobs`] runs preheats and pins. [`logins`] finds the docker logins of the user who starts one.
-//! - [`shares`] are the pins that any user can make of own files.
+//! [`Steering`] starts and stops the parts. Each owns its state, and uses only those that stand above it here:
+//!
+//! | part | owns |
+//! |---|---|
+//! | `context` | the host's settings, and the background tasks |
+//! | `members` | each member's name and labels |
+//! | `record` | the record, its file and the audit log; `entries` has the formats |
+//! | [`jobs`] | preheats and pins, and what this host holds of them |
+//! | [`shares`] | the files that users are about to share |
+//! | `view` | the history of traffic, and recent answers about the whole cluster |
+//! | `parent` | the transfers to nodes of child clusters |
+//!
+//! A command's handler gets one part, and the `actor` who asks.
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
@@ -25,6 +31,7 @@ pub mod jobs;
 pub mod logins;
 mod members;
 mod parent;
+mod parts;
 mod record;
 pub mod shares;
 mod steering;

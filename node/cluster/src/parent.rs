@@ -37,9 +37,9 @@ use url::{Url, form_urlencoded};
 
 use self::anonymous::Anonymous;
 use crate::actor::Actor;
-use crate::context::Shared;
+use crate::entries::job::bytes_of;
 use crate::error::Error;
-use crate::jobs::bytes_of;
+use crate::jobs::Jobs;
 
 const BYTES: Metric = Metric::new("child_bytes", "Bytes sent to nodes of child clusters");
 const REFUSALS: Metric = Metric::new(
@@ -53,7 +53,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What all requests of children share.
 pub(crate) struct Children {
-    shared: Arc<Shared>,
+    jobs: Arc<Jobs>,
     anonymous: Anonymous,
     transfers: Arc<Semaphore>,
     limiter: Limiter,
@@ -78,9 +78,9 @@ struct Supply {
 }
 
 impl Children {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(jobs: Arc<Jobs>) -> Self {
         Self {
-            shared,
+            jobs,
             anonymous: Anonymous::default(),
             transfers: Arc::new(Semaphore::new(MAX_TRANSFERS)),
             limiter: Limiter::of(None),
@@ -93,7 +93,7 @@ impl Children {
         actor: &Actor,
         head: &Parts,
     ) -> Result<Response<Body>, Error> {
-        actor.require(&self.shared, Role::Viewer, "content")?;
+        actor.require(&self.jobs.record, Role::Viewer, "content")?;
         let field = |name| {
             let mut query = form_urlencoded::parse(head.uri.query()?.as_bytes());
             let (_, value) = query.find(|(key, _)| key == name)?;
@@ -101,7 +101,7 @@ impl Children {
         };
         let node = field("node").and_then(|id| bytes_of(&id).map(PeerId::from_bytes));
         // Such a node may hold the very lease that this request would wait for.
-        let response = if node.is_some_and(|node| self.shared.roster().get(&node).is_some()) {
+        let response = if node.is_some_and(|node| self.jobs.members.roster().get(&node).is_some()) {
             Err(Reason::OwnCluster)
         } else if let Some(url) = field("url") {
             let wanted = Wanted::parse(&url, field("digest").as_deref(), &head.headers);
@@ -123,7 +123,7 @@ impl Children {
     ) -> Result<hyper::http::Result<Response<Body>>, Reason> {
         let permit = Arc::clone(&self.transfers).try_acquire_owned();
         let permit = permit.map_err(|_| Reason::Unavailable)?;
-        let store = self.shared.node.hooks().store();
+        let store = self.jobs.cx.node.hooks().store();
         let store = store.ok_or(Reason::Unavailable)?;
         let stored_bytes = || store.readable_bytes(wanted.task());
         let (deadline, before) = (Instant::now() + START_TIMEOUT, stored_bytes());
@@ -148,20 +148,20 @@ impl Children {
     }
 
     async fn open(&self, actor: &Actor, wanted: &Wanted) -> Result<Supply, Reason> {
-        let shared = &self.shared;
-        let policy = shared.node.hooks().policy();
+        let jobs = &self.jobs;
+        let policy = jobs.cx.node.hooks().policy();
         let is_blocked = policy.check_request(&wanted.fetch()).is_err();
         if is_blocked {
             return Err(Reason::Unavailable);
         }
-        if let Some(file) = export::find(shared, wanted) {
-            return export::open(shared, file, wanted).await;
+        if let Some(file) = export::find(jobs, wanted) {
+            return export::open(jobs, file, wanted).await;
         }
         // Two clusters that name each other would wait for each other's leases.
-        if shared.config.borrow().has_parent {
+        if jobs.cx.config.borrow().has_parent {
             return Err(Reason::HasParent);
         }
-        self.anonymous.open(shared, actor.caller(), wanted).await
+        self.anonymous.open(&jobs.cx, actor.caller(), wanted).await
     }
 
     /// Sends `chunks` within the limit for children.
@@ -170,10 +170,10 @@ impl Children {
         chunks: BoxStream<'static, Result<Bytes, Reason>>,
         permit: OwnedSemaphorePermit,
     ) -> Body {
-        let (shared, limiter) = (Arc::clone(&self.shared), self.limiter.clone());
-        let state = (chunks, Bytes::new(), shared, limiter, permit);
+        let (cx, limiter) = (Arc::clone(&self.jobs.cx), self.limiter.clone());
+        let state = (chunks, Bytes::new(), cx, limiter, permit);
         let frames = stream::try_unfold(state, |mut state| async move {
-            let (chunks, rest, shared, limiter, _) = &mut state;
+            let (chunks, rest, cx, limiter, _) = &mut state;
             if rest.is_empty() {
                 let next = chunks.try_next().await;
                 let Some(next) = next.map_err(|reason| BodyError::from(reason.name()))? else {
@@ -181,11 +181,11 @@ impl Children {
                 };
                 *rest = next;
             }
-            let limit = shared.config.borrow().child_limit;
+            let limit = cx.config.borrow().child_limit;
             limiter.set(limit);
             let slice = rest.split_to(limit.map_or(rest.len(), |_| rest.len().min(SLICE_BYTES)));
             limiter.take(slice.len() as u64).await;
-            shared.node.metrics().add(BYTES, &[], slice.len() as u64);
+            cx.node.metrics().add(BYTES, &[], slice.len() as u64);
             Ok::<_, BodyError>(Some((Frame::data(slice), state)))
         });
         StreamBody::new(frames).boxed_unsync()
@@ -193,7 +193,7 @@ impl Children {
 
     fn refusal(&self, reason: Reason) -> Builder {
         debug!(reason = reason.name(), "refused a child's request");
-        let metrics = self.shared.node.metrics();
+        let metrics = self.jobs.cx.node.metrics();
         metrics.add(REFUSALS, &[("reason", reason.name())], 1);
         let response = Response::builder().status(StatusCode::CONFLICT);
         response.header(REFUSAL, reason.name())

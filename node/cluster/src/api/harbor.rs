@@ -13,9 +13,8 @@ use tokio::time::timeout;
 
 use super::Route;
 use crate::actor::Actor;
-use crate::context::Shared;
 use crate::error::Error;
-use crate::jobs::{self, HostProgress, JobState, JobView, ShowJob, StartJob};
+use crate::jobs::{self, HostProgress, JobState, JobView, Jobs, ShowJob, StartJob};
 
 /// Harbor waits 30 s for a response.
 const START_TIMEOUT: Duration = Duration::from_secs(25);
@@ -88,19 +87,21 @@ struct Job {
     result: Value,
 }
 
-async fn health(_: Arc<Shared>, _: Actor, _: Health) -> Result<&'static str, Error> {
+async fn health(_: Arc<Jobs>, _: Actor, _: Health) -> Result<&'static str, Error> {
     Ok("OK")
 }
 
-async fn preheat(shared: Arc<Shared>, actor: Actor, request: Preheat) -> Result<Job, Error> {
+async fn preheat(jobs: Arc<Jobs>, actor: Actor, request: Preheat) -> Result<Job, Error> {
     if request.r#type != "preheat" {
         return Err(Error::Invalid(
             "the only type of job is `preheat`".to_owned(),
         ));
     }
-    let request = request.args.into_job(shared.roster().live().count())?;
+    let request = request
+        .args
+        .into_job(jobs.members.roster().live().count())?;
     let starting = Box::pin(jobs::start_job(
-        Arc::clone(&shared),
+        Arc::clone(&jobs),
         actor.clone(),
         request.clone(),
     ));
@@ -111,13 +112,13 @@ async fn preheat(shared: Arc<Shared>, actor: Actor, request: Preheat) -> Result<
     };
     let view = match timeout(START_TIMEOUT, starting).await.unwrap_or_else(late) {
         Ok(view) => view,
-        Err(error) => jobs::record_failure(&shared, &actor, &request, &error).await?,
+        Err(error) => jobs::record_failure(&jobs, &actor, &request, &error).await?,
     };
     Ok(Job::of(&view))
 }
 
-async fn show(shared: Arc<Shared>, actor: Actor, request: ShowJob) -> Result<Job, Error> {
-    Ok(Job::of(&jobs::show(shared, actor, request).await?))
+async fn show(jobs: Arc<Jobs>, actor: Actor, request: ShowJob) -> Result<Job, Error> {
+    Ok(Job::of(&jobs::show(jobs, actor, request).await?))
 }
 
 /// The job that a request's body asks for.

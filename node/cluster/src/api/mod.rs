@@ -22,7 +22,7 @@ use hyper::body::Incoming;
 use hyper::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE,
 };
-use hyper::http::request::Parts;
+use hyper::http::request;
 use hyper::{Method, Request, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -34,9 +34,9 @@ use url::form_urlencoded;
 
 use crate::actor::Actor;
 use crate::commands::{self, Command};
-use crate::context::Shared;
 use crate::error::Error;
 use crate::parent::Children;
+use crate::parts::{Part, Parts};
 
 const OPENAPI_PATH: &str = "/api/v1/openapi.json";
 /// The routes from here down show private names only with a token, and the rest to anybody.
@@ -44,9 +44,8 @@ const OPEN_PREFIX: &str = "/api/v1/cluster";
 const MAX_BODY_BYTES: usize = 256 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Handler = Box<
-    dyn Fn(Arc<Shared>, Actor, Value) -> BoxFuture<'static, Result<Value, Error>> + Send + Sync,
->;
+type Handler =
+    Box<dyn Fn(Arc<Parts>, Actor, Value) -> BoxFuture<'static, Result<Value, Error>> + Send + Sync>;
 
 /// One method of one path.
 pub(crate) struct Route {
@@ -61,10 +60,10 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    pub(crate) fn of<C: Command, F>(
+    pub(crate) fn of<C: Command, P: Part, F>(
         method: Method,
         path: &'static str,
-        handler: fn(Arc<Shared>, Actor, C) -> F,
+        handler: fn(Arc<P>, Actor, C) -> F,
     ) -> Self
     where
         F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
@@ -78,23 +77,23 @@ impl Route {
         )
     }
 
-    fn new<Q, R, F>(
+    fn new<P: Part, Q, R, F>(
         name: &'static str,
         method: Method,
         path: &'static str,
         role: Role,
-        handler: fn(Arc<Shared>, Actor, Q) -> F,
+        handler: fn(Arc<P>, Actor, Q) -> F,
     ) -> Self
     where
         Q: DeserializeOwned + JsonSchema + Send + 'static,
         R: Serialize + JsonSchema,
         F: Future<Output = Result<R, Error>> + Send + 'static,
     {
-        let handler: Handler = Box::new(move |shared, actor, request| {
+        let handler: Handler = Box::new(move |parts, actor, request| {
             Box::pin(async move {
                 let request = serde_json::from_value(request)?;
                 Ok(serde_json::to_value(
-                    handler(shared, actor, request).await?,
+                    handler(P::of(&parts), actor, request).await?,
                 )?)
             })
         });
@@ -142,16 +141,16 @@ fn all_routes() -> Vec<Route> {
 
 /// The routes of one daemon.
 pub(crate) struct Routes {
-    shared: Arc<Shared>,
+    parts: Arc<Parts>,
     table: Vec<Route>,
     children: Children,
 }
 
 impl Routes {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(parts: Arc<Parts>) -> Self {
         Self {
-            children: Children::new(Arc::clone(&shared)),
-            shared,
+            children: Children::new(Arc::clone(&parts.jobs)),
+            parts,
             table: all_routes(),
         }
     }
@@ -192,7 +191,7 @@ impl Routes {
             Actor::anonymous(client.addr)
         } else {
             let actor = authenticate(&head.headers, client)?;
-            actor.require(&self.shared, route.role, route.name)?;
+            actor.require(&self.parts.record, route.role, route.name)?;
             actor
         };
         let body = timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
@@ -206,11 +205,7 @@ impl Routes {
             .and_then(Result::ok)
             .ok_or_else(broken)?
             .to_bytes();
-        let running = (route.handler)(
-            Arc::clone(&self.shared),
-            actor,
-            merge(&head, &body, fields)?,
-        );
+        let running = (route.handler)(Arc::clone(&self.parts), actor, merge(&head, &body, fields)?);
         Ok(json_response(StatusCode::OK, &running.await?))
     }
 }
@@ -273,7 +268,7 @@ pub(crate) fn authenticate(headers: &HeaderMap, client: ApiClient) -> Result<Act
     ))
 }
 
-fn merge(head: &Parts, body: &[u8], fields: Map<String, Value>) -> Result<Value, Error> {
+fn merge(head: &request::Parts, body: &[u8], fields: Map<String, Value>) -> Result<Value, Error> {
     let mut request = if body.is_empty() {
         Map::new()
     } else {

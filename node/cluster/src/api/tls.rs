@@ -1,10 +1,11 @@
 //! The certificate of the HTTP server. Its files are read again when they change, as after a renewal.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use dfnode_base::{text, trusted_path};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -12,8 +13,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tracing::warn;
-
-use crate::context::lock;
 
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
@@ -82,7 +81,7 @@ fn load([certificate, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey>, String> 
 
 impl ResolvesServerCert for Files {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (mut loaded, times) = (lock(&self.loaded), times_of(&self.paths));
+        let (mut loaded, times) = (self.loaded.lock(), times_of(&self.paths));
         if std::mem::replace(&mut loaded.0, times) != times {
             match load(&self.paths) {
                 Ok(pair) => loaded.1 = pair,

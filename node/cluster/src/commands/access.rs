@@ -1,23 +1,19 @@
 //! Grants and revokes roles.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use dfnode_base::ambient::{random_bytes, unix_millis};
-use dfnode_record::{
-    Draft, Entry, GRANT_PREFIX, Grant, PublicKey, Record, Role, SecretKey, Signer as _,
-};
+use dfnode_record::{Entry, GRANT_PREFIX, Grant, PublicKey, Role, SecretKey, Signer as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::removal;
 use crate::actor::Actor;
-use crate::context::{Shared, draft};
+use crate::entries::grant::grants;
+use crate::entries::{describe, draft, resigned};
 use crate::error::{Error, printable};
+use crate::record::RecordStore;
 
 const MAX_NAME_BYTES: usize = 64;
-/// An entry that claims a later time than this from now is not adopted. It would outrank all later writes.
-const MAX_LEAD: Duration = Duration::from_hours(24);
 
 /// Gives a role to a person's key, or makes a token with it.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -86,15 +82,8 @@ pub struct KeyView {
     pub public_key: String,
 }
 
-fn grants(record: &Record) -> impl Iterator<Item = (PublicKey, Grant)> {
-    record.starting_with(GRANT_PREFIX).filter_map(|entry| {
-        let holder = PublicKey::of_digits(entry.body.key.strip_prefix(GRANT_PREFIX)?)?;
-        Some((holder, entry.value()?))
-    })
-}
-
 pub(crate) async fn grant(
-    shared: Arc<Shared>,
+    record: Arc<RecordStore>,
     actor: Actor,
     request: GrantRole,
 ) -> Result<Granted, Error> {
@@ -121,7 +110,7 @@ pub(crate) async fn grant(
     let holder = public_key.unwrap_or_else(|| token.public());
     let expires = seconds.map(|it| unix_millis().saturating_add(it.saturating_mul(1000)));
     let mut drafts = {
-        let record = shared.record();
+        let record = record.lock();
         if record.grant_of(&holder).is_some_and(|it| it.is_revoked) {
             return invalid(
                 "that key is revoked for good; make another with `dfnode access new-key`",
@@ -149,20 +138,20 @@ pub(crate) async fn grant(
             is_revoked: false,
         }),
     )?);
-    actor.write(&shared, drafts).await?;
+    actor.write(&record, drafts).await?;
     Ok(Granted {
         token: public_key.is_none().then_some(token),
     })
 }
 
 pub(crate) async fn revoke(
-    shared: Arc<Shared>,
+    record: Arc<RecordStore>,
     actor: Actor,
     request: RevokeRole,
 ) -> Result<Resigned, Error> {
     let (mut drafts, mut revocations) = (Vec::new(), Vec::new());
     {
-        let record = shared.record();
+        let record = record.lock();
         for (holder, grant) in
             grants(&record).filter(|(_, it)| it.name == request.name && !it.is_revoked)
         {
@@ -184,50 +173,34 @@ pub(crate) async fn revoke(
         )));
     }
     drafts.extend(revocations);
-    let mut entries = actor.write(&shared, drafts).await?;
+    let mut entries = actor.write(&record, drafts).await?;
     entries.retain(|entry| !entry.body.key.starts_with(GRANT_PREFIX));
     Ok(Resigned::of(&entries))
 }
 
-pub(crate) async fn adopt(shared: Arc<Shared>, actor: Actor, _: Adopt) -> Result<Resigned, Error> {
-    let drafts = resigned(shared.record().dormant());
-    Ok(Resigned::of(&actor.write(&shared, drafts).await?))
+pub(crate) async fn adopt(
+    record: Arc<RecordStore>,
+    actor: Actor,
+    _: Adopt,
+) -> Result<Resigned, Error> {
+    let drafts = resigned(record.lock().dormant());
+    Ok(Resigned::of(&actor.write(&record, drafts).await?))
 }
 
 impl Resigned {
     fn of(entries: &[Arc<Entry>]) -> Self {
         Self {
-            entries: entries.iter().map(|entry| super::describe(entry)).collect(),
+            entries: entries.iter().map(|entry| describe(entry)).collect(),
         }
     }
 }
 
-/// A job's own entries follow it, and a removal would happen again.
-pub(crate) fn is_worth_adopting(entry: &Entry) -> bool {
-    let latest = u128::from(unix_millis()) + MAX_LEAD.as_millis();
-    entry.body.parent().is_none()
-        && !entry.body.key.starts_with(removal::PREFIX)
-        && u128::from(entry.body.number) < latest
-}
-
-/// The same values with the next numbers, so that later writes beyond a partition still win.
-fn resigned<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<Draft> {
-    let again = |entry: &Arc<Entry>| Draft {
-        number: entry.body.number + 1,
-        ..entry.body.clone()
-    };
-    entries
-        .filter(|entry| is_worth_adopting(entry))
-        .map(again)
-        .collect()
-}
-
 pub(crate) async fn list(
-    shared: Arc<Shared>,
+    record: Arc<RecordStore>,
     _: Actor,
     _: ListRoles,
 ) -> Result<Vec<KeyView>, Error> {
-    let record = shared.record();
+    let record = record.lock();
     let admins = record.admins().iter().map(|key| KeyView {
         name: crate::record::audit::name_of(&record, key),
         role: Role::Admin.to_string(),
@@ -250,18 +223,4 @@ pub(crate) async fn list(
         public_key: key.to_string(),
     });
     Ok(admins.chain(granted).collect())
-}
-
-pub(super) fn describe(entry: &Entry) -> Option<String> {
-    let Grant {
-        name,
-        role,
-        is_revoked,
-        ..
-    } = entry.value()?;
-    Some(if is_revoked {
-        format!("revoked the key of {name}")
-    } else {
-        format!("gave {name} the role {role}")
-    })
 }

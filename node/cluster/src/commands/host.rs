@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::actor::Actor;
-use crate::context::Shared;
 use crate::error::Error;
+use crate::record::RecordStore;
 use crate::record::audit::AuditLine;
 
 /// Lists the members, and those that went down within a day.
@@ -57,11 +57,11 @@ pub struct Reload {}
 pub struct Stop {}
 
 pub(crate) async fn list(
-    shared: Arc<Shared>,
+    record: Arc<RecordStore>,
     _: Actor,
     _: ListHosts,
 ) -> Result<Vec<HostView>, Error> {
-    let roster = shared.roster();
+    let roster = record.members.roster();
     let views = roster.all().map(|host| HostView {
         name: host.name(),
         peer: host.member.peer.to_string(),
@@ -85,31 +85,39 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn audit(
-    shared: Arc<Shared>,
+    record: Arc<RecordStore>,
     _: Actor,
     _: ReadAudit,
 ) -> Result<Vec<AuditLine>, Error> {
-    Ok(shared.audit.read().await)
+    Ok(record.audit.read().await)
 }
 
-pub(crate) async fn checkup(shared: Arc<Shared>, _: Actor, _: RunCheckup) -> Result<Value, Error> {
-    perform(&shared, "checkup").await
+pub(crate) async fn checkup(
+    record: Arc<RecordStore>,
+    _: Actor,
+    _: RunCheckup,
+) -> Result<Value, Error> {
+    perform(&record, "checkup").await
 }
 
-pub(crate) async fn reload(shared: Arc<Shared>, actor: Actor, _: Reload) -> Result<Value, Error> {
-    actor.log(&shared, "reloaded this host's configuration");
-    let outcome: Result<Value, String> = serde_json::from_value(perform(&shared, "reload").await?)?;
+pub(crate) async fn reload(
+    record: Arc<RecordStore>,
+    actor: Actor,
+    _: Reload,
+) -> Result<Value, Error> {
+    actor.log(&record, "reloaded this host's configuration");
+    let outcome: Result<Value, String> = serde_json::from_value(perform(&record, "reload").await?)?;
     outcome.map_err(Error::Failed)
 }
 
-pub(crate) async fn stop(shared: Arc<Shared>, actor: Actor, _: Stop) -> Result<Value, Error> {
-    actor.log(&shared, "stopped this host's node");
-    shared.save().await;
-    perform(&shared, "stop").await
+pub(crate) async fn stop(record: Arc<RecordStore>, actor: Actor, _: Stop) -> Result<Value, Error> {
+    actor.log(&record, "stopped this host's node");
+    record.save().await;
+    perform(&record, "stop").await
 }
 
 /// Runs one of the node's operations that take no request.
-async fn perform(shared: &Shared, name: &str) -> Result<Value, Error> {
+async fn perform(record: &RecordStore, name: &str) -> Result<Value, Error> {
     let call = serde_json::from_value(json!({"name": name, "request": null}))?;
-    Ok(shared.node.perform(Principal::Program, call).await?)
+    Ok(record.cx.node.perform(Principal::Program, call).await?)
 }

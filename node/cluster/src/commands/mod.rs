@@ -10,7 +10,7 @@ pub mod view;
 use std::sync::Arc;
 
 use dfnode_node::ops::{OpError, Operation, Principal, Right};
-use dfnode_record::{Entry, GRANT_PREFIX, Role, SHARE_PREFIX, SecretKey};
+use dfnode_record::{Role, SecretKey};
 use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Overview};
 use hyper::Method;
 use schemars::JsonSchema;
@@ -25,11 +25,15 @@ use self::settings::{ListSettings, SetSetting, SettingView, UnsetSetting};
 use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster};
 use crate::actor::Actor;
 use crate::api::Route;
-use crate::context::Shared;
 use crate::error::Error;
 use crate::jobs::{self, CancelJob, Has, HasReply, JobView, ListJobs, ShowJob, StartJob};
+use crate::parts::{Part, Parts};
+pub use crate::record::Written;
 use crate::record::audit::AuditLine;
-use crate::shares::{self, ListShares, ShareView, Unshare};
+use crate::record::sync;
+use crate::shares::{
+    self, FindShare, ListShares, Publish, Published, ShareVersion, ShareView, Unshare,
+};
 
 /// A request of an operator or a program.
 pub trait Command: Serialize + DeserializeOwned + JsonSchema + Send + Sync + 'static {
@@ -56,25 +60,6 @@ impl<C: Command> Operation for WithKey<C> {
     type Reply = Result<C::Reply, Error>;
 }
 
-/// The reply to a change. The members learn of it within seconds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Written {
-    /// What was written.
-    pub what: String,
-    /// The addresses of the members that will not obey: older releases, and nodes of a single download.
-    pub too_old: Vec<String>,
-}
-
-impl Written {
-    pub(crate) fn of(shared: &Shared, entries: &[Arc<Entry>]) -> Self {
-        let all: Vec<_> = entries.iter().map(|entry| describe(entry)).collect();
-        Self {
-            what: all.join("; "),
-            too_old: shared.roster().too_old(),
-        }
-    }
-}
-
 /// Defines commands from rows of the form `name, method path: request => reply, role, handler;`.
 macro_rules! commands {
     ($($name:literal, $method:ident $path:literal: $request:ty => $reply:ty, $role:expr, $handler:path;)*) => {
@@ -85,14 +70,20 @@ macro_rules! commands {
         })*
 
         /// Offers all commands on the control socket.
-        pub(crate) fn offer_all(shared: &Arc<Shared>) {
-            $(offer_command::<$request, _>(shared, $handler);)*
-            removal::offer_to_members(shared);
+        pub(crate) fn offer_all(parts: &Arc<Parts>) {
+            $(offer_command::<$request, _, _>(parts, $handler);)*
+            offer_command(parts, shares::publish);
+            offer_command(parts, shares::find);
+            offer_operation::<shares::OfferFile, _, _>(parts, shares::offer_file);
+            offer_operation::<removal::ObeyRemoval, _, _>(parts, removal::obey);
+            offer_operation::<sync::PullRecord, _, _>(parts, sync::page);
+            offer_operation::<jobs::JobsHere, _, _>(parts, jobs::jobs_here);
+            offer_operation::<crate::view::Summarize, _, _>(parts, crate::view::summarize);
         }
 
         /// The commands as routes.
         pub(crate) fn routes() -> Vec<Route> {
-            vec![$(Route::of::<$request, _>(Method::$method, $path, $handler)),*]
+            vec![$(Route::of::<$request, _, _>(Method::$method, $path, $handler)),*]
         }
     };
 }
@@ -133,16 +124,18 @@ commands! {
 }
 
 /// Gives the node a handler that does not keep steering alive.
-pub(crate) fn offer<O: Operation, F>(
-    shared: &Arc<Shared>,
-    handler: impl Fn(Arc<Shared>, Principal, O) -> F + Send + Sync + 'static,
+fn offer<O: Operation, F>(
+    parts: &Arc<Parts>,
+    handler: impl Fn(Arc<Parts>, Principal, O) -> F + Send + Sync + 'static,
 ) where
     F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
 {
-    let weak = Arc::downgrade(shared);
-    shared.node.offer(move |who, request: O| {
-        let shared = weak.upgrade().filter(|shared| !shared.stop.is_cancelled());
-        let running = shared.map(|shared| Box::pin(handler(shared, who, request)));
+    let weak = Arc::downgrade(parts);
+    parts.record.cx.node.offer(move |who, request: O| {
+        let parts = weak
+            .upgrade()
+            .filter(|parts| !parts.record.cx.stop.is_cancelled());
+        let running = parts.map(|parts| Box::pin(handler(parts, who, request)));
         async move {
             running
                 .ok_or_else(|| OpError::failed("the node is stopping"))?
@@ -151,38 +144,43 @@ pub(crate) fn offer<O: Operation, F>(
     });
 }
 
-pub(crate) fn offer_command<C: Command, F>(
-    shared: &Arc<Shared>,
-    handler: fn(Arc<Shared>, Actor, C) -> F,
-) where
+fn offer_command<C: Command, P: Part, F>(parts: &Arc<Parts>, handler: fn(Arc<P>, Actor, C) -> F)
+where
     F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
 {
     offer(
-        shared,
-        move |shared, who, WithKey::<C> { key, command }| async move {
+        parts,
+        move |parts, who, WithKey::<C> { key, command }| async move {
             let actor = Actor::local(who, key);
             Ok(
-                match C::ROLE.map(|role| actor.require(&shared, role, C::NAME)) {
+                match C::ROLE.map(|role| actor.require(&parts.record, role, C::NAME)) {
                     Some(Err(refusal)) => Err(refusal),
-                    Some(Ok(())) | None => handler(shared, actor, command).await,
+                    Some(Ok(())) | None => handler(P::of(&parts), actor, command).await,
                 },
             )
         },
     );
 }
 
-/// Says what an entry does, for the audit log.
-pub(crate) fn describe(entry: &Entry) -> String {
-    let key = &entry.body.key;
-    let (kind, _) = key.split_at(key.find('/').map_or(0, |at| at + 1));
-    let text = match kind {
-        GRANT_PREFIX => access::describe(entry),
-        blocks::PREFIX => blocks::describe(entry),
-        settings::PREFIX => settings::describe(entry),
-        removal::PREFIX => removal::describe(entry),
-        jobs::PREFIX => jobs::describe(entry),
-        SHARE_PREFIX => Some(crate::entries::share::describe(entry)),
-        _ => None,
-    };
-    crate::error::printable(&text.unwrap_or_else(|| format!("wrote {key}")))
+fn offer_operation<O: Operation, P: Part, F>(
+    parts: &Arc<Parts>,
+    handler: fn(Arc<P>, Principal, O) -> F,
+) where
+    F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
+{
+    offer(parts, move |parts, who, request| {
+        handler(P::of(&parts), who, request)
+    });
+}
+
+impl Command for FindShare {
+    const NAME: &'static str = "find-share";
+    const ROLE: Option<Role> = None;
+    type Reply = Vec<ShareVersion>;
+}
+
+impl Command for Publish {
+    const NAME: &'static str = "publish";
+    const ROLE: Option<Role> = None;
+    type Reply = Published;
 }

@@ -19,10 +19,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::actor::Actor;
-use crate::context::Shared;
+use crate::entries::job::bytes_of;
 use crate::error::Error;
-use crate::jobs::bytes_of;
-use crate::view::{Asker, members};
+use crate::view::{Asker, View, members};
 
 const DEFAULT_ROWS: usize = 50;
 /// The limit on the downloads that match a name.
@@ -106,16 +105,16 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D
 }
 
 pub(crate) async fn overview(
-    shared: Arc<Shared>,
+    view: Arc<View>,
     actor: Actor,
     request: ShowCluster,
 ) -> Result<Overview, Error> {
-    let (asker, span) = (Asker::new(shared, actor)?, request.span);
+    let (asker, span) = (Asker::new(view, actor)?, request.span);
     let first_step = span.first_step(unix_millis());
     let gathered = asker
         .ask(Question::Overview { span, first_step }, None, TIME_LIMIT)
         .await;
-    let (mut summary, roster) = (gathered.summary, asker.shared.roster());
+    let (mut summary, roster) = (gathered.summary, asker.view.members.roster());
     let down = members::down(&roster, &summary.down);
     let (mut too_old, mut versions) = (Names::default(), BTreeMap::<&str, u64>::new());
     for host in roster.live() {
@@ -184,11 +183,11 @@ fn explained(downloads: Vec<Download>) -> Vec<Download> {
 }
 
 pub(crate) async fn hosts(
-    shared: Arc<Shared>,
+    view: Arc<View>,
     actor: Actor,
     request: FindHosts,
 ) -> Result<HostList, Error> {
-    let (roster, search) = (shared.roster(), &request.search);
+    let (roster, search) = (view.members.roster(), &request.search);
     let (offset, limit) = (
         request.offset.unwrap_or(0),
         request.limit.unwrap_or(DEFAULT_ROWS),
@@ -207,7 +206,7 @@ pub(crate) async fn hosts(
         .iter()
         .filter_map(|host| host.peer.parse().ok())
         .collect();
-    let gathered = Asker::new(shared, actor)?
+    let gathered = Asker::new(view, actor)?
         .ask(Question::Loads, Some(only), TIME_LIMIT)
         .await;
     let mut loads = BTreeMap::from_iter(gathered.summary.loads);
@@ -246,8 +245,8 @@ pub(crate) async fn hosts(
 }
 
 /// The live hosts that `name` means.
-fn peers_named(shared: &Shared, name: &str) -> Result<Vec<PeerId>, Error> {
-    let roster = shared.roster();
+fn peers_named(view: &View, name: &str) -> Result<Vec<PeerId>, Error> {
+    let roster = view.members.roster();
     let named = roster
         .live()
         .filter(|host| host.is_named(name))
@@ -263,13 +262,13 @@ fn peers_named(shared: &Shared, name: &str) -> Result<Vec<PeerId>, Error> {
 }
 
 pub(crate) async fn content(
-    shared: Arc<Shared>,
+    view: Arc<View>,
     actor: Actor,
     request: FindContent,
 ) -> Result<ContentList, Error> {
     let only = request
         .host
-        .map(|name| peers_named(&shared, &name))
+        .map(|name| peers_named(&view, &name))
         .transpose()?;
     let query = Query {
         search: searchable(&request.search),
@@ -278,7 +277,7 @@ pub(crate) async fn content(
         after: request.after.into(),
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
     };
-    let gathered = Asker::new(shared, actor)?
+    let gathered = Asker::new(view, actor)?
         .ask(Question::Content(query), only, TIME_LIMIT)
         .await;
     let (content, next, private) = gathered.summary.content.finish();
@@ -291,7 +290,7 @@ pub(crate) async fn content(
 }
 
 pub(crate) async fn downloads(
-    shared: Arc<Shared>,
+    view: Arc<View>,
     actor: Actor,
     request: FindDownloads,
 ) -> Result<DownloadList, Error> {
@@ -300,7 +299,7 @@ pub(crate) async fn downloads(
         state: request.state,
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
     };
-    let gathered = Asker::new(shared, actor)?
+    let gathered = Asker::new(view, actor)?
         .ask(question, None, TIME_LIMIT)
         .await;
     Ok(DownloadList {
@@ -313,16 +312,16 @@ pub(crate) async fn downloads(
 }
 
 pub(crate) async fn explain(
-    shared: Arc<Shared>,
+    view: Arc<View>,
     actor: Actor,
     request: ExplainDownload,
 ) -> Result<Explained, Error> {
     let (me, chosen) = (
-        shared.node.peer(),
-        request.host.map(|name| peers_named(&shared, &name)),
+        view.cx.node.peer(),
+        request.host.map(|name| peers_named(&view, &name)),
     );
     let first = chosen.transpose()?.unwrap_or_else(|| vec![me]);
-    let (asker, name) = (Asker::new(shared, actor)?, searchable(&request.name));
+    let (asker, name) = (Asker::new(view, actor)?, searchable(&request.name));
     let unknown = || {
         Error::NotFound(format!(
             "no host remembers a download of {name} that you may see; `dfnode top` lists the last ones, and `dfnode ls --all` what is cached"

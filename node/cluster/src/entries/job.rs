@@ -10,15 +10,18 @@ use dfnode_node::hooks::{Audience, Confidential, ReplicaName};
 use dfnode_record::{Entry, MAX_VALUE_BYTES, Record, child_key};
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::entries::share::{Share, in_effect};
+use super::share::{Share, in_effect};
 use crate::error::printable;
-use crate::jobs::{AllJobs, HostProgress};
 
 pub(crate) const PREFIX: &str = "job/";
 const FEED: &str = "feed";
 const FILES: &str = "files/";
+
+/// The jobs of the record, by their ids.
+pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
 
 /// What an operator wants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +79,22 @@ pub(crate) struct End {
     pub(crate) ready: usize,
     /// Some of the hosts, those that are not ready first.
     pub(crate) hosts: Vec<HostProgress>,
+}
+
+/// One host's part.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct HostProgress {
+    /// Its name.
+    pub name: String,
+    /// Its address.
+    pub address: String,
+    /// Whether it has everything.
+    pub ready: bool,
+    /// How much it has.
+    pub bytes: u64,
+    /// What keeps it from the rest, as the end of a sentence about it.
+    pub problem: Option<String>,
 }
 
 /// A file, which is listed as `[digest or task, version, length, URL]`, with the base after that if it has one.

@@ -1,4 +1,66 @@
-//! The record's entries.
+//! What each kind of entry in the record holds and means. Nothing here has state or does I/O.
 
+pub(crate) mod block;
+pub(crate) mod grant;
 pub(crate) mod job;
+pub(crate) mod removal;
+pub(crate) mod setting;
 pub(crate) mod share;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_record::{Draft, Entry, GRANT_PREFIX, SHARE_PREFIX};
+use serde::Serialize;
+
+use crate::error::Error;
+
+/// An entry that claims a later time than this from now is not adopted. It would outrank all later writes.
+const MAX_LEAD: Duration = Duration::from_hours(24);
+
+/// The draft that gives a key this value, or deletes it.
+pub(crate) fn draft(key: String, value: Option<&impl Serialize>) -> Result<Draft, Error> {
+    let value = value.map(serde_json::to_string).transpose()?;
+    Ok(Draft {
+        key,
+        value,
+        ..Draft::default()
+    })
+}
+
+/// Says what an entry does, for the audit log.
+pub(crate) fn describe(entry: &Entry) -> String {
+    let key = &entry.body.key;
+    let (kind, _) = key.split_at(key.find('/').map_or(0, |at| at + 1));
+    let text = match kind {
+        GRANT_PREFIX => grant::describe(entry),
+        block::PREFIX => block::describe(entry),
+        setting::PREFIX => setting::describe(entry),
+        removal::PREFIX => removal::describe(entry),
+        job::PREFIX => job::describe(entry),
+        SHARE_PREFIX => Some(share::describe(entry)),
+        _ => None,
+    };
+    crate::error::printable(&text.unwrap_or_else(|| format!("wrote {key}")))
+}
+
+/// A job's own entries follow it, and a removal would happen again.
+pub(crate) fn is_worth_adopting(entry: &Entry) -> bool {
+    let latest = u128::from(unix_millis()) + MAX_LEAD.as_millis();
+    entry.body.parent().is_none()
+        && !entry.body.key.starts_with(removal::PREFIX)
+        && u128::from(entry.body.number) < latest
+}
+
+/// The same values with the next numbers, so that later writes beyond a partition still win.
+pub(crate) fn resigned<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<Draft> {
+    let again = |entry: &Arc<Entry>| Draft {
+        number: entry.body.number + 1,
+        ..entry.body.clone()
+    };
+    entries
+        .filter(|entry| is_worth_adopting(entry))
+        .map(again)
+        .collect()
+}

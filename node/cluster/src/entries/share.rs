@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dfnode_node::hooks::{Audience, Confidential};
+use dfnode_node::hooks::{Audience, Blocked, Confidential, Policy};
 use dfnode_record::{Entry, PublicKey, Record, SHARE_PREFIX};
 use dfnode_source::share::{Address, Name};
 use serde::{Deserialize, Serialize};
 
-use crate::entries::job::{Selector, Spec};
+use super::job::{Selector, Spec};
 use crate::error::printable;
-use crate::shares::MAX_REPLICAS;
 
+/// The limit on the copies that a user may ask for. An operator can pin a share on more hosts.
+pub const MAX_REPLICAS: usize = 32;
 /// How many versions a name keeps.
 pub(crate) const KEPT_VERSIONS: usize = 3;
 
@@ -121,6 +122,20 @@ pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Shar
         true
     });
     all
+}
+
+/// Fails if an operator has blocked the share's name or address, with or without a last `/`.
+pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked> {
+    if !policy.has_blocks() {
+        return Ok(());
+    }
+    let address = Address {
+        is_folder: false,
+        ..share.address
+    };
+    let urls = share.name.iter().map(Name::url).chain([address.url()]);
+    let mut urls = urls.flat_map(|url| format!("{url}/").parse().into_iter().chain([url]));
+    urls.try_for_each(|url| policy.check_url(&url))
 }
 
 pub(crate) fn describe(entry: &Entry) -> String {

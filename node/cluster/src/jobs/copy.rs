@@ -1,7 +1,6 @@
 //! Copies a job's files from peers to this host.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +13,16 @@ use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::source::FILES_AT_ONCE;
-use crate::context::{Shared, lock};
+use super::Jobs;
+use super::progress::Problem;
 use crate::entries::job::{File, Job};
-use crate::error::printable;
 
+/// How many files of a job a host transfers at once.
+pub(super) const FILES_AT_ONCE: usize = 8;
 /// The pauses between the attempts at a file, and then between the passes over all files.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 const ATTEMPTS: u32 = 4;
@@ -34,55 +33,9 @@ const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 const JUDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What this host knows of its own part in a job.
-#[derive(Debug, Default)]
-pub(super) struct Local {
-    pub(super) problem: Option<Problem>,
-    /// The files of which the cluster has another version than the listed one.
-    pub(super) changed: BTreeSet<TaskId>,
-    /// Whether files of a share may not have reached the disk.
-    pub(super) is_unsynced: bool,
-}
-
-/// Why a host does not get a job's files. It reads as a sentence about that host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Problem {
-    NoCopy,
-    #[serde(untagged)]
-    Other(String),
-    /// This and the next arrive at other hosts as [`Self::Other`].
-    #[serde(untagged)]
-    NoRoom(String),
-    #[serde(untagged)]
-    Blocked(String),
-}
-
-impl Problem {
-    /// The sentence for those who may not see the job's name. A block or an error may quote that name.
-    pub(super) fn without_names(&self) -> String {
-        match self {
-            Self::NoCopy | Self::NoRoom(_) => self.to_string(),
-            Self::Blocked(_) => "refuses it, because an operator has blocked it".to_owned(),
-            Self::Other(_) => "has failed to copy it".to_owned(),
-        }
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoCopy => f.write_str("finds no host that has it"),
-            Self::Other(what) | Self::NoRoom(what) | Self::Blocked(what) => {
-                f.write_str(&printable(what))
-            }
-        }
-    }
-}
-
 /// Sets or clears this host's problem with a job.
-pub(super) fn report(shared: &Shared, job: &Job, problem: Option<Problem>) {
-    let mut all = lock(&shared.jobs.local);
+pub(super) fn report(jobs: &Jobs, job: &Job, problem: Option<Problem>) {
+    let mut all = jobs.local.lock();
     let local = all.entry(job.id).or_default();
     if let Some(problem) = problem
         .as_ref()
@@ -98,12 +51,10 @@ pub(super) fn report(shared: &Shared, job: &Job, problem: Option<Problem>) {
 }
 
 /// Waits until this host has judged a job for which it is chosen, and returns its problem with it.
-pub(crate) async fn own_problem(shared: &Shared, id: u32) -> Option<String> {
+pub(crate) async fn own_problem(jobs: &Jobs, id: u32) -> Option<String> {
     let judged = async {
         loop {
-            let problem = lock(&shared.jobs.local)
-                .get(&id)
-                .map(|it| it.problem.clone());
+            let problem = jobs.local.lock().get(&id).map(|it| it.problem.clone());
             match problem {
                 Some(problem) => return problem.map(|it| it.to_string()),
                 None => sleep(Duration::from_millis(5)).await,
@@ -144,16 +95,16 @@ pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<Tas
 }
 
 /// Copies the files as they are listed. It ends when this host has all of a preheat.
-pub(super) async fn run(shared: Arc<Shared>, id: u32) {
+pub(super) async fn run(jobs: Arc<Jobs>, id: u32) {
     let mut failed_passes = 0;
     // A share has no source to go back to.
-    let is_replica = |job: Arc<Job>| job.spec.share.is_some() && job.feeder != shared.node.peer();
-    let mut is_unsynced = shared.jobs.get(id).is_some_and(is_replica);
-    let tell = |it| lock(&shared.jobs.local).entry(id).or_default().is_unsynced = it;
+    let is_replica = |job: Arc<Job>| job.spec.share.is_some() && job.feeder != jobs.cx.node.peer();
+    let mut is_unsynced = jobs.get(id).is_some_and(is_replica);
+    let tell = |it| jobs.local.lock().entry(id).or_default().is_unsynced = it;
     tell(is_unsynced);
-    while let Some((job, mut problem)) = Box::pin(pass(&shared, id)).await {
+    while let Some((job, mut problem)) = Box::pin(pass(&jobs, id)).await {
         if is_unsynced && problem.is_none() {
-            let synced = sync(&shared, &job).await;
+            let synced = sync(&jobs, &job).await;
             problem = synced
                 .err()
                 .map(|it| Problem::Other(format!("has failed: {it}")));
@@ -161,7 +112,7 @@ pub(super) async fn run(shared: Arc<Shared>, id: u32) {
             tell(is_unsynced);
         }
         let has_failed = problem.is_some();
-        report(&shared, &job, problem);
+        report(&jobs, &job, problem);
         if !has_failed && !job.spec.is_pin {
             return;
         }
@@ -176,8 +127,9 @@ pub(super) async fn run(shared: Arc<Shared>, id: u32) {
 }
 
 /// Brings a job's files to the disk.
-async fn sync(shared: &Shared, job: &Job) -> io::Result<()> {
-    let store = shared
+async fn sync(jobs: &Jobs, job: &Job) -> io::Result<()> {
+    let store = jobs
+        .cx
         .node
         .hooks()
         .store()
@@ -197,17 +149,17 @@ async fn sync(shared: &Shared, job: &Job) -> io::Result<()> {
 }
 
 /// Tries each file. Returns `None` if the job is gone.
-async fn pass(shared: &Shared, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
-    let (mut jobs, mut running) = (shared.jobs.all.subscribe(), FuturesUnordered::new());
+async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
+    let (mut changes, mut running) = (jobs.subscribe(), FuturesUnordered::new());
     let (mut tried, mut failures) = (BTreeSet::new(), Vec::new());
-    let (mut job, mut next) = (jobs.borrow_and_update().get(&id).cloned()?, 0);
+    let (mut job, mut next) = (changes.borrow_and_update().get(&id).cloned()?, 0);
     loop {
         while running.len() < FILES_AT_ONCE
             && failures.len() < MAX_FAILURES
             && let Some(file) = job.files.get(next)
         {
             if tried.insert((file.task, file.version)) {
-                running.push(Box::pin(copy(shared, Arc::clone(&job), next)));
+                running.push(Box::pin(copy(jobs, Arc::clone(&job), next)));
             }
             next += 1;
         }
@@ -216,9 +168,9 @@ async fn pass(shared: &Shared, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
         }
         tokio::select! {
             Some(outcome) = running.next() => failures.extend(outcome.err()),
-            _ = jobs.changed() => {
+            _ = changes.changed() => {
                 // Lists may arrive in any order.
-                let current = jobs.borrow_and_update().get(&id).cloned()?;
+                let current = changes.borrow_and_update().get(&id).cloned()?;
                 next = if Arc::ptr_eq(&current, &job) { next } else { 0 };
                 job = current;
             }
@@ -226,10 +178,10 @@ async fn pass(shared: &Shared, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
     }
 }
 
-async fn copy(shared: &Shared, job: Arc<Job>, index: usize) -> Result<(), Problem> {
-    let (hooks, file) = (shared.node.hooks(), &job.files[index]);
+async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
+    let (hooks, file) = (jobs.cx.node.hooks(), &job.files[index]);
     let held_now = || {
-        let (store, mut all) = (hooks.store()?, lock(&shared.jobs.local));
+        let (store, mut all) = (hooks.store()?, jobs.local.lock());
         Some(held(
             &store,
             &job,
@@ -250,14 +202,15 @@ async fn copy(shared: &Shared, job: Arc<Job>, index: usize) -> Result<(), Proble
             wants_newest: before == Held::Older,
             base: file.base.map(|base| base.task()),
         };
-        let permit = shared.jobs.copies.acquire().await;
+        let permit = jobs.copies.acquire().await;
         let outcome = hooks.replicate(replica).await;
         drop(permit);
         attempt += 1;
         match outcome {
             Ok(()) => {
                 if held_now() == Some(Held::Older) {
-                    lock(&shared.jobs.local)
+                    jobs.local
+                        .lock()
                         .entry(job.id)
                         .or_default()
                         .changed

@@ -13,14 +13,13 @@ use indicatif::BinaryBytes;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::copy::{self, Problem, report};
-use super::placement::{GRACE, place};
-use super::survey;
-use crate::context::{Shared, lock};
+use super::copy::{self, report};
+use super::placement::{GRACE, is_abandoned, place};
+use super::progress::Problem;
+use super::{Jobs, survey};
 use crate::entries::job::Job;
-use crate::entries::share::Share;
+use crate::entries::share::{Share, check_blocks};
 use crate::members::roster::Roster;
-use crate::shares::check_blocks;
 
 const PINNED_BYTES: Metric = Metric::new(
     "pinned_bytes",
@@ -34,7 +33,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 const HANDOVER_PAUSE: Duration = Duration::from_secs(10);
 
 struct Keeper {
-    shared: Arc<Shared>,
+    jobs: Arc<Jobs>,
     began: Instant,
     /// The jobs of the last plan.
     seen: BTreeSet<u32>,
@@ -62,27 +61,24 @@ enum Duty {
     HandOver,
 }
 
-pub(super) fn start(shared: &Arc<Shared>) {
+pub(super) fn start(jobs: &Arc<Jobs>) {
     let mut keeper = Keeper {
-        shared: Arc::clone(shared),
+        jobs: Arc::clone(jobs),
         began: Instant::now(),
         seen: BTreeSet::new(),
-        inherited: shared.jobs.all().keys().copied().collect(),
+        inherited: jobs.all().keys().copied().collect(),
         holdings: BTreeMap::new(),
         blocked: BTreeMap::new(),
     };
-    let (mut jobs, mut rosters, own) = (
-        shared.jobs.all.subscribe(),
-        shared.roster.subscribe(),
-        Arc::clone(shared),
-    );
+    let (mut active, mut rosters, own) =
+        (jobs.subscribe(), jobs.members.subscribe(), Arc::clone(jobs));
     keeper.plan();
-    shared.spawn(async move {
+    jobs.cx.spawn(async move {
         loop {
             tokio::select! {
-                _ = jobs.changed() => {}
+                _ = active.changed() => {}
                 _ = rosters.changed(), if !keeper.seen.is_empty() => {}
-                () = own.jobs.blocks_changed.notified() => keeper.blocked.clear(),
+                () = own.record.blocks_changed.notified() => keeper.blocked.clear(),
                 () = sleep(PERIOD), if !keeper.seen.is_empty() => {}
             }
             keeper.plan();
@@ -92,14 +88,14 @@ pub(super) fn start(shared: &Arc<Shared>) {
 
 impl Keeper {
     fn plan(&mut self) {
-        let shared = Arc::clone(&self.shared);
-        let Some(store) = shared.node.hooks().store() else {
+        let jobs = Arc::clone(&self.jobs);
+        let Some(store) = jobs.cx.node.hooks().store() else {
             return;
         };
-        let (all, roster) = (shared.jobs.all(), shared.roster());
-        let mut jobs: Vec<_> = all.values().filter(|job| job.is_active()).collect();
+        let (all, roster) = (jobs.all(), jobs.members.roster());
+        let mut active: Vec<_> = all.values().filter(|job| job.is_active()).collect();
         let mut newest = BTreeMap::new();
-        for share in jobs.iter().filter_map(|job| job.spec.share.as_ref()) {
+        for share in active.iter().filter_map(|job| job.spec.share.as_ref()) {
             let created = newest.entry(share.name.as_ref()).or_default();
             *created = share.created.max(*created);
         }
@@ -107,7 +103,7 @@ impl Keeper {
             share.name.is_some() && newest.get(&share.name.as_ref()) != Some(&share.created)
         };
         // A new job takes room only from earlier versions of names.
-        jobs.sort_by_key(|job| {
+        active.sort_by_key(|job| {
             (
                 !job.spec.is_pin,
                 job.spec.share.as_deref().is_some_and(is_superseded),
@@ -123,7 +119,7 @@ impl Keeper {
         };
         let (mut holdings, mut declined, mut concerned) =
             (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        for job in &jobs {
+        for job in &active {
             let Some(duty) = self.duty(job, &roster, &store) else {
                 continue;
             };
@@ -136,42 +132,36 @@ impl Keeper {
             };
             concerned.extend((duty == Duty::Copy).then_some(job.id));
             match refusal {
-                Some(why) if duty == Duty::Copy => report(&shared, job, Some(why)),
+                Some(why) if duty == Duty::Copy => report(&jobs, job, Some(why)),
                 Some(_) => {}
                 None => drop(holdings.insert(job.id, self.hold(job, duty, &store))),
             }
         }
         self.holdings = holdings;
-        self.seen = jobs.iter().map(|job| job.id).collect();
+        self.seen = active.iter().map(|job| job.id).collect();
         self.blocked
             .retain(|id, _| self.holdings.contains_key(id) || concerned.contains(id));
-        lock(&shared.jobs.local).retain(|id, _| concerned.contains(id));
-        shared
-            .jobs
-            .declined
-            .send_if_modified(|known| std::mem::replace(known, declined) != *known);
-        shared.node.hooks().policy().set_pinned(room.pinned);
+        jobs.local.lock().retain(|id, _| concerned.contains(id));
+        jobs.members.decline(declined);
+        jobs.cx.node.hooks().policy().set_pinned(room.pinned);
         let gauge = |metric, value: u64| {
-            shared
+            jobs.cx
                 .node
                 .metrics()
                 .set(metric, &[], value.try_into().unwrap_or(i64::MAX));
         };
         gauge(PINNED_BYTES, room.pinned_bytes);
-        gauge(
-            PINS_MISSING,
-            shared.jobs.warnings(Principal::Program).len() as u64,
-        );
+        gauge(PINS_MISSING, jobs.warnings(Principal::Program).len() as u64);
     }
 
     fn duty(&self, job: &Job, roster: &Roster, store: &Store) -> Option<Duty> {
-        let (me, is_inherited) = (self.shared.node.peer(), self.inherited.contains(&job.id));
+        let (me, is_inherited) = (self.jobs.cx.node.peer(), self.inherited.contains(&job.id));
         let is_unsure =
             is_inherited && job.spec.hosts.count.is_some() && self.began.elapsed() < GRACE;
         let placement = place(job.id, &job.spec, job.feeder, roster, Instant::now());
         let mut hosts = placement.chosen.iter().chain(&placement.declining);
         if hosts.any(|host| host.member.peer == me) && !(is_unsure && job.spec.is_pin) {
-            return (!survey::is_abandoned(job, roster)).then_some(Duty::Copy);
+            return (!is_abandoned(job, roster)).then_some(Duty::Copy);
         }
         let has_files = match self.holdings.get(&job.id) {
             Some(holding) => holding.duty == Duty::Copy || !holding.work.is_finished(),
@@ -193,7 +183,7 @@ impl Keeper {
             .get(&job.id)
             .is_some_and(|(checked, _)| Arc::ptr_eq(checked, job))
         {
-            let block = first_block(self.shared.node.hooks().policy(), job);
+            let block = first_block(self.jobs.cx.node.hooks().policy(), job);
             self.blocked.insert(job.id, (Arc::clone(job), block));
         }
         self.blocked.get(&job.id)?.1.clone()
@@ -214,13 +204,14 @@ impl Keeper {
             }
         }
         let work = work.unwrap_or_else(|| {
-            report(&self.shared, job, None);
-            let shared = Arc::clone(&self.shared);
+            report(&self.jobs, job, None);
+            let jobs = Arc::clone(&self.jobs);
             AbortOnDropHandle::new(match duty {
-                Duty::Copy => self.shared.spawn(copy::run(shared, job.id)),
+                Duty::Copy => self.jobs.cx.spawn(copy::run(jobs, job.id)),
                 Duty::HandOver => self
-                    .shared
-                    .spawn(hand_over(shared, job.id, self.began + GRACE)),
+                    .jobs
+                    .cx
+                    .spawn(hand_over(jobs, job.id, self.began + GRACE)),
             })
         });
         Holding {
@@ -259,10 +250,10 @@ struct Room {
 impl Room {
     /// Takes room for a job, or says why it does not fit. Pins share half of the cache, and a preheat has the rest.
     fn take(&mut self, job: &Job) -> Option<String> {
-        let shared = job.files.iter().filter(|file| {
+        let counted = job.files.iter().filter(|file| {
             self.pinned.contains(&file.task) || self.references.contains(&file.task)
         });
-        let needed = shared.fold(job.bytes, |bytes, file| bytes.saturating_sub(file.length));
+        let needed = counted.fold(job.bytes, |bytes, file| bytes.saturating_sub(file.length));
         let (limit, what) = if job.spec.is_pin {
             (self.cache_bytes / 2, "pins may take half of its cache")
         } else {
@@ -285,10 +276,10 @@ impl Room {
 }
 
 /// Ends when the chosen hosts have a pin, but not before `earliest`, when this host knows its members.
-async fn hand_over(shared: Arc<Shared>, id: u32, earliest: Instant) {
+async fn hand_over(jobs: Arc<Jobs>, id: u32, earliest: Instant) {
     tokio::time::sleep_until(earliest).await;
-    while let Some(job) = shared.jobs.get(id) {
-        if survey::is_handed_over(&shared, &job).await {
+    while let Some(job) = jobs.get(id) {
+        if survey::is_handed_over(&jobs, &job).await {
             return;
         }
         sleep(HANDOVER_PAUSE).await;

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::request::shown_name;
-use super::survey;
 use super::view::JobView;
+use super::{Jobs, survey};
 use crate::actor::Actor;
-use crate::commands::Written;
-use crate::context::{Shared, draft};
+use crate::entries::draft;
 use crate::entries::job::{Job, Spec, key_of};
 use crate::error::Error;
+use crate::record::Written;
 
 /// How long a node waits for a job that another has just started.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,9 +46,9 @@ pub struct CancelJob {
 }
 
 /// The jobs with this id or name, the newest first.
-pub(super) fn named(shared: &Shared, text: &str) -> Vec<Arc<Job>> {
+pub(super) fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     if let Ok(id) = text.parse() {
-        return Vec::from_iter(shared.jobs.get(id));
+        return Vec::from_iter(jobs.get(id));
     }
     let name = shown_name(text).unwrap_or_default();
     let has_name = |job: &&Arc<Job>| {
@@ -57,83 +57,74 @@ pub(super) fn named(shared: &Shared, text: &str) -> Vec<Arc<Job>> {
             .iter()
             .any(|it| it.trim_end_matches('/') == name.trim_end_matches('/'))
     };
-    let mut jobs: Vec<_> = shared
-        .jobs
-        .all()
-        .values()
-        .filter(has_name)
-        .cloned()
-        .collect();
-    jobs.sort_by_key(|job| std::cmp::Reverse(job.spec.created));
-    jobs
+    let mut found: Vec<_> = jobs.all().values().filter(has_name).cloned().collect();
+    found.sort_by_key(|job| std::cmp::Reverse(job.spec.created));
+    found
 }
 
 fn no_such_job() -> Error {
     Error::NotFound("there is no such job; `dfnode jobs` lists them".to_owned())
 }
 
-async fn find(shared: &Shared, text: &str) -> Vec<Arc<Job>> {
+async fn find(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     if let Ok(id) = text.parse::<u32>()
-        && shared
-            .record()
+        && jobs
+            .record
+            .lock()
             .get(&key_of(id))
             .is_none_or(|entry| entry.body.value.is_some())
     {
-        let mut jobs = shared.jobs.all.subscribe();
-        let _ = timeout(SPREAD_TIMEOUT, jobs.wait_for(|all| all.contains_key(&id))).await;
+        let mut changes = jobs.subscribe();
+        let _ = timeout(
+            SPREAD_TIMEOUT,
+            changes.wait_for(|all| all.contains_key(&id)),
+        )
+        .await;
     }
-    named(shared, text)
+    named(jobs, text)
 }
 
-pub(super) async fn view_of(shared: &Shared, id: u32) -> Result<JobView, Error> {
-    let job = shared.jobs.get(id).ok_or_else(no_such_job)?;
-    survey::views(shared, vec![job])
+pub(super) async fn view_of(jobs: &Jobs, id: u32) -> Result<JobView, Error> {
+    let job = jobs.get(id).ok_or_else(no_such_job)?;
+    survey::views(jobs, vec![job])
         .await
         .pop()
         .ok_or_else(no_such_job)
 }
 
-pub(crate) async fn list(
-    shared: Arc<Shared>,
-    _: Actor,
-    _: ListJobs,
-) -> Result<Vec<JobView>, Error> {
-    let mut jobs: Vec<_> = shared.jobs.all().values().cloned().collect();
-    jobs.retain(|job| job.spec.share.is_none());
-    jobs.sort_by_key(|job| job.spec.created);
-    Ok(survey::views(&shared, jobs).await)
+pub(crate) async fn list(jobs: Arc<Jobs>, _: Actor, _: ListJobs) -> Result<Vec<JobView>, Error> {
+    let mut found: Vec<_> = jobs.all().values().cloned().collect();
+    found.retain(|job| job.spec.share.is_none());
+    found.sort_by_key(|job| job.spec.created);
+    Ok(survey::views(&jobs, found).await)
 }
 
-pub(crate) async fn show(
-    shared: Arc<Shared>,
-    _: Actor,
-    request: ShowJob,
-) -> Result<JobView, Error> {
-    let id = find(&shared, &request.job)
+pub(crate) async fn show(jobs: Arc<Jobs>, _: Actor, request: ShowJob) -> Result<JobView, Error> {
+    let id = find(&jobs, &request.job)
         .await
         .first()
         .ok_or_else(no_such_job)?
         .id;
-    view_of(&shared, id).await
+    view_of(&jobs, id).await
 }
 
 pub(crate) async fn cancel(
-    shared: Arc<Shared>,
+    jobs: Arc<Jobs>,
     actor: Actor,
     request: CancelJob,
 ) -> Result<Written, Error> {
-    let (mut jobs, mut drafts) = (find(&shared, &request.job).await, Vec::new());
-    if jobs.iter().all(|job| job.spec.share.is_some()) && !jobs.is_empty() {
+    let (mut found, mut drafts) = (find(&jobs, &request.job).await, Vec::new());
+    if found.iter().all(|job| job.spec.share.is_some()) && !found.is_empty() {
         let what = "that is a share, which `dfnode unshare` ends";
         return Err(Error::Invalid(what.to_owned()));
     }
-    jobs.retain(|job| job.spec.share.is_none());
+    found.retain(|job| job.spec.share.is_none());
     if request.only_pins {
-        jobs.retain(|job| job.spec.is_pin);
+        found.retain(|job| job.spec.is_pin);
     } else {
-        jobs.truncate(1);
+        found.truncate(1);
     }
-    for job in &jobs {
+    for job in &found {
         if job.spec.is_pin {
             drafts.push(draft(key_of(job.id), None::<&()>)?);
         } else if job.is_active() {
@@ -155,13 +146,13 @@ pub(crate) async fn cancel(
     if drafts.is_empty() {
         return Err(if request.only_pins {
             Error::NotFound("there is no such pin; `dfnode jobs` lists them".to_owned())
-        } else if jobs.is_empty() {
+        } else if found.is_empty() {
             no_such_job()
         } else {
             Error::Invalid("the preheat has ended already".to_owned())
         });
     }
-    let entries = actor.write(&shared, drafts).await?;
-    super::refresh(&shared);
-    Ok(Written::of(&shared, &entries))
+    let entries = actor.write(&jobs.record, drafts).await?;
+    jobs.refresh();
+    Ok(Written::of(&jobs.record, &entries))
 }

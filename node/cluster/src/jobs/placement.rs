@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 use tokio::time::Instant;
 
-use crate::entries::job::Spec;
+use crate::entries::job::{Job, Spec};
 use crate::members::roster::{Card, Host, Roster};
 
 /// A host that is down keeps its pins for this long, so that a restart copies nothing.
@@ -91,6 +91,14 @@ pub(super) fn place<'a>(
     };
     placement.wanted = groups.values().map(wanted).fold(0, usize::saturating_add);
     placement
+}
+
+/// Whether the feeder has gone before it had read everything.
+pub(super) fn is_abandoned(job: &Job, roster: &Roster) -> bool {
+    job.feed.lists.is_none()
+        && roster
+            .get(&job.feeder)
+            .is_none_or(|feeder| feeder.down_since.is_some())
 }
 
 fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {

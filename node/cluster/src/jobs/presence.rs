@@ -9,9 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::manage::named;
-use super::{resolve, shown_name, survey};
+use super::{Jobs, resolve, shown_name, survey};
 use crate::actor::Actor;
-use crate::context::Shared;
 use crate::error::Error;
 
 /// Says whether the asked host has all of something. A job of that name says what the name means.
@@ -33,18 +32,14 @@ pub struct HasReply {
     pub has: bool,
 }
 
-pub(crate) async fn has(
-    shared: Arc<Shared>,
-    actor: Actor,
-    request: Has,
-) -> Result<HasReply, Error> {
-    let (hooks, who) = (shared.node.hooks(), actor.sight(&shared));
-    let mut jobs = named(&shared, &request.name).into_iter();
-    if let Some(job) = jobs.find(|job| job.is_listed || job.is_active()) {
+pub(crate) async fn has(jobs: Arc<Jobs>, actor: Actor, request: Has) -> Result<HasReply, Error> {
+    let (hooks, who) = (jobs.cx.node.hooks(), actor.sight(&jobs.record));
+    let mut found = named(&jobs, &request.name).into_iter();
+    if let Some(job) = found.find(|job| job.is_listed || job.is_active()) {
         let tasks = job.files.iter().map(|file| file.task).collect();
         if hooks.may_see(who, tasks).await {
             return Ok(HasReply {
-                has: survey::here(&shared, &job).is_ready,
+                has: survey::here(&jobs, &job).is_ready,
             });
         }
     }
@@ -55,7 +50,7 @@ pub(crate) async fn has(
     let tasks = if let Ok(image) = request.name.parse::<ImageName>() {
         // The registry's answer shows that the asker may know of these parts.
         let parts =
-            Box::pin(resolve::reader(&shared, &actor, image, request.login)?.parts(&[])).await;
+            Box::pin(resolve::reader(&jobs, &actor, image, request.login)?.parts(&[])).await;
         let parts = parts.map_err(|error| Error::Source(shown, error))?;
         // An engine that has pulled the image by its tag may never have asked for a manifest by its digest.
         parts

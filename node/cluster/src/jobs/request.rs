@@ -13,12 +13,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::Jobs;
 use super::placement::place;
 use super::resolve::resolve;
 use super::source::{self, Feeder};
 use super::view::JobView;
 use crate::actor::Actor;
-use crate::context::{Shared, draft};
+use crate::entries::draft;
 use crate::entries::job::{Feed, Selector, Spec, key_of, new_id};
 use crate::error::{Error, printable};
 use crate::members::roster::{Label, Roster};
@@ -166,7 +167,7 @@ impl StartJob {
 }
 
 /// Refuses a job that no host could finish.
-fn check_hosts(shared: &Shared, spec: &Spec, roster: &Roster) -> Result<(), String> {
+fn check_hosts(jobs: &Jobs, spec: &Spec, roster: &Roster) -> Result<(), String> {
     for name in &spec.hosts.names {
         match roster
             .live()
@@ -182,7 +183,7 @@ fn check_hosts(shared: &Shared, spec: &Spec, roster: &Roster) -> Result<(), Stri
             }
         }
     }
-    let me = shared.node.peer();
+    let me = jobs.cx.node.peer();
     if roster.get(&me).is_some_and(|own| own.member.labels.leech) {
         return Err("this host never uploads; run the command on another".to_owned());
     }
@@ -194,28 +195,28 @@ fn check_hosts(shared: &Shared, spec: &Spec, roster: &Roster) -> Result<(), Stri
 }
 
 pub(crate) async fn start_job(
-    shared: Arc<Shared>,
+    jobs: Arc<Jobs>,
     actor: Actor,
     request: StartJob,
 ) -> Result<JobView, Error> {
     let spec = request.spec().map_err(Error::Invalid)?;
-    check_hosts(&shared, &spec, &shared.roster()).map_err(Error::Invalid)?;
-    let permit = Arc::clone(&shared.jobs.fed).try_acquire_owned();
+    check_hosts(&jobs, &spec, &jobs.members.roster()).map_err(Error::Invalid)?;
+    let permit = Arc::clone(&jobs.fed).try_acquire_owned();
     let permit = permit.map_err(|_| {
         Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
     })?;
-    let files = Box::pin(resolve(&shared, &actor, &request)).await?;
-    let feeder = Box::pin(Feeder::open(&shared, actor.caller(), files)).await?;
+    let files = Box::pin(resolve(&jobs, &actor, &request)).await?;
+    let feeder = Box::pin(Feeder::open(&jobs, actor.caller(), files)).await?;
     // Nothing waits between these two steps, so a client that leaves cannot part a job from its feeder.
-    let id = write(&shared, &actor, &spec, &feeder.feed())?;
-    shared.spawn(feeder.run(Arc::clone(&shared), id, permit));
-    shared.save().await;
-    super::manage::view_of(&shared, id).await
+    let id = write(&jobs, &actor, &spec, &feeder.feed())?;
+    jobs.cx.spawn(feeder.run(Arc::clone(&jobs), id, permit));
+    jobs.record.save().await;
+    super::manage::view_of(&jobs, id).await
 }
 
 /// Writes a job that has failed before it began, for a client that asks for the reason later.
 pub(crate) async fn record_failure(
-    shared: &Arc<Shared>,
+    jobs: &Jobs,
     actor: &Actor,
     request: &StartJob,
     why: &Error,
@@ -228,22 +229,22 @@ pub(crate) async fn record_failure(
         error: Some(printable(&why.to_string())),
         ..Feed::default()
     };
-    let id = write(shared, actor, &spec, &feed)?;
-    super::manage::view_of(shared, id).await
+    let id = write(jobs, actor, &spec, &feed)?;
+    super::manage::view_of(jobs, id).await
 }
 
-fn write(shared: &Arc<Shared>, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<u32, Error> {
-    let id = new_id(|id| shared.record().get(&key_of(id)).is_none());
+fn write(jobs: &Jobs, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<u32, Error> {
+    let id = new_id(|id| jobs.record.lock().get(&key_of(id)).is_none());
     let lifetime = u64::try_from(PREHEAT_LIFETIME.as_millis())
         .ok()
         .filter(|_| !spec.is_pin);
     let own = Draft {
         until: lifetime.map(|lifetime| spec.created + lifetime),
-        delegate: Some(shared.identity.public()),
+        delegate: Some(jobs.record.identity.public()),
         ..draft(key_of(id), Some(spec))?
     };
     // The old pin ends only once the record has taken the new one.
-    actor.sign(shared, vec![own])?;
+    actor.sign(&jobs.record, vec![own])?;
     let place_of = |spec: &Spec| {
         (
             spec.is_pin && spec.share.is_none(),
@@ -252,13 +253,13 @@ fn write(shared: &Arc<Shared>, actor: &Actor, spec: &Spec, feed: &Feed) -> Resul
             spec.hosts.zone.clone(),
         )
     };
-    let all = shared.jobs.all();
+    let all = jobs.all();
     let replaced = all
         .values()
         .filter(|job| job.id != id && spec.is_pin && place_of(&job.spec) == place_of(spec));
     let ends = replaced.map(|job| draft(key_of(job.id), None::<&()>));
-    actor.sign(shared, ends.collect::<Result<_, _>>()?)?;
-    source::write_feed(shared, id, feed)?;
+    actor.sign(&jobs.record, ends.collect::<Result<_, _>>()?)?;
+    source::write_feed(jobs, id, feed)?;
     Ok(id)
 }
 

@@ -14,9 +14,9 @@ use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{check_scheme, is_web};
 use url::Url;
 
+use super::Jobs;
 use super::request::{Prepared, StartJob};
 use crate::actor::Actor;
-use crate::context::Shared;
 use crate::error::Error;
 
 /// The limit on the files of a job. Their list takes a third of the record.
@@ -40,7 +40,7 @@ pub(super) enum Source {
 }
 
 pub(super) async fn resolve(
-    shared: &Arc<Shared>,
+    jobs: &Arc<Jobs>,
     actor: &Actor,
     request: &StartJob,
 ) -> Result<Vec<Wanted>, Error> {
@@ -51,7 +51,7 @@ pub(super) async fn resolve(
     for name in &request.names {
         if let Ok(image) = name.parse::<ImageName>() {
             let shown = image.to_string();
-            let reader = Arc::new(reader(shared, actor, image, login(request, name))?);
+            let reader = Arc::new(reader(jobs, actor, image, login(request, name))?);
             let parts = Box::pin(reader.parts(&request.platforms)).await;
             files.extend(
                 parts
@@ -68,7 +68,7 @@ pub(super) async fn resolve(
             if !request.include.is_empty() || !request.exclude.is_empty() {
                 return Err(Error::Invalid("a job takes a share whole".to_owned()));
             }
-            let parts = Box::pin(crate::shares::parts_of(shared, name)).await?;
+            let parts = Box::pin(super::shares::parts_of(jobs, name)).await?;
             files.extend(parts.into_iter().map(|(file, fetch)| Wanted {
                 name: file.url,
                 length: Some(file.length),
@@ -76,9 +76,9 @@ pub(super) async fn resolve(
                 base: file.base,
             }));
         } else {
-            let fetch = fetch(shared, actor, request, name)?;
+            let fetch = fetch(jobs, actor, request, name)?;
             if request.recursive || is_folder(&fetch.url) {
-                files.extend(Box::pin(list(shared, actor, request, fetch)).await?);
+                files.extend(Box::pin(list(jobs, actor, request, fetch)).await?);
             } else {
                 files.push(Wanted {
                     name: plain(&fetch.url),
@@ -114,19 +114,19 @@ fn login(request: &StartJob, name: &str) -> RegistryLogin {
 
 /// The way to an image, if the actor may name its registry.
 pub(super) fn reader(
-    shared: &Shared,
+    jobs: &Jobs,
     actor: &Actor,
     image: ImageName,
     login: RegistryLogin,
 ) -> Result<ImageReader, Error> {
-    let (shown, config) = (image.to_string(), shared.config.borrow().proxy.clone());
+    let (shown, config) = (image.to_string(), jobs.cx.config.borrow().proxy.clone());
     if let Some(url) = image.url() {
-        check_source(shared, actor, &url)?;
+        check_source(jobs, actor, &url)?;
     }
     let reader = ImageReader::new(
         config,
-        shared.node.clone(),
-        actor.allowlist(shared),
+        jobs.cx.node.clone(),
+        actor.allowlist(&jobs.cx),
         image,
         login,
     );
@@ -134,16 +134,16 @@ pub(super) fn reader(
 }
 
 /// Each connection is checked too, but cached content needs none.
-fn check_source(shared: &Shared, actor: &Actor, url: &Url) -> Result<(), Error> {
+fn check_source(jobs: &Jobs, actor: &Actor, url: &Url) -> Result<(), Error> {
     if let Some((allowlist, origin)) = actor
-        .allowlist(shared)
+        .allowlist(&jobs.cx)
         .zip(Origin::of_url(&dfnode_source::served_at(url)))
     {
         allowlist
             .check(&origin.authority, [])
             .map_err(|error| Error::Forbidden(error.to_string()))?;
     }
-    shared
+    jobs.cx
         .node
         .hooks()
         .policy()
@@ -151,7 +151,7 @@ fn check_source(shared: &Shared, actor: &Actor, url: &Url) -> Result<(), Error> 
         .map_err(|blocked| Error::Source(plain(url), blocked.into()))
 }
 
-fn fetch(shared: &Shared, actor: &Actor, request: &StartJob, name: &str) -> Result<Fetch, Error> {
+fn fetch(jobs: &Jobs, actor: &Actor, request: &StartJob, name: &str) -> Result<Fetch, Error> {
     let mut fetch = if let Some(Prepared::Url(fetch)) = request.prepared.get(name) {
         Fetch::clone(fetch)
     } else {
@@ -174,15 +174,15 @@ fn fetch(shared: &Shared, actor: &Actor, request: &StartJob, name: &str) -> Resu
             "the node cannot read {scheme}:// URLs by itself, so no job can name them"
         )));
     }
-    check_source(shared, actor, &fetch.url)?;
+    check_source(jobs, actor, &fetch.url)?;
     (fetch.range, fetch.pipe, fetch.source) = (None, false, SourcePolicy::Auto);
     // A job is often started just after its file was replaced.
     fetch.max_age = Some(Duration::ZERO);
-    Ok(fetch.with_allowlist(actor.allowlist(shared)))
+    Ok(fetch.with_allowlist(actor.allowlist(&jobs.cx)))
 }
 
 async fn list(
-    shared: &Shared,
+    jobs: &Jobs,
     actor: &Actor,
     request: &StartJob,
     mut base: Fetch,
@@ -214,7 +214,8 @@ async fn list(
             request: moved(url),
             cursor,
         };
-        let page = shared
+        let page = jobs
+            .cx
             .node
             .call(Principal::User(actor.caller()), listing)
             .await?
@@ -230,7 +231,7 @@ async fn list(
         )));
     }
     let wanted = found.into_values().take(MAX_FILES + 1).map(|entry| {
-        check_source(shared, actor, &entry.url)?;
+        check_source(jobs, actor, &entry.url)?;
         Ok(Wanted {
             name: plain(&entry.url),
             length: entry.length,

@@ -1,7 +1,7 @@
 //! The asking host's part: it alone reads the source, lists the files as they begin, and sees a preheat to its end.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
@@ -11,19 +11,19 @@ use dfnode_node::store::Pin;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use super::copy::FILES_AT_ONCE;
 use super::resolve::{Source, Wanted};
-use super::survey;
 use super::view::JobState;
-use crate::context::{Shared, draft, lock};
+use super::{Jobs, survey};
+use crate::entries::draft;
 use crate::entries::job::{End, Feed, File, feed_key, in_lists, key_of, list_key};
 use crate::error::{Error, printable};
 
-/// How many files of a job a host transfers at once.
-pub(super) const FILES_AT_ONCE: usize = 8;
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_LIST_PAUSE: Duration = Duration::from_secs(3);
@@ -63,14 +63,14 @@ struct Known {
 impl Feeder {
     /// Begins the first file, so that a wrong name or login is an error of the command.
     pub(super) async fn open(
-        shared: &Shared,
+        jobs: &Jobs,
         caller: Caller,
         files: Vec<Wanted>,
     ) -> Result<Self, Error> {
         let first = files
             .first()
             .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
-        let first = begin(shared, caller, first)
+        let first = begin(jobs, caller, first)
             .await
             .map_err(|error| Error::Source(first.name.clone(), error))?;
         Ok(Self {
@@ -90,49 +90,49 @@ impl Feeder {
         }
     }
 
-    pub(super) async fn run(mut self, shared: Arc<Shared>, id: u32, permit: OwnedSemaphorePermit) {
-        let (first, mut jobs) = (self.first.take(), shared.jobs.all.subscribe());
+    pub(super) async fn run(mut self, jobs: Arc<Jobs>, id: u32, permit: OwnedSemaphorePermit) {
+        let (first, mut changes) = (self.first.take(), jobs.subscribe());
         let outcome = tokio::select! {
-            outcome = Box::pin(self.read_all(&shared, first)) => outcome.and_then(|()| self.list(&shared, id)),
-            error = self.keep_listing(&shared, id) => Err(error),
-            _ = async { jobs.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => return,
+            outcome = Box::pin(self.read_all(&jobs, first)) => outcome.and_then(|()| self.list(&jobs, id)),
+            error = self.keep_listing(&jobs, id) => Err(error),
+            _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => return,
         };
         let mut feed = self.feed();
         // The credentials are not needed any longer.
         drop((std::mem::take(&mut self.files), permit));
         match outcome {
-            Ok(()) => feed.lists = Some(lock(&self.known).lists),
+            Ok(()) => feed.lists = Some(self.known.lock().lists),
             Err(error) => feed.error = Some(printable(&error.to_string())),
         }
-        conclude(&shared, id, &feed);
-        supervise(shared, id).await;
+        conclude(&jobs, id, &feed);
+        supervise(jobs, id).await;
     }
 
-    async fn read_all(&self, shared: &Shared, mut first: Option<Begun>) -> Result<(), Error> {
+    async fn read_all(&self, jobs: &Jobs, mut first: Option<Begun>) -> Result<(), Error> {
         let reads =
-            (0..self.files.len()).map(|index| Box::pin(self.read(shared, index, first.take())));
+            (0..self.files.len()).map(|index| Box::pin(self.read(jobs, index, first.take())));
         stream::iter(reads)
             .buffer_unordered(FILES_AT_ONCE)
             .try_collect()
             .await
     }
 
-    async fn read(&self, shared: &Shared, index: usize, begun: Option<Begun>) -> Result<(), Error> {
+    async fn read(&self, jobs: &Jobs, index: usize, begun: Option<Begun>) -> Result<(), Error> {
         let wanted = &self.files[index];
-        let mut outcome = self.read_once(shared, wanted, begun).await;
+        let mut outcome = self.read_once(jobs, wanted, begun).await;
         // A registry's token may have expired, and the next request gets another.
         if matches!(
             (&outcome, &wanted.source),
             (Err(GetError::SourceRefused { .. }), Source::Image(..))
         ) {
-            outcome = self.read_once(shared, wanted, None).await;
+            outcome = self.read_once(jobs, wanted, None).await;
         }
         outcome.map_err(|error| Error::Source(wanted.name.clone(), error))
     }
 
     async fn read_once(
         &self,
-        shared: &Shared,
+        jobs: &Jobs,
         wanted: &Wanted,
         begun: Option<Begun>,
     ) -> Result<(), GetError> {
@@ -142,23 +142,23 @@ impl Feeder {
             url,
         } = match begun {
             Some(begun) => begun,
-            None => begin(shared, self.caller, wanted).await?,
+            None => begin(jobs, self.caller, wanted).await?,
         };
         let mut started = match started {
             Some(started) => started,
             None => start_of(&mut download).await?,
         };
         let listed = (url.as_str(), wanted.base);
-        self.note(shared, &started, started.length, listed)?;
+        self.note(jobs, &started, started.length, listed)?;
         loop {
             match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
                 GetEvent::Started(again) => {
                     started = again;
-                    self.note(shared, &started, started.length, listed)?;
+                    self.note(jobs, &started, started.length, listed)?;
                 }
                 GetEvent::Done(summary) => {
                     return self.note(
-                        shared,
+                        jobs,
                         &started,
                         Some(summary.bytes).filter(|_| started.length.is_none()),
                         listed,
@@ -172,16 +172,16 @@ impl Feeder {
     /// Has a file listed, once its length is known.
     fn note(
         &self,
-        shared: &Shared,
+        jobs: &Jobs,
         started: &Started,
         length: Option<u64>,
         (url, base): (&str, Option<Address>),
     ) -> Result<(), GetError> {
         let (store, task) = (
-            shared.node.hooks().store().ok_or(GetError::Cancelled)?,
+            jobs.cx.node.hooks().store().ok_or(GetError::Cancelled)?,
             started.task,
         );
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         known.pins.entry(task).or_insert_with(|| store.pin(task));
         let stored = store
             .summary(task)
@@ -208,36 +208,38 @@ impl Feeder {
         Ok(())
     }
 
-    async fn keep_listing(&self, shared: &Arc<Shared>, id: u32) -> Error {
+    async fn keep_listing(&self, jobs: &Jobs, id: u32) -> Error {
         loop {
-            if let Err(error) = self.list(shared, id) {
+            if let Err(error) = self.list(jobs, id) {
                 return error;
             }
-            let lists = u32::try_from(lock(&self.known).lists).unwrap_or(u32::MAX);
+            let lists = u32::try_from(self.known.lock().lists).unwrap_or(u32::MAX);
             sleep(LIST_PAUSE.saturating_mul(1 + lists / 8).min(MAX_LIST_PAUSE)).await;
         }
     }
 
     /// Writes the files that have begun since the last call.
-    fn list(&self, shared: &Arc<Shared>, id: u32) -> Result<(), Error> {
-        let (mut known, mut drafts) = (lock(&self.known), Vec::new());
+    fn list(&self, jobs: &Jobs, id: u32) -> Result<(), Error> {
+        let (mut known, mut drafts) = (self.known.lock(), Vec::new());
         for list in in_lists(std::mem::take(&mut known.unlisted)) {
             drafts.push(draft(list_key(&key_of(id), known.lists), Some(&list))?);
             known.lists += 1;
         }
         drop(known);
-        shared.write(&shared.identity, "", drafts).map(drop)
+        jobs.record
+            .write(&jobs.record.identity, "", drafts)
+            .map(drop)
     }
 }
 
-async fn begin(shared: &Shared, caller: Caller, wanted: &Wanted) -> Result<Begun, GetError> {
+async fn begin(jobs: &Jobs, caller: Caller, wanted: &Wanted) -> Result<Begun, GetError> {
     let fetch = match &wanted.source {
         Source::Image(reader, part) => Box::pin(reader.request(part)).await?,
         Source::Url(fetch) => *fetch.clone(),
     };
     let mut url = plain(&fetch.url);
     url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
-    let mut download = Box::pin(shared.node.fetch(caller, fetch.in_background())).await?;
+    let mut download = Box::pin(jobs.cx.node.fetch(caller, fetch.in_background())).await?;
     let started = loop {
         match timeout(START_POLL, start_of(&mut download)).await {
             Ok(started) => break Some(started?),
@@ -262,19 +264,18 @@ async fn start_of(download: &mut Download) -> Result<Started, GetError> {
     }
 }
 
-pub(super) fn write_feed(shared: &Arc<Shared>, id: u32, feed: &Feed) -> Result<(), Error> {
-    let written = shared.write(
-        &shared.identity,
+pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {
+    let written = jobs.record.write(
+        &jobs.record.identity,
         "",
         vec![draft(feed_key(&key_of(id)), Some(feed))?],
     );
-    super::refresh(shared);
+    jobs.refresh();
     written.map(drop)
 }
 
-fn conclude(shared: &Arc<Shared>, id: u32, feed: &Feed) {
-    let name = shared
-        .jobs
+fn conclude(jobs: &Jobs, id: u32, feed: &Feed) {
+    let name = jobs
         .get(id)
         .map(|job| job.name().for_node().clone())
         .unwrap_or_default();
@@ -283,20 +284,19 @@ fn conclude(shared: &Arc<Shared>, id: u32, feed: &Feed) {
         (None, Some(end)) => info!(job = id, "{name} is ready on {} hosts", end.ready),
         (None, None) => {}
     }
-    if let Err(error) = write_feed(shared, id, feed) {
+    if let Err(error) = write_feed(jobs, id, feed) {
         warn!(job = id, %error, "cannot record the job's state");
     }
 }
 
 /// Waits until the hosts have what this one has read, and records the end of a preheat.
-async fn supervise(shared: Arc<Shared>, id: u32) {
+async fn supervise(jobs: Arc<Jobs>, id: u32) {
     let (mut best, mut gained) = (0, Instant::now());
-    while let Some(job) = shared
-        .jobs
+    while let Some(job) = jobs
         .get(id)
         .filter(|job| job.is_active() && !job.spec.is_pin)
     {
-        let Some(view) = survey::views(&shared, vec![Arc::clone(&job)]).await.pop() else {
+        let Some(view) = survey::views(&jobs, vec![Arc::clone(&job)]).await.pop() else {
             return;
         };
         if view.done_bytes != best {
@@ -315,7 +315,7 @@ async fn supervise(shared: Arc<Shared>, id: u32) {
                 hosts: view.hosts,
             };
             return conclude(
-                &shared,
+                &jobs,
                 id,
                 &Feed {
                     error,
@@ -329,17 +329,16 @@ async fn supervise(shared: Arc<Shared>, id: u32) {
 }
 
 /// Takes up this host's jobs after a restart. Their credentials are gone.
-pub(super) fn resume(shared: &Arc<Shared>) {
-    for job in shared
-        .jobs
+pub(super) fn resume(jobs: &Arc<Jobs>) {
+    for job in jobs
         .all()
         .values()
-        .filter(|job| job.feeder == shared.node.peer() && job.is_active())
+        .filter(|job| job.feeder == jobs.cx.node.peer() && job.is_active())
         .filter(|job| job.spec.share.is_none())
     {
-        let (own, id) = (Arc::clone(shared), job.id);
+        let (own, id) = (Arc::clone(jobs), job.id);
         if job.feed.lists.is_some() {
-            shared.spawn(async move {
+            jobs.cx.spawn(async move {
                 // The members must be known first.
                 sleep(super::placement::GRACE).await;
                 supervise(own, id).await;
@@ -350,7 +349,7 @@ pub(super) fn resume(shared: &Arc<Shared>) {
                     .to_owned(),
             );
             conclude(
-                shared,
+                jobs,
                 id,
                 &Feed {
                     error,

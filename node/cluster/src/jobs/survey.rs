@@ -1,20 +1,20 @@
 //! Asks the chosen hosts how far they are. That costs nothing while nobody looks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
-use dfnode_node::ops::{Operation, Right};
+use dfnode_node::ops::{OpError, Operation, Principal, Right};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::copy::{Held, Problem, held};
-use super::forecast::History;
+use super::Jobs;
+use super::copy::{Held, held};
 use super::placement::{Placement, place};
+use super::progress::{Here, Problem};
 use super::view::JobView;
-use crate::context::{Shared, lock};
 use crate::entries::job::Job;
 use crate::members::roster::{Host, Roster};
 
@@ -32,7 +32,7 @@ const MAX_WITNESSES: usize = 8;
 
 /// Asks a member how far it is with these jobs.
 #[derive(Serialize, Deserialize)]
-struct JobsHere(Vec<u32>);
+pub(crate) struct JobsHere(Vec<u32>);
 
 impl Operation for JobsHere {
     const NAME: &'static str = "jobs-here";
@@ -41,40 +41,22 @@ impl Operation for JobsHere {
     type Reply = BTreeMap<u32, Here>;
 }
 
-/// One host's state of a job.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Here {
-    pub(super) bytes: u64,
-    pub(super) is_ready: bool,
-    pub(super) problem: Option<Problem>,
+pub(crate) async fn jobs_here(
+    jobs: Arc<Jobs>,
+    _: Principal,
+    JobsHere(ids): JobsHere,
+) -> Result<BTreeMap<u32, Here>, OpError> {
+    let known = ids.into_iter().take(MAX_JOBS).filter_map(|id| jobs.get(id));
+    Ok(known.map(|job| (job.id, here(&jobs, &job))).collect())
 }
 
-/// What this node has heard of each job.
-pub(super) type Surveys = Mutex<BTreeMap<u32, Survey>>;
-
-#[derive(Debug, Default)]
-pub(super) struct Survey {
-    ended: Option<Instant>,
-    pub(super) replies: BTreeMap<PeerId, Here>,
-    pub(super) history: History,
-}
-
-pub(super) fn offer_to_members(shared: &Arc<Shared>) {
-    crate::commands::offer(shared, |shared, _, JobsHere(ids)| async move {
-        let jobs = ids
-            .into_iter()
-            .take(MAX_JOBS)
-            .filter_map(|id| shared.jobs.get(id));
-        Ok(jobs.map(|job| (job.id, here(&shared, &job))).collect())
-    });
-}
-
-pub(super) fn here(shared: &Shared, job: &Job) -> Here {
-    let Some(store) = shared.node.hooks().store() else {
+pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
+    let Some(store) = jobs.cx.node.hooks().store() else {
         return Here::default();
     };
-    let local = lock(&shared.jobs.local)
+    let local = jobs
+        .local
+        .lock()
         .get(&job.id)
         .map(|it| (it.problem.clone(), it.changed.clone(), it.is_unsynced));
     let (problem, changed, is_unsynced): (_, BTreeSet<_>, bool) = local.unwrap_or_default();
@@ -95,21 +77,13 @@ pub(super) fn here(shared: &Shared, job: &Job) -> Here {
     here
 }
 
-/// Whether the feeder has gone before it had read everything.
-pub(super) fn is_abandoned(job: &Job, roster: &Roster) -> bool {
-    job.feed.lists.is_none()
-        && roster
-            .get(&job.feeder)
-            .is_none_or(|feeder| feeder.down_since.is_some())
-}
-
 /// Whether enough of the chosen hosts have a pin.
-pub(super) async fn is_handed_over(shared: &Shared, job: &Job) -> bool {
-    let roster = shared.roster();
+pub(super) async fn is_handed_over(jobs: &Jobs, job: &Job) -> bool {
+    let roster = jobs.members.roster();
     let Placement { chosen, .. } = place(job.id, &job.spec, job.feeder, &roster, Instant::now());
     for host in chosen.iter().take(MAX_WITNESSES) {
-        let replies = ask(shared, host, vec![job.id], HOST_TIMEOUT).await;
-        if host.member.peer == shared.node.peer() || !replies.iter().all(|(_, here)| here.is_ready)
+        let replies = ask(jobs, host, vec![job.id], HOST_TIMEOUT).await;
+        if host.member.peer == jobs.cx.node.peer() || !replies.iter().all(|(_, here)| here.is_ready)
         {
             return false;
         }
@@ -117,10 +91,11 @@ pub(super) async fn is_handed_over(shared: &Shared, job: &Job) -> bool {
     !chosen.is_empty()
 }
 
-async fn ask(shared: &Shared, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u32, Here)> {
+async fn ask(jobs: &Jobs, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u32, Here)> {
     let mut replies = match host.down_since {
         Some(_) => Err("is down"),
-        None => shared
+        None => jobs
+            .cx
             .node
             .hooks()
             .ask(&host.member, JobsHere(ids.clone()), limit)
@@ -144,18 +119,18 @@ async fn ask(shared: &Shared, host: &Host, ids: Vec<u32>, limit: Duration) -> Ve
 }
 
 /// Describes jobs, with one question to each host that has a part in any.
-pub(crate) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> {
-    let (roster, began) = (shared.roster(), Instant::now());
+pub(crate) async fn views(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
+    let (roster, began) = (jobs.members.roster(), Instant::now());
     let placed = |job: &Job| {
         job.is_active()
             .then(|| place(job.id, &job.spec, job.feeder, &roster, began))
     };
-    let placements: Vec<_> = jobs
+    let placements: Vec<_> = asked
         .iter()
         .map(|job| placed(job).unwrap_or_default())
         .collect();
     let mut asks = Vec::new();
-    for (peer, ids) in questions(shared, &roster, &jobs, &placements) {
+    for (peer, ids) in questions(jobs, &roster, &asked, &placements) {
         for (host, ids) in roster
             .get(&peer)
             .into_iter()
@@ -167,7 +142,7 @@ pub(crate) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> 
                     let limit = SURVEY_TIMEOUT
                         .saturating_sub(began.elapsed())
                         .min(HOST_TIMEOUT);
-                    (peer, ask(shared, host, ids, limit).await, Instant::now())
+                    (peer, ask(jobs, host, ids, limit).await, Instant::now())
                 }
                 .boxed(),
             );
@@ -178,8 +153,8 @@ pub(crate) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> 
         .collect()
         .boxed()
         .await;
-    let (record_names, now) = (signers(shared, &jobs), Instant::now());
-    let mut surveys = lock(&shared.jobs.surveys);
+    let (record_names, now) = (signers(jobs, &asked), Instant::now());
+    let mut surveys = jobs.surveys.lock();
     for (peer, replies, at) in answers {
         for (id, here) in replies {
             let survey = surveys.entry(id).or_default();
@@ -190,7 +165,7 @@ pub(crate) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> 
             survey.replies.insert(peer, here);
         }
     }
-    let all = jobs.iter().zip(&placements).zip(record_names);
+    let all = asked.iter().zip(&placements).zip(record_names);
     let views = all.map(|((job, placement), by)| {
         JobView::of(
             job,
@@ -200,27 +175,28 @@ pub(crate) async fn views(shared: &Shared, jobs: Vec<Arc<Job>>) -> Vec<JobView> 
             surveys.entry(job.id).or_default(),
         )
     });
-    let (views, current) = (views.collect(), shared.jobs.all());
+    let (views, current) = (views.collect(), jobs.all());
     surveys.retain(|id, _| current.get(id).is_some_and(|job| job.is_active()));
     views
 }
 
-fn signers(shared: &Shared, jobs: &[Arc<Job>]) -> Vec<String> {
-    let record = shared.record();
-    jobs.iter()
+fn signers(jobs: &Jobs, asked: &[Arc<Job>]) -> Vec<String> {
+    let record = jobs.record.lock();
+    asked
+        .iter()
         .map(|job| crate::record::audit::name_of(&record, &job.entries[0].author))
         .collect()
 }
 
 /// The jobs about which each host must be asked.
 fn questions(
-    shared: &Shared,
+    jobs: &Jobs,
     roster: &Roster,
-    jobs: &[Arc<Job>],
+    asked: &[Arc<Job>],
     placements: &[Placement<'_>],
 ) -> BTreeMap<PeerId, Vec<u32>> {
-    let (mut questions, mut surveys) = (BTreeMap::<_, Vec<_>>::new(), lock(&shared.jobs.surveys));
-    for (job, placement) in jobs
+    let (mut questions, mut surveys) = (BTreeMap::<_, Vec<_>>::new(), jobs.surveys.lock());
+    for (job, placement) in asked
         .iter()
         .zip(placements)
         .filter(|(job, _)| job.is_active())

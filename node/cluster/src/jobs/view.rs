@@ -5,10 +5,9 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::copy::Problem;
-use super::placement::Placement;
-use super::survey::{Survey, is_abandoned};
-use crate::entries::job::Job;
+use super::placement::{Placement, is_abandoned};
+use super::progress::{Problem, Survey};
+use crate::entries::job::{HostProgress, Job};
 use crate::error::printable;
 use crate::members::roster::{Host, Roster};
 
@@ -75,22 +74,6 @@ pub enum JobState {
     Failed,
     /// An operator has ended a preheat.
     Cancelled,
-}
-
-/// One host's part.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct HostProgress {
-    /// Its name.
-    pub name: String,
-    /// Its address.
-    pub address: String,
-    /// Whether it has everything.
-    pub ready: bool,
-    /// How much it has.
-    pub bytes: u64,
-    /// What keeps it from the rest, as the end of a sentence about it.
-    pub problem: Option<String>,
 }
 
 /// An estimate.

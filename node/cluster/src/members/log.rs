@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::context::Shared;
-use crate::members::roster::{Host, Roster};
+use super::roster::{Host, Roster};
+use crate::context::Context;
 
 /// The pause in which changes are gathered.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -40,13 +41,13 @@ struct Changes {
     is_summed: bool,
 }
 
-pub(crate) fn start(shared: &Arc<Shared>) {
-    let names = shared.roster.subscribe();
+pub(super) fn start(cx: &Context, mut roster: watch::Receiver<Arc<Roster>>) {
+    let names = roster.clone();
     let name_of = move |peer: &PeerId| names.borrow().get(peer).map(Host::name);
-    shared.node.hooks().name_hosts(name_of);
-    let (mut roster, mut logged) = (shared.roster.subscribe(), Logged::new(shared.node.peer()));
+    cx.node.hooks().name_hosts(name_of);
+    let mut logged = Logged::new(cx.node.peer());
     roster.mark_changed();
-    shared.spawn(async move {
+    cx.spawn(async move {
         while roster.changed().await.is_ok() {
             sleep(SETTLE).await;
             let current = Arc::clone(&roster.borrow_and_update());

@@ -1,4 +1,98 @@
-//! The members.
+//! Tells the members about this host, and keeps the `roster` of them current. `log` reports who comes and goes.
 
-pub(crate) mod log;
+mod log;
 pub(crate) mod roster;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_node::identity::KEY_FILE;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use self::roster::{Card, MAX_DECLINED, Roster, VERSION};
+use crate::context::Context;
+
+/// The pause between two readings of the members, and its growth with each member.
+const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_PER_MEMBER: Duration = Duration::from_micros(200);
+
+pub(crate) struct Members {
+    pub(crate) cx: Arc<Context>,
+    roster: watch::Sender<Arc<Roster>>,
+    declined: watch::Sender<BTreeSet<u32>>,
+}
+
+impl Members {
+    /// Returns once the roster has this host. `data` is the node's folder.
+    pub(crate) async fn start(cx: Arc<Context>, data: &Path) -> Arc<Self> {
+        let made = data.join(KEY_FILE).metadata().and_then(|it| it.modified());
+        let since = made.ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        let since = since.and_then(|it| u64::try_from(it.as_millis()).ok());
+        let since = since.unwrap_or(0).min(unix_millis());
+        let members = Arc::new(Self {
+            cx,
+            roster: watch::Sender::default(),
+            declined: watch::Sender::default(),
+        });
+        let own = Arc::clone(&members);
+        let (mut config, mut declined) = (own.cx.config.subscribe(), own.declined.subscribe());
+        members.refresh(since).await;
+        members.cx.spawn(async move {
+            loop {
+                tokio::select! {
+                    () = own.cx.node.hooks().members_changed() => {}
+                    _ = config.changed() => {}
+                    _ = declined.changed() => {}
+                }
+                let count = own.refresh(since).await;
+                sleep(PAUSE + PAUSE_PER_MEMBER * u32::try_from(count).unwrap_or(0)).await;
+            }
+        });
+        log::start(&members.cx, members.subscribe());
+        members
+    }
+
+    pub(crate) fn roster(&self) -> Arc<Roster> {
+        Arc::clone(&self.roster.borrow())
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Roster>> {
+        self.roster.subscribe()
+    }
+
+    /// Tells the members for which jobs this host would be chosen if they fitted its cache.
+    pub(crate) fn decline(&self, jobs: BTreeSet<u32>) {
+        self.declined
+            .send_if_modified(|known| std::mem::replace(known, jobs) != *known);
+    }
+
+    /// Returns the number of members.
+    async fn refresh(&self, since: u64) -> usize {
+        let card = {
+            let (config, declined) = (self.cx.config.borrow(), self.declined.borrow());
+            Card {
+                name: config.name.clone(),
+                labels: config.labels.clone(),
+                since,
+                declined: declined.iter().copied().take(MAX_DECLINED).collect(),
+                version: Some(VERSION.to_owned()),
+            }
+        };
+        let (hooks, before) = (self.cx.node.hooks(), self.roster());
+        let own = before.get(&self.cx.node.peer());
+        if own.and_then(|own| own.card.as_deref()) != Some(&card) {
+            hooks.set_card(card.encode()).await;
+        }
+        let members = hooks.members().await;
+        let count = members.len();
+        let next = before.next(Instant::now(), members);
+        if count > 0 && next != *before {
+            self.roster.send_replace(Arc::new(next));
+        }
+        count
+    }
+}

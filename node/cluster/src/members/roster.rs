@@ -3,29 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{MAX_BODY_BYTES, Member, PeerId};
-use dfnode_node::identity::KEY_FILE;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
-
-use crate::context::Shared;
+use tokio::time::Instant;
 
 /// The limit on the jobs that a card declines.
-const MAX_DECLINED: usize = 8;
+pub(super) const MAX_DECLINED: usize = 8;
 const MAX_NAME_BYTES: usize = 128;
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// How long a member that is down is remembered, and how many are.
 const DOWN_MEMORY: Duration = Duration::from_hours(24);
 const MAX_DOWN: usize = 4096;
-/// The pause between two readings of the members, and its growth with each member.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_PER_MEMBER: Duration = Duration::from_micros(200);
 
 /// What a daemon says about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,7 +129,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
 }
 
 impl Card {
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
@@ -269,69 +262,6 @@ impl Roster {
         }
         Self { me, hosts }
     }
-}
-
-/// Publishes this host's card, and keeps the roster current from now on.
-pub(crate) async fn start(shared: &Arc<Shared>, data: &Path) {
-    let made = data
-        .join(KEY_FILE)
-        .metadata()
-        .and_then(|it| it.modified())
-        .ok();
-    let since =
-        made.and_then(|made| u64::try_from(made.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok());
-    let since = since.unwrap_or(0).min(dfnode_base::ambient::unix_millis());
-    let (mut config, mut declined) = (shared.config.subscribe(), shared.jobs.declined.subscribe());
-    refresh(shared, since).await;
-    let own = Arc::clone(shared);
-    shared.spawn(async move {
-        loop {
-            tokio::select! {
-                () = own.node.hooks().members_changed() => {}
-                _ = config.changed() => {}
-                _ = declined.changed() => {}
-            }
-            let count = refresh(&own, since).await;
-            sleep(PAUSE + PAUSE_PER_MEMBER * u32::try_from(count).unwrap_or(0)).await;
-        }
-    });
-}
-
-/// Returns the number of members.
-async fn refresh(shared: &Shared, since: u64) -> usize {
-    let card = {
-        let config = shared.config.borrow();
-        let declined = shared
-            .jobs
-            .declined
-            .borrow()
-            .iter()
-            .copied()
-            .take(MAX_DECLINED)
-            .collect();
-        Card {
-            name: config.name.clone(),
-            labels: config.labels.clone(),
-            since,
-            declined,
-            version: Some(VERSION.to_owned()),
-        }
-    };
-    let (hooks, before) = (shared.node.hooks(), shared.roster());
-    if before
-        .get(&shared.node.peer())
-        .and_then(|own| own.card.as_deref())
-        != Some(&card)
-    {
-        hooks.set_card(card.encode()).await;
-    }
-    let members = hooks.members().await;
-    let count = members.len();
-    let next = before.next(Instant::now(), members);
-    if count > 0 && next != *before {
-        shared.roster.send_replace(Arc::new(next));
-    }
-    count
 }
 
 /// Host number N is `hN.lan` at 10.0.0.N, in zone `z0` or `z1`. Every third has a GPU.

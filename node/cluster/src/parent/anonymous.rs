@@ -1,7 +1,7 @@
 //! Reads for a child what a listed source gives to anybody.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
@@ -11,11 +11,12 @@ use dfnode_proxy::image::{ImageName, ImageReader, Part, RegistryLogin};
 use dfnode_source::Redacted;
 use dfnode_source::parent::protocol::Reason;
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use tracing::info;
 use url::Url;
 
 use super::{Supply, Wanted};
-use crate::context::{Shared, lock};
+use crate::context::Context;
 
 /// The number of repositories whose connections and anonymous tokens are kept.
 const MAX_READERS: usize = 64;
@@ -36,11 +37,11 @@ struct Confined {
 impl Anonymous {
     pub(super) async fn open(
         &self,
-        shared: &Shared,
+        cx: &Context,
         caller: Caller,
         wanted: &Wanted,
     ) -> Result<Supply, Reason> {
-        let allowlist = self.confined(shared, |it| Arc::clone(&it.allowlist));
+        let allowlist = self.confined(cx, |it| Arc::clone(&it.allowlist));
         // Each connection is checked too, but cached content needs none.
         let origin = Origin::of_url(&wanted.url);
         if origin.is_none_or(|origin| allowlist.check(&origin.authority, []).is_err()) {
@@ -48,7 +49,7 @@ impl Anonymous {
         }
         let failed = |error| reason_of(&wanted.url, &error);
         let (mut fetch, granted_length) = if let Some(content) = &wanted.content {
-            let authorized = Box::pin(self.authorize(shared, &wanted.url, content)).await;
+            let authorized = Box::pin(self.authorize(cx, &wanted.url, content)).await;
             let (fetch, length) = authorized.map_err(|error| failed(error.into()))?;
             (fetch, Some(length.ok_or(Reason::Unavailable)?))
         } else {
@@ -56,7 +57,7 @@ impl Anonymous {
         };
         let range = Some((wanted.range.start, Some(wanted.range.end - 1)));
         (fetch.range, fetch.max_age) = (range, wanted.wants_newest.then_some(Duration::ZERO));
-        let download = shared.node.fetch(caller, fetch).await;
+        let download = cx.node.fetch(caller, fetch).await;
         let download = download.map_err(|error| failed(error.into()))?;
         let mut bytes = ByteStream::new(download, range, STALL_TIMEOUT);
         let length = bytes.started().await.map_err(failed)?;
@@ -82,7 +83,7 @@ impl Anonymous {
     /// Asks the registry for a blob without a login. Returns the request for it, and the length that the registry gave.
     async fn authorize(
         &self,
-        shared: &Shared,
+        cx: &Context,
         url: &Url,
         content: &ContentName,
     ) -> Result<(Fetch, Option<u64>), GetError> {
@@ -92,13 +93,13 @@ impl Anonymous {
         let (repository, _) = url.as_str().rsplit_once("/blobs/").ok_or_else(invalid)?;
         let image = format!("{repository}/manifests/latest").parse::<ImageName>();
         let image = image.map_err(|_| invalid())?;
-        let reader = self.confined(shared, |confined| {
+        let reader = self.confined(cx, |confined| {
             if let Some(reader) = confined.readers.get(repository) {
                 return Ok(Arc::clone(reader));
             }
             let reader = Arc::new(ImageReader::new(
-                shared.config.borrow().proxy.clone(),
-                shared.node.clone(),
+                cx.config.borrow().proxy.clone(),
+                cx.node.clone(),
                 Some(Arc::clone(&confined.allowlist)),
                 image,
                 RegistryLogin::Anonymous,
@@ -123,9 +124,9 @@ impl Anonymous {
         Ok((fetch, length))
     }
 
-    fn confined<T>(&self, shared: &Shared, work: impl FnOnce(&mut Confined) -> T) -> T {
-        let allowlist = Allowlist::for_api(shared.config.borrow().upstreams.clone());
-        let mut confined = lock(&self.0);
+    fn confined<T>(&self, cx: &Context, work: impl FnOnce(&mut Confined) -> T) -> T {
+        let allowlist = Allowlist::for_api(cx.config.borrow().upstreams.clone());
+        let mut confined = self.0.lock();
         confined.take_if(|it| *it.allowlist != allowlist);
         work(confined.get_or_insert_with(|| Confined {
             allowlist: Arc::new(allowlist),

@@ -1,7 +1,6 @@
 //! Gives a child the files of exported pins, from this cluster's caches. No source is asked.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,14 +16,14 @@ use tokio::time::sleep;
 use url::Url;
 
 use super::{Supply, Wanted};
-use crate::context::Shared;
 use crate::entries::job::File;
+use crate::jobs::Jobs;
 
 /// How often the store is asked for a block that is on its way from peers.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// The exported file that a child asks for, if any.
-pub(super) fn find(shared: &Shared, wanted: &Wanted) -> Option<File> {
+pub(super) fn find(jobs: &Jobs, wanted: &Wanted) -> Option<File> {
     // An exported URL has one version, and the child has found that to be outdated.
     if wanted.wants_newest && wanted.content.is_none() {
         return None;
@@ -36,19 +35,15 @@ pub(super) fn find(shared: &Shared, wanted: &Wanted) -> Option<File> {
         wanted.content.is_none() || file.url.parse().is_ok_and(is_there)
     };
     let own = wanted.content.as_ref().map(ContentName::own_task);
-    let (tasks, jobs) = ([Some(wanted.task()), own], shared.jobs.all());
-    let exported = jobs.values().filter(|job| job.spec.is_exported);
+    let (tasks, all) = ([Some(wanted.task()), own], jobs.all());
+    let exported = all.values().filter(|job| job.spec.is_exported);
     let mut files = exported.flat_map(|job| &job.files);
     let newest = files.rfind(|file| tasks.contains(&Some(file.task)) && is_from_there(file));
     newest.cloned()
 }
 
-pub(super) async fn open(
-    shared: &Arc<Shared>,
-    file: File,
-    wanted: &Wanted,
-) -> Result<Supply, Reason> {
-    let (node, task) = (shared.node.clone(), file.task);
+pub(super) async fn open(jobs: &Jobs, file: File, wanted: &Wanted) -> Result<Supply, Reason> {
+    let (node, task) = (jobs.cx.node.clone(), file.task);
     let store = node.hooks().store().ok_or(Reason::Unavailable)?;
     let replica = Replica {
         name: file.name,

@@ -4,18 +4,17 @@ use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_record::{Applied, Entry, PublicKey, Record, Refusal};
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use crate::commands::describe;
-use crate::context::lock;
+use crate::entries::describe;
 use crate::error::printable;
 
 const FILE: &str = "audit.log";
@@ -101,7 +100,7 @@ impl Audit {
     pub(crate) fn add(&self, who: String, via: &str, what: &str, mut refused: Option<String>) {
         let (unix_ms, via, what) = (unix_millis(), printable(via), printable(what));
         if let Some(why) = &mut refused {
-            let (mut refusals, minute) = (lock(&self.refusals), unix_ms / 60_000);
+            let (mut refusals, minute) = (self.refusals.lock(), unix_ms / 60_000);
             let count = if refusals.0 == minute {
                 refusals.1.saturating_add(1)
             } else {
@@ -118,7 +117,7 @@ impl Audit {
         } else {
             info!(who, via, "{what}");
         }
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.len() < MAX_WAITING {
             waiting.push(AuditLine {
                 unix_ms,
@@ -138,7 +137,7 @@ impl Audit {
 
     pub(crate) async fn flush(&self) {
         let folder = self.folder.lock().await;
-        let (path, lines) = (folder.clone(), std::mem::take(&mut *lock(&self.waiting)));
+        let (path, lines) = (folder.clone(), std::mem::take(&mut *self.waiting.lock()));
         if !lines.is_empty()
             && let Ok(Err(error)) = spawn_blocking(move || append(&path, &lines)).await
         {

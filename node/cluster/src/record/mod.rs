@@ -1,5 +1,41 @@
-//! This host's record.
+//! This host's copy of the replicated [record](dfnode_record).
+//!
+//! - `store` owns it, `saved` keeps it on disk, `audit` logs its changes, and `sync` exchanges it with members.
+//! - `blocks` and `removals` make the node obey those entries.
 
 pub(crate) mod audit;
+pub(crate) mod blocks;
+mod removals;
 pub(crate) mod saved;
+mod store;
 pub(crate) mod sync;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+pub(crate) use self::store::RecordStore;
+pub use self::store::Written;
+
+/// The pause between two writes of the record's file.
+const SAVE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Begins to exchange, obey and save the record.
+pub(crate) fn start(record: &Arc<RecordStore>) {
+    record.cx.spawn(sync::run(Arc::clone(record)));
+    record.cx.spawn(blocks::enforce(Arc::clone(record)));
+    record.cx.spawn(save_changes(Arc::clone(record)));
+}
+
+async fn save_changes(record: Arc<RecordStore>) {
+    let mut changes = record.subscribe();
+    loop {
+        record.save().await;
+        sleep(SAVE_PAUSE).await;
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = record.audit.has_lines() => {}
+        }
+    }
+}

@@ -5,19 +5,19 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::private_file;
 use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_node::hooks::Policy;
 use dfnode_record::{Entry, PublicKey, Record};
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-use crate::commands::blocks;
-use crate::commands::settings::{self, ClusterSettings};
-use crate::context::lock;
+use crate::entries::block;
+use crate::entries::setting::{self, ClusterSettings};
 
 const FILE_PREFIX: &str = "record-";
 const NAME_PURPOSE: &str = "dfnode 1 record file";
@@ -30,7 +30,7 @@ pub struct Saved {
     pub(crate) data: PathBuf,
     pub(crate) record: Record,
     pub(crate) file: RecordFile,
-    pub(crate) zone: String,
+    zone: String,
     policy: Arc<Policy>,
 }
 
@@ -70,7 +70,7 @@ impl Saved {
         }
         let policy = Arc::new(Policy::default());
         policy.set_removals_need_role(!record.admins().is_empty());
-        policy.set_blocks(blocks::in_effect(&record));
+        policy.set_blocks(block::in_effect(&record));
         let written = tokio::sync::Mutex::new(record.stored().cloned().collect());
         Self {
             data: data.to_owned(),
@@ -92,7 +92,7 @@ impl Saved {
 
     /// The cluster's settings for this host.
     pub fn settings(&self) -> ClusterSettings {
-        settings::in_effect(&self.record, &self.zone)
+        setting::in_effect(&self.record, &self.zone)
     }
 }
 
@@ -151,7 +151,7 @@ impl RecordFile {
         if let Some(error) = &failure {
             warn!(error, path = %self.path.display(), "cannot save the cluster's record");
         }
-        *lock(&self.failure) = failure;
+        *self.failure.lock() = failure;
     }
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::ambient::{self, Clock, unix_millis};
+use dfnode_base::ambient::{self, Clock};
 use dfnode_gossip::PeerId;
-use dfnode_node::ops::{Operation, Right};
+use dfnode_node::ops::{OpError, Operation, Principal, Right};
 use dfnode_node::{Warning, WarningKind};
 use dfnode_record::{Hint, Output, Page, Pull, Spreader};
 use futures::StreamExt as _;
@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
-use crate::context::{Shared, lock};
+use super::RecordStore;
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks a member for the entries that differ.
 #[derive(Debug, Serialize, Deserialize)]
-struct PullRecord(Pull);
+pub(crate) struct PullRecord(Pull);
 
 impl Operation for PullRecord {
     const NAME: &'static str = "pull-record";
@@ -28,41 +28,40 @@ impl Operation for PullRecord {
     type Reply = Page;
 }
 
-pub(crate) fn start(shared: &Arc<Shared>) {
-    crate::commands::offer(shared, |shared, _, PullRecord(pull)| async move {
-        Ok(shared.record().page(&pull))
-    });
-    shared.spawn(run(Arc::clone(shared)));
+pub(crate) async fn page(
+    record: Arc<RecordStore>,
+    _: Principal,
+    PullRecord(pull): PullRecord,
+) -> Result<Page, OpError> {
+    Ok(record.lock().page(&pull))
 }
 
-async fn run(shared: Arc<Shared>) {
-    let hooks = shared.node.hooks();
-    let (mut changes, mut rosters) = (shared.changes.subscribe(), shared.roster.subscribe());
-    let mut config = shared.config.subscribe();
-    let mut spreader = Spreader::new(Clock::now(), &shared.record(), ambient::seed());
-    let (mut members, mut pulls) = (shared.roster().others(), FuturesUnordered::new());
+pub(super) async fn run(record: Arc<RecordStore>) {
+    let hooks = record.cx.node.hooks();
+    let (mut changes, mut rosters) = (record.subscribe(), record.members.subscribe());
+    let mut config = record.cx.config.subscribe();
+    let mut spreader = Spreader::new(Clock::now(), &record.lock(), ambient::seed());
+    let (mut members, mut pulls) = (record.members.roster().others(), FuturesUnordered::new());
     loop {
         tokio::select! {
-            _ = changes.changed() => spreader.handle_record(Clock::now(), &shared.record()),
-            _ = config.changed() => spreader.handle_new_admins(Clock::now(), &shared.record()),
+            _ = changes.changed() => spreader.handle_record(Clock::now(), &record.lock()),
+            _ = config.changed() => spreader.handle_new_admins(Clock::now(), &record.lock()),
             _ = rosters.changed() => {
-                let before = std::mem::replace(&mut members, shared.roster().others());
+                let before = std::mem::replace(&mut members, record.members.roster().others());
                 if members.iter().any(|peer| before.binary_search(peer).is_err()) {
                     spreader.handle_new_members(Clock::now());
                 }
             }
             Some((from, bytes)) = hooks.next_hint() => {
                 if let Some(hint) = Hint::decode(&bytes) {
-                    spreader.handle_hint(Clock::now(), &shared.record(), from, hint);
+                    spreader.handle_hint(Clock::now(), &record.lock(), from, hint);
                 }
             }
             Some((from, page)) = pulls.next() => {
-                spreader.handle_page(Clock::now(), &shared.record(), from, Option::as_ref(&page));
+                spreader.handle_page(Clock::now(), &record.lock(), from, Option::as_ref(&page));
             }
             () = sleep_until(Clock::instant(spreader.poll_timeout())) => {
-                if shared.record().expire(unix_millis()) {
-                    shared.changes.send_replace(());
-                }
+                record.expire();
                 spreader.handle_timeout(Clock::now(), &members);
             }
         }
@@ -70,9 +69,9 @@ async fn run(shared: Arc<Shared>) {
             match output {
                 Output::Hint(to, hint) => hooks.send_hint(to, hint.encode().into()).await,
                 Output::Pull(from, pull) => {
-                    let shared = &shared;
+                    let record = &record;
                     pulls.push(Box::pin(async move {
-                        (from, pull_from(shared, from, pull).await)
+                        (from, pull_from(record, from, pull).await)
                     }));
                 }
             }
@@ -81,37 +80,38 @@ async fn run(shared: Arc<Shared>) {
 }
 
 /// Asks a member for a page, and applies it.
-pub(crate) async fn pull_from(shared: &Arc<Shared>, from: PeerId, pull: Pull) -> Option<Page> {
-    let roster = shared.roster();
+pub(crate) async fn pull_from(record: &Arc<RecordStore>, from: PeerId, pull: Pull) -> Option<Page> {
+    let roster = record.members.roster();
     let host = roster.get(&from)?;
-    let asking = shared
+    let asking = record
+        .cx
         .node
         .hooks()
         .ask(&host.member, PullRecord(pull), PULL_TIMEOUT);
     let page = asking.await.ok()?;
-    let (shared, entries, sender) = (
-        Arc::clone(shared),
+    let (record, entries, sender) = (
+        Arc::clone(record),
         page.entries.clone(),
         format!("member {}", host.name()),
     );
     // Checking a page's signatures takes milliseconds.
-    spawn_blocking(move || shared.apply(entries, &sender))
+    spawn_blocking(move || record.apply(entries, &sender))
         .await
         .ok()?;
     Some(page)
 }
 
 /// The problems of this host's record.
-pub(crate) fn warnings(shared: &Shared) -> Vec<Warning> {
+pub(crate) fn warnings(record: &RecordStore) -> Vec<Warning> {
     let warning = |problem, remedy: &str| Warning {
         kind: WarningKind::Other,
         problem,
         remedy: remedy.to_owned(),
     };
-    let dormant = shared
-        .record()
+    let dormant = record
+        .lock()
         .dormant()
-        .filter(|it| crate::commands::access::is_worth_adopting(it))
+        .filter(|it| crate::entries::is_worth_adopting(it))
         .count();
     let dormant = (dormant > 0).then(|| {
         warning(
@@ -119,7 +119,7 @@ pub(crate) fn warnings(shared: &Shared) -> Vec<Warning> {
             "give all hosts the same admin-key, and run `dfnode access adopt` with that key",
         )
     });
-    let unsaved = lock(&shared.file.failure).clone().map(|error| {
+    let unsaved = record.file.failure.lock().clone().map(|error| {
         warning(
             format!("the cluster's record cannot be saved: {error}"),
             "make room in the data folder",

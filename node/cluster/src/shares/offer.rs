@@ -1,7 +1,7 @@
 //! Takes a user's open files, and keeps them until a share names them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::descriptor::Descriptor;
@@ -10,12 +10,13 @@ use dfnode_node::ops::{OpError, Operation, Principal, Right};
 use dfnode_node::store::Pin;
 use dfnode_source::share::{Address, Key};
 use dfnode_tracker::TaskId;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::actor::Actor;
-use crate::context::{Shared, lock};
+use crate::jobs::Jobs;
 
 /// A user's files are given up this long after the last of them, unless a share names them.
 const PATIENCE: Duration = Duration::from_mins(5);
@@ -57,9 +58,17 @@ impl Operation for OfferFile {
     }
 }
 
+/// The shares that this host's users are making. A finished one is a job.
+pub(crate) struct Shares {
+    pub(super) jobs: Arc<Jobs>,
+    pub(super) offers: Offers,
+    /// Held while a share is written.
+    pub(super) publishing: tokio::sync::Mutex<()>,
+}
+
 /// The files that wait for their shares, by user.
 #[derive(Debug, Default)]
-pub(crate) struct Offers {
+pub(super) struct Offers {
     users: Mutex<BTreeMap<u32, Waiting>>,
     pub(super) added: Notify,
 }
@@ -74,7 +83,7 @@ struct Waiting {
 
 impl Offers {
     fn of_user<T>(&self, uid: u32, work: impl FnOnce(&mut Waiting) -> T) -> T {
-        let mut users = lock(&self.users);
+        let mut users = self.users.lock();
         let waiting = users.entry(uid).or_insert_with(|| Waiting {
             last: Instant::now(),
             pins: BTreeMap::new(),
@@ -93,19 +102,19 @@ impl Offers {
 
     /// The tasks that still wait.
     pub(super) fn tasks(&self) -> BTreeSet<TaskId> {
-        let mut users = lock(&self.users);
+        let mut users = self.users.lock();
         users.retain(|_, it| it.last.elapsed() < PATIENCE || Arc::strong_count(&it.reads) > 1);
         let all = users.values().flat_map(|waiting| waiting.pins.keys());
         all.copied().collect()
     }
 }
 
-pub(super) async fn offer_file(
-    shared: Arc<Shared>,
+pub(crate) async fn offer_file(
+    shares: Arc<Shares>,
     who: Principal,
     request: OfferFile,
 ) -> Result<OfferedFile, OpError> {
-    let (uid, offers) = (Actor::local(who, None).caller().uid, &shared.offers);
+    let (uid, offers) = (Actor::local(who, None).caller().uid, &shares.offers);
     let file = request.file;
     let file = file.ok_or_else(|| OpError::failed("the request must come with the open file"))?;
     let reads = offers.of_user(uid, |waiting| {
@@ -115,7 +124,7 @@ pub(super) async fn offer_file(
         OpError::failed("too many of your files belong to unfinished shares; try in five minutes")
     })?;
     let _turn = reads.acquire().await;
-    let hooks = shared.node.hooks();
+    let hooks = shares.jobs.cx.node.hooks();
     let offered = hooks.offer_share(file, request.key, request.copy).await?;
     let Offered {
         address,

@@ -6,22 +6,20 @@ use std::time::Duration;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
 use dfnode_node::hooks::{ReplicaName, plain};
-use dfnode_record::{Draft, Entry, Record, Role, Signer as _, shares_of};
+use dfnode_record::{Draft, Entry, Record, Signer as _, shares_of};
 use dfnode_source::share::{Address, Name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Shares;
 use super::manage::check_owner;
 use crate::actor::Actor;
-use crate::commands::Command;
-use crate::context::{Shared, draft};
+use crate::entries::draft;
 use crate::entries::job::{Feed, File, feed_key, in_lists, list_key, new_id};
-use crate::entries::share::{KEPT_VERSIONS, Owner, Share, in_effect};
+use crate::entries::share::{KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, in_effect};
 use crate::error::Error;
-use crate::jobs;
+use crate::jobs::{self, Jobs};
 
-/// The limit on the copies that a user may ask for. An operator can pin a share on more hosts.
-pub const MAX_REPLICAS: usize = 32;
 /// The limits on the shares of one host, and of one of its users. Each version counts.
 const MAX_SHARES: usize = 512;
 const MAX_SHARES_PER_USER: usize = 128;
@@ -64,12 +62,6 @@ pub struct Published {
     pub problem: Option<String>,
 }
 
-impl Command for Publish {
-    const NAME: &'static str = "publish";
-    const ROLE: Option<Role> = None;
-    type Reply = Published;
-}
-
 impl Publish {
     /// Returns the share's address.
     fn check(&self) -> Result<Address, String> {
@@ -89,33 +81,35 @@ impl Publish {
     }
 }
 
-pub(super) async fn publish(
-    shared: Arc<Shared>,
+pub(crate) async fn publish(
+    shares: Arc<Shares>,
     actor: Actor,
     request: Publish,
 ) -> Result<Published, Error> {
+    let jobs = &shares.jobs;
     let address = request.check().map_err(Error::Invalid)?;
-    let files = files_of(&shared, &request.parts)?;
+    let files = files_of(jobs, &request.parts)?;
     let (uid, tasks) = (actor.caller().uid, files.iter().map(|file| file.task));
     // Two commands must not take one slot, or one name.
-    let turn = shared.publishing.lock().await;
-    let share = next_version(&shared, &actor, &request, address)?;
-    let drafts = drafts(&shared.record(), &shared, &share, files.clone())?;
-    shared.write(&shared.identity, &actor.via(&shared), drafts)?;
-    jobs::refresh(&shared);
+    let turn = shares.publishing.lock().await;
+    let share = next_version(jobs, &actor, &request, address)?;
+    let drafts = drafts(&jobs.record.lock(), jobs, &share, files.clone())?;
+    jobs.record
+        .write(&jobs.record.identity, &actor.via(&jobs.cx), drafts)?;
+    jobs.refresh();
     drop(turn);
-    let problem = jobs::own_problem(&shared, share.id).await;
-    drop(shared.offers.take(uid, tasks));
-    if let Some(store) = shared.node.hooks().store() {
+    let problem = jobs::own_problem(jobs, share.id).await;
+    drop(shares.offers.take(uid, tasks));
+    if let Some(store) = jobs.cx.node.hooks().store() {
         store.flush().await;
     }
-    shared.save().await;
+    jobs.record.save().await;
     let id = share.id;
     Ok(Published { id, problem })
 }
 
-fn files_of(shared: &Shared, parts: &[SharedPart]) -> Result<Vec<File>, Error> {
-    let store = shared.node.hooks().store();
+fn files_of(jobs: &Jobs, parts: &[SharedPart]) -> Result<Vec<File>, Error> {
+    let store = jobs.cx.node.hooks().store();
     let file = |SharedPart { address, base }: &SharedPart| {
         let (task, stored) = (address.task(), store.as_ref()?.summary(address.task())?);
         stored.is_whole().then(|| File {
@@ -132,7 +126,7 @@ fn files_of(shared: &Shared, parts: &[SharedPart]) -> Result<Vec<File>, Error> {
 }
 
 fn next_version(
-    shared: &Shared,
+    jobs: &Jobs,
     actor: &Actor,
     request: &Publish,
     address: Address,
@@ -140,15 +134,15 @@ fn next_version(
     let (now, uid) = (unix_millis(), actor.caller().uid);
     let ttl_ms = u64::try_from(request.ttl.as_millis()).unwrap_or(0);
     let mut share = Share {
-        id: new_id(|id| shared.jobs.get(id).is_none()),
+        id: new_id(|id| jobs.get(id).is_none()),
         address: address.without_key(),
         is_secret: address.key.is_some(),
         name: request.name.clone(),
         owner: Owner {
             since: now,
-            host: shared.identity.public(),
+            host: jobs.record.identity.public(),
             uid,
-            host_name: shared.config.borrow().name.clone(),
+            host_name: jobs.cx.config.borrow().name.clone(),
         },
         uid,
         replicas: request.replicas.unwrap_or(0),
@@ -156,12 +150,12 @@ fn next_version(
         created: now,
         expires: now + ttl_ms,
     };
-    let record = shared.record();
+    let record = jobs.record.lock();
     let mut all = in_effect(&record, now).into_iter().map(|(_, it)| it);
     let newest = all.find(|it| share.follows(it));
     drop(record);
     if let Some(newest) = newest {
-        check_owner(shared, actor, &newest, "move")?;
+        check_owner(jobs, actor, &newest, "move")?;
         share.replicas = request.replicas.unwrap_or(newest.replicas);
         share.owner = newest.owner;
         share.created = now.max(newest.created.saturating_add(1));
@@ -173,11 +167,11 @@ fn next_version(
 /// The entries of `share`. They all have one number, by which they are told from the slot's earlier ones.
 fn drafts(
     record: &Record,
-    shared: &Shared,
+    jobs: &Jobs,
     share: &Share,
     files: Vec<File>,
 ) -> Result<Vec<Draft>, Error> {
-    let (now, host) = (unix_millis(), shared.identity.public());
+    let (now, host) = (unix_millis(), jobs.record.identity.public());
     let key = slot(&in_effect(record, now), &shares_of(&host), share)?;
     let (count, lists) = (files.len(), in_lists(files));
     let feed = Feed {

@@ -10,13 +10,14 @@ use dfnode_source::share::{Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::manage::{check_owner, is_meant, is_owner, not_found, visible};
+use super::manage::{check_owner, is_owner, visible};
 use crate::actor::Actor;
-use crate::commands::Written;
-use crate::context::{Shared, draft};
+use crate::entries::draft;
 use crate::entries::share::{Share, unexpired};
 use crate::error::Error;
-use crate::jobs;
+use crate::jobs::Jobs;
+use crate::jobs::shares::{is_meant, not_found};
+use crate::record::Written;
 
 /// Ends all versions of a name, or one share with an address. That needs its owner or an operator.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -33,29 +34,30 @@ pub struct Unshare {
 type Found = (Arc<Entry>, Share);
 
 pub(crate) async fn unshare(
-    shared: Arc<Shared>,
+    jobs: Arc<Jobs>,
     actor: Actor,
     request: Unshare,
 ) -> Result<Written, Error> {
     let target: Target = request.share.parse().map_err(Error::Invalid)?;
-    let found = choose(&shared, &actor, &target, request.name.as_ref())?;
+    let found = choose(&jobs, &actor, &target, request.name.as_ref())?;
     for (_, share) in &found {
-        check_owner(&shared, &actor, share, "end")?;
+        check_owner(&jobs, &actor, share, "end")?;
     }
-    let here = shares_of(&shared.identity.public());
+    let here = shares_of(&jobs.record.identity.public());
     for (entry, _) in &found {
         let end = vec![Draft {
             until: entry.body.until,
             ..draft(entry.body.key.clone(), None::<&()>)?
         }];
         if entry.body.key.starts_with(&here) {
-            shared.write(&shared.identity, &actor.via(&shared), end)?;
+            jobs.record
+                .write(&jobs.record.identity, &actor.via(&jobs.cx), end)?;
         } else {
-            actor.sign(&shared, end)?;
+            actor.sign(&jobs.record, end)?;
         }
     }
-    jobs::refresh(&shared);
-    shared.save().await;
+    jobs.refresh();
+    jobs.record.save().await;
     let url = plain(&target.url());
     let what = match (&target, &found[0].1.name) {
         (Target::Address(_), Some(name)) => format!("ended the version {url} of {name}"),
@@ -67,21 +69,21 @@ pub(crate) async fn unshare(
 
 /// The shares to end, at least one. The same content may be shared several times, so this takes the narrowest meaning.
 fn choose(
-    shared: &Shared,
+    jobs: &Jobs,
     actor: &Actor,
     target: &Target,
     name: Option<&Name>,
 ) -> Result<Vec<Found>, Error> {
-    let record = shared.record();
+    let record = jobs.record.lock();
     // Versions beyond the kept ones would come into effect again.
     let all = unexpired(&record, unix_millis()).into_iter();
     let all = all.map(|(entry, it)| (Arc::clone(entry), it)).collect();
     drop(record);
-    let mut found = visible(shared, actor, all);
+    let mut found = visible(jobs, actor, all);
     found.retain(|(_, share)| {
-        is_meant(shared, share, target) && name.is_none_or(|name| share.name.as_ref() == Some(name))
+        is_meant(jobs, share, target) && name.is_none_or(|name| share.name.as_ref() == Some(name))
     });
-    prefer(&mut found, |share| is_owner(shared, actor, share));
+    prefer(&mut found, |share| is_owner(jobs, actor, share));
     prefer(&mut found, |share| !share.is_secret);
     prefer(&mut found, |share| share.name.is_none());
     let names = found.iter().filter_map(|(_, share)| share.name.clone());

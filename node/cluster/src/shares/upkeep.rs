@@ -10,24 +10,25 @@ use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use tokio::time::{Instant, sleep};
 
-use super::check_blocks;
-use crate::context::Shared;
-use crate::jobs;
+use super::Shares;
+use crate::entries::share::check_blocks;
+use crate::jobs::Jobs;
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.
 const GRACE: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(shared: Arc<Shared>) {
-    let (mut jobs, hooks) = (shared.jobs.all.subscribe(), shared.node.hooks());
+pub(super) async fn run(shares: Arc<Shares>) {
+    let jobs = &shares.jobs;
+    let (mut changes, hooks) = (jobs.subscribe(), jobs.cx.node.hooks());
     let references = hooks.store().map(|store| store.references());
     // The tasks of shares, and when each was last wanted.
     let mut known: BTreeMap<_, _> = (references.into_iter().flatten())
         .map(|task| (task, Instant::now()))
         .collect();
     while let Some(store) = hooks.store() {
-        let (all, now) = (jobs.borrow_and_update().clone(), Instant::now());
-        known.extend(shared.offers.tasks().into_iter().map(|task| (task, now)));
+        let (all, now) = (changes.borrow_and_update().clone(), Instant::now());
+        known.extend(shares.offers.tasks().into_iter().map(|task| (task, now)));
         for job in all.values().filter(|job| job.is_active()) {
             let share = job.spec.share.as_ref();
             let is_blocked = share.is_some_and(|it| check_blocks(hooks.policy(), it).is_err());
@@ -41,22 +42,22 @@ pub(super) async fn run(shared: Arc<Shared>) {
         }
         let ended = known.iter().filter(|(_, wanted)| now - **wanted > GRACE);
         for task in ended.map(|(task, _)| *task).collect::<BTreeSet<_>>() {
-            if remove(&shared, &store, task).await {
+            if remove(jobs, &store, task).await {
                 known.remove(&task);
             }
         }
         drop(store);
         let has_shares = all.values().any(|job| job.spec.share.is_some());
         tokio::select! {
-            _ = jobs.changed() => {}
-            () = shared.offers.added.notified() => {}
-            () = sleep(PERIOD), if has_shares || !known.is_empty() => jobs::refresh(&shared),
+            _ = changes.changed() => {}
+            () = shares.offers.added.notified() => {}
+            () = sleep(PERIOD), if has_shares || !known.is_empty() => jobs.refresh(),
         }
     }
 }
 
 /// Removes a task if it is a share's, whatever an entry has said of it. Returns `false` if it is in use.
-async fn remove(shared: &Shared, store: &Store, task: TaskId) -> bool {
+async fn remove(jobs: &Jobs, store: &Store, task: TaskId) -> bool {
     let url = store.about(task).and_then(|about| about.url);
     if url.is_none_or(|url| url.parse::<Address>().is_err()) {
         return true;
@@ -65,6 +66,6 @@ async fn remove(shared: &Shared, store: &Store, task: TaskId) -> bool {
         what: TaskName::Id(task),
         cluster: false,
     };
-    let outcome = shared.node.remove(Caller { uid: 0 }, request).await;
+    let outcome = jobs.cx.node.remove(Caller { uid: 0 }, request).await;
     outcome != Err(RemoveError::InUse)
 }

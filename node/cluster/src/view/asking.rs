@@ -1,7 +1,6 @@
 //! Asks the cluster on behalf of a command. Clients of the HTTP API share the replies for a few seconds.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
@@ -11,81 +10,28 @@ use dfnode_view::hosts::HostState;
 use dfnode_view::replies::Asked;
 use dfnode_view::tree::Scope;
 use dfnode_view::{Question, Summary};
-use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::gather::{Pass, Summarize, ask_members};
+use super::cache::{Gathered, Key};
+use super::gather::{MAX_KNOWN, Pass, Summarize, ask_members};
 use super::here::{self, Sight};
-use super::members;
+use super::{View, members};
 use crate::actor::Actor;
-use crate::context::{Shared, lock};
 use crate::error::Error;
-
-/// The limit on the replies that are kept.
-const MAX_KEPT: usize = 16;
-/// The limit on the questions that run at once, for clients without a token and for all others.
-const MAX_ASKING: usize = 4;
-/// The limit on the private names that a question stands in for.
-pub(super) const MAX_KNOWN: usize = 1000;
-
-/// What the cluster has said.
-#[derive(Debug, Clone)]
-pub(crate) struct Gathered {
-    pub(crate) asked: Asked,
-    pub(crate) summary: Summary,
-}
-
-/// A question, the only hosts that it goes to, and whether its asker has a role.
-type Key = (Question, Option<Vec<PeerId>>, bool);
-type Reply = Arc<OnceCell<Gathered>>;
-
-/// The questions of the last seconds.
-pub(super) struct Recent {
-    replies: Mutex<VecDeque<(Key, Instant, Reply)>>,
-    anonymous: Arc<Semaphore>,
-    /// For the questions without a token that go to this host alone.
-    anonymous_here: Semaphore,
-    others: Semaphore,
-}
-
-impl Default for Recent {
-    fn default() -> Self {
-        Self {
-            replies: Mutex::default(),
-            anonymous: Arc::new(Semaphore::new(MAX_ASKING)),
-            anonymous_here: Semaphore::new(1),
-            others: Semaphore::new(MAX_ASKING),
-        }
-    }
-}
-
-impl Recent {
-    fn reply(&self, key: &Key, max_age: Duration) -> Reply {
-        let mut replies = lock(&self.replies);
-        replies.retain(|(_, asked, _)| asked.elapsed() < max_age);
-        if let Some((.., reply)) = replies.iter().find(|(known, ..)| known == key) {
-            return Arc::clone(reply);
-        }
-        let reply = Reply::default();
-        replies.truncate(MAX_KEPT - 1);
-        replies.push_front((key.clone(), Instant::now(), Arc::clone(&reply)));
-        reply
-    }
-}
 
 /// Somebody who may look.
 pub(crate) struct Asker {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) view: Arc<View>,
     actor: Actor,
 }
 
 impl Asker {
     /// Anybody may look, but a key without a role is an error.
-    pub(crate) fn new(shared: Arc<Shared>, actor: Actor) -> Result<Self, Error> {
+    pub(crate) fn new(view: Arc<View>, actor: Actor) -> Result<Self, Error> {
         if actor.key().is_some() {
-            actor.require(&shared, Role::Viewer, "view the cluster")?;
+            actor.require(&view.record, Role::Viewer, "view the cluster")?;
         }
-        Ok(Self { shared, actor })
+        Ok(Self { view, actor })
     }
 
     /// Asks all members, or `only` those, within `time`.
@@ -95,9 +41,9 @@ impl Asker {
         only: Option<Vec<PeerId>>,
         time: Duration,
     ) -> Gathered {
-        let (recent, refresh) = (&self.shared.view.recent, self.refresh());
+        let (recent, refresh) = (&self.view.recent, self.refresh());
         let key = (question, only, self.actor.key().is_some());
-        let is_local = key.1.as_deref() == Some(&[self.shared.node.peer()]);
+        let is_local = key.1.as_deref() == Some(&[self.view.cx.node.peer()]);
         let gather = async {
             let is_anonymous = self.actor.is_remote() && !key.2;
             if is_anonymous && is_local {
@@ -107,7 +53,7 @@ impl Asker {
                 let permit = Arc::new(Arc::clone(&recent.anonymous).acquire_owned().await);
                 // The permit outlasts the question, which bounds what strangers can cost the cluster.
                 let (held, until) = (Arc::clone(&permit), Instant::now() + refresh / 4);
-                self.shared.spawn(async move {
+                self.view.cx.spawn(async move {
                     sleep_until(until).await;
                     drop(held);
                 });
@@ -129,7 +75,7 @@ impl Asker {
 
     /// How long a reply is kept. Every question costs every host a connection.
     fn refresh(&self) -> Duration {
-        Duration::from_secs(match self.shared.roster().all().count() {
+        Duration::from_secs(match self.view.members.roster().all().count() {
             ..=250 => 2,
             251..=2500 => 5,
             2501.. => 10,
@@ -137,16 +83,16 @@ impl Asker {
     }
 
     async fn gather(&self, (question, only, has_role): &Key, time: Duration) -> Gathered {
-        let (shared, began, unix_ms) = (&self.shared, Instant::now(), unix_millis());
+        let (view, began, unix_ms) = (&self.view, Instant::now(), unix_millis());
         let is_wanted = |peer: &PeerId| only.as_ref().is_none_or(|only| only.contains(peer));
         let mut summary = Summary::default();
-        if is_wanted(&shared.node.peer()) {
+        if is_wanted(&view.cx.node.peer()) {
             let sight = Sight {
-                who: self.actor.sight(shared),
+                who: self.actor.sight(&view.record),
                 known: Vec::new(),
             };
-            let own = timeout(time, Box::pin(here::summary(shared, question, sight))).await;
-            summary = own.unwrap_or_else(|_| here::late(shared, question));
+            let own = timeout(time, Box::pin(here::summary(view, question, sight))).await;
+            summary = own.unwrap_or_else(|_| here::late(view, question));
         }
         let private = summary.downloads.iter().filter(|it| it.subject.is_private);
         let known = private
@@ -159,17 +105,17 @@ impl Asker {
             known: known.take(if *has_role { 0 } else { MAX_KNOWN }).collect(),
             pass: self.actor.key().map(|key| Pass::new(key, unix_ms)),
         };
-        for reply in Box::pin(ask_members(shared, &request)).await {
+        for reply in Box::pin(ask_members(view, &request)).await {
             summary.merge(reply, question);
         }
-        let roster = shared.roster();
+        let roster = view.members.roster();
         let too_old = roster
             .all()
             .filter(|host| members::state(host) == HostState::TooOld);
         let too_old = too_old.filter(|host| is_wanted(&host.member.peer)).count();
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let asked = Asked {
-            host: members::own_name(shared),
+            host: members::own_name(&view.cx),
             unix_ms,
             took_ms: millis(began.elapsed()),
             refresh_ms: millis(self.refresh()),

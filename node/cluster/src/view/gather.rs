@@ -16,16 +16,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep_until, timeout};
 
 use super::here::{self, Sight};
-use super::members;
-use crate::commands::offer;
-use crate::context::Shared;
+use super::{View, members};
 
+/// The limit on the private names that a question stands in for.
+pub(super) const MAX_KNOWN: usize = 1000;
 /// How far the time of a [`Pass`] may be from a host's clock.
 const PASS_MS: u64 = 120_000;
 
 /// Asks a member for the summary of its scope.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Summarize {
+pub(crate) struct Summarize {
     pub(super) question: Question,
     pub(super) scope: Scope,
     /// The only hosts that are asked.
@@ -70,13 +70,13 @@ impl Pass {
     }
 }
 
-pub(super) fn offer_to_members(shared: &Arc<Shared>) {
-    offer(shared, answer);
-}
-
-async fn answer(shared: Arc<Shared>, _: Principal, request: Summarize) -> Result<Summary, OpError> {
+pub(crate) async fn summarize(
+    view: Arc<View>,
+    _: Principal,
+    request: Summarize,
+) -> Result<Summary, OpError> {
     let now = unix_millis();
-    let has_role = |pass: &Pass| shared.record().role_of(now, &pass.key).is_some();
+    let has_role = |pass: &Pass| view.record.lock().role_of(now, &pass.key).is_some();
     let is_passed = request
         .pass
         .as_ref()
@@ -87,20 +87,15 @@ async fn answer(shared: Arc<Shared>, _: Principal, request: Summarize) -> Result
         } else {
             Principal::Viewer
         },
-        known: request
-            .known
-            .iter()
-            .take(super::asking::MAX_KNOWN)
-            .cloned()
-            .collect(),
+        known: request.known.iter().take(MAX_KNOWN).cloned().collect(),
     };
     let question = &request.question;
     let own = timeout(
         request.scope.time(),
-        Box::pin(here::summary(&shared, question, sight)),
+        Box::pin(here::summary(&view, question, sight)),
     );
-    let (own, replies) = tokio::join!(own, Box::pin(ask_members(&shared, &request)));
-    let mut summary = own.unwrap_or_else(|_| here::late(&shared, question));
+    let (own, replies) = tokio::join!(own, Box::pin(ask_members(&view, &request)));
+    let mut summary = own.unwrap_or_else(|_| here::late(&view, question));
     for reply in replies {
         summary.merge(reply, question);
     }
@@ -113,13 +108,13 @@ enum Event {
 }
 
 /// Returns the replies of the members in the request's scope, and a summary that names the silent ones.
-pub(super) async fn ask_members(shared: &Shared, request: &Summarize) -> Vec<Summary> {
-    let (roster, hooks) = (shared.roster(), shared.node.hooks());
+pub(super) async fn ask_members(view: &View, request: &Summarize) -> Vec<Summary> {
+    let (roster, hooks) = (view.members.roster(), view.cx.node.hooks());
     let members = roster.range(request.scope.range());
     let members = members.filter(|host| members::state(host) == HostState::Alive);
     let is_wanted = |peer: &PeerId| request.only.as_ref().is_none_or(|only| only.contains(peer));
     let members = members.map(|host| host.member.peer).filter(is_wanted);
-    let mut tree = Gather::new(Clock::now(), shared.node.peer(), &request.scope, members);
+    let mut tree = Gather::new(Clock::now(), view.cx.node.peer(), &request.scope, members);
     let (mut pending, mut replies) = (FuturesUnordered::new(), Vec::new());
     while let Some(due) = tree.poll_timeout(Clock::now()) {
         while let Some(host) = tree.poll_dial().and_then(|peer| roster.get(&peer)) {

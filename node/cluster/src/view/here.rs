@@ -17,8 +17,7 @@ use dfnode_view::{Names, Question, Summary, Text};
 use tokio::task::spawn_blocking;
 
 use super::runs::Runs;
-use super::{history, inventory, members};
-use crate::context::Shared;
+use super::{View, inventory, members};
 
 /// How long requests that went past the cluster count as a problem.
 const BYPASS_MEMORY: Duration = Duration::from_hours(1);
@@ -33,50 +32,48 @@ pub(super) struct Sight {
     pub(super) known: Vec<Text>,
 }
 
-pub(super) async fn summary(shared: &Arc<Shared>, question: &Question, sight: Sight) -> Summary {
+pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight) -> Summary {
     let mut summary = Summary {
         answered: 1,
         ..Summary::default()
     };
     match question {
         Question::Overview { span, first_step } => {
-            let (status, runs) = (shared.node.status().await, Runs::of(shared, sight).await);
-            summary.findings = findings(shared, &runs).await;
+            let (status, runs) = (view.cx.node.status().await, Runs::of(view, sight).await);
+            summary.findings = findings(view, &runs).await;
             runs.list(&mut summary, |_| true);
-            let (ledger, now) = (history::update(shared, &status), unix_millis());
+            let (ledger, now) = (view.history.update(&status), unix_millis());
             (summary.savings, summary.rates) = (ledger.savings(now), ledger.rates(now));
             summary.traffic = ledger.traffic(*span, *first_step);
             drop(ledger);
             summary.cache = cache(&status);
-            summary.down = members::lately_down(&shared.roster());
+            summary.down = members::lately_down(&view.members.roster());
         }
         Question::Loads => {
-            let (status, runs) = (shared.node.status().await, Runs::of(shared, sight).await);
-            let problems = findings(shared, &runs).await.len() as u64;
+            let (status, runs) = (view.cx.node.status().await, Runs::of(view, sight).await);
+            let problems = findings(view, &runs).await.len() as u64;
             let load = Load {
                 uptime_seconds: status.uptime.as_secs(),
                 cache: cache(&status),
                 downloads: runs.running(),
                 uploads: status.uploads.into(),
-                rates: history::update(shared, &status).rates(unix_millis()),
+                rates: view.history.update(&status).rates(unix_millis()),
                 problems,
             };
-            summary.loads.push((shared.node.peer(), load));
-            summary.down = members::lately_down(&shared.roster());
+            summary.loads.push((view.cx.node.peer(), load));
+            summary.down = members::lately_down(&view.members.roster());
         }
-        Question::Content(query) => summary.content = content(shared, query.clone(), sight).await,
+        Question::Content(query) => summary.content = content(view, query.clone(), sight).await,
         Question::Downloads { search, state, .. } => {
             let has_state = |its: State| state.is_none_or(|state| state == its);
-            let runs = Runs::of(shared, sight).await;
+            let runs = Runs::of(view, sight).await;
             runs.list(&mut summary, |it| {
                 // Of a download without its name, the asker has already checked that.
                 has_state(it.state) && (it.subject.name.is_empty() || it.subject.matches(search))
             });
         }
         Question::Download { id } => {
-            Runs::of(shared, sight)
-                .await
-                .explain(shared, id, &mut summary);
+            Runs::of(view, sight).await.explain(view, id, &mut summary);
         }
     }
     summary.cut_for(question);
@@ -84,9 +81,9 @@ pub(super) async fn summary(shared: &Arc<Shared>, question: &Question, sight: Si
 }
 
 /// The summary of a host that could not make its own in time.
-pub(super) fn late(shared: &Shared, question: &Question) -> Summary {
+pub(super) fn late(view: &View, question: &Question) -> Summary {
     let mut summary = Summary {
-        silent: Names::of(members::own_name(shared)),
+        silent: Names::of(members::own_name(&view.cx)),
         ..Summary::default()
     };
     if let Question::Overview { span, first_step } = question {
@@ -103,10 +100,10 @@ fn cache(status: &Status) -> Cache {
     }
 }
 
-async fn content(shared: &Arc<Shared>, query: Query, sight: Sight) -> Page {
-    let (files, host) = (inventory::files(shared).await, members::own_name(shared));
+async fn content(view: &Arc<View>, query: Query, sight: Sight) -> Page {
+    let (files, host) = (inventory::files(view).await, members::own_name(&view.cx));
     // The work outlasts a question that times out, and so must its permit.
-    let permit = Arc::clone(&shared.view.pages).acquire_owned().await;
+    let permit = Arc::clone(&view.pages).acquire_owned().await;
     let page = spawn_blocking(move || {
         let _permit = permit;
         let files = files
@@ -118,18 +115,19 @@ async fn content(shared: &Arc<Shared>, query: Query, sight: Sight) -> Page {
 }
 
 /// What is wrong on this host.
-async fn findings(shared: &Shared, runs: &Runs) -> Vec<Finding> {
+async fn findings(view: &View, runs: &Runs) -> Vec<Finding> {
     let new = |kind, subject: &str| Finding::new(kind, subject.into(), Names::default());
     let mut found = runs.findings();
     let (data, floor) = (
-        shared.view.data.clone(),
-        shared.node.settings().store().free_floor_bytes,
+        view.data.clone(),
+        view.cx.node.settings().store().free_floor_bytes,
     );
     if matches!(spawn_blocking(move || disk_bytes(&data)).await, Ok(Ok((_, free))) if free <= floor)
     {
         found.push(new(ProblemKind::DiskFull, ""));
     }
-    let unshared = shared
+    let unshared = view
+        .cx
         .node
         .call(Principal::Program, ListUnshared::default())
         .await;
@@ -143,7 +141,7 @@ async fn findings(shared: &Shared, runs: &Runs) -> Vec<Finding> {
         }
     }
     // All hosts use the same words, so that their findings merge.
-    for warning in shared.node.hooks().public_warnings().await {
+    for warning in view.cx.node.hooks().public_warnings().await {
         found.push(Finding {
             detail: warning.remedy.into(),
             ..new(ProblemKind::Warning, &warning.problem)
@@ -152,7 +150,7 @@ async fn findings(shared: &Shared, runs: &Runs) -> Vec<Finding> {
     let mut merged = Vec::new();
     problems::merge(&mut merged, found);
     for finding in &mut merged {
-        finding.hosts = Names::of(members::own_name(shared));
+        finding.hosts = Names::of(members::own_name(&view.cx));
     }
     merged
 }

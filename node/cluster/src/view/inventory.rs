@@ -12,24 +12,24 @@ use dfnode_tracker::TaskId;
 use dfnode_view::content::{File, Kind};
 use tokio::task::spawn_blocking;
 
+use super::View;
 use super::names::{Address, Catalog, ImagePart};
-use crate::context::Shared;
 
 /// The limit on a manifest that is read, as registries have it.
 const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 
 /// The cached files, and the layers that cached manifests list.
-pub(super) async fn files(shared: &Arc<Shared>) -> Arc<Vec<Confidential<File>>> {
-    let own = Arc::clone(shared);
+pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
+    let own = Arc::clone(view);
     let make = async move {
-        let (catalog, tasks) = (Catalog::of(&own).await, own.node.tasks().await);
-        let store = own.node.hooks().store();
+        let (catalog, tasks) = (own.catalog().await, own.cx.node.tasks().await);
+        let store = own.cx.node.hooks().store();
         let listing = spawn_blocking(move || store.map(|store| list(&tasks, &catalog, &store)));
         let files = listing.await.ok().flatten().unwrap_or_default();
         let length = files.len();
         (files, length)
     };
-    shared.view.files.get(shared, make).await
+    view.files.get(&view.cx, make).await
 }
 
 /// Blocking.

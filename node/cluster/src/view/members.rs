@@ -6,7 +6,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_view::Text;
 use dfnode_view::hosts::{Host as HostView, HostState};
 
-use crate::context::Shared;
+use crate::context::Context;
 use crate::members::roster::{Host, Roster};
 
 /// The limit on the hosts that this one reports as down.
@@ -14,8 +14,8 @@ const MAX_REPORTED: usize = 16;
 /// A host may be rebuilt before the members have noticed its death.
 const DETECTION_MS: u64 = 60_000;
 
-pub(crate) fn own_name(shared: &Shared) -> Text {
-    shared.config.borrow().name.as_str().into()
+pub(crate) fn own_name(cx: &Context) -> Text {
+    cx.config.borrow().name.as_str().into()
 }
 
 pub(crate) fn version(host: &Host) -> Option<&str> {

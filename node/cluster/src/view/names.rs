@@ -1,7 +1,6 @@
 //! Finds the image, model, share or folder that a file belongs to.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use dfnode_node::ops::Principal;
 use dfnode_proxy::ListImageParts;
@@ -9,7 +8,7 @@ use dfnode_proxy::image::{DOCKER_HUB, ImageName};
 use dfnode_tracker::{Digest, TaskId};
 use dfnode_view::content::Kind;
 
-use crate::context::Shared;
+use crate::jobs::Jobs;
 
 pub(super) const SHARE_PREFIX: &str = "dfnode://";
 const HUB_SCHEMES: [&str; 2] = ["hf", "modelscope"];
@@ -144,45 +143,42 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    /// Reads the proxy's notes and the jobs.
-    pub(super) async fn of(shared: &Arc<Shared>) -> Arc<Self> {
-        let own = Arc::clone(shared);
-        let make = async move {
-            let mut catalog = Self::default();
-            let parts = own
-                .node
-                .call(Principal::Program, ListImageParts::default())
-                .await;
-            for part in parts.unwrap_or_default() {
-                let (host, rest) = part.image.split_once('/').unwrap_or_default();
-                let (name, tag) = rest.split_at(rest.find(':').unwrap_or(rest.len()));
-                let repository = format!("{}/{name}", registry(host));
+    /// Reads the proxy's notes and the jobs. Returns the number of entries too.
+    pub(super) async fn read(jobs: &Jobs) -> (Self, usize) {
+        let mut catalog = Self::default();
+        let parts = jobs
+            .cx
+            .node
+            .call(Principal::Program, ListImageParts::default())
+            .await;
+        for part in parts.unwrap_or_default() {
+            let (host, rest) = part.image.split_once('/').unwrap_or_default();
+            let (name, tag) = rest.split_at(rest.find(':').unwrap_or(rest.len()));
+            let repository = format!("{}/{name}", registry(host));
+            catalog
+                .public
+                .extend(part.is_image_public.then(|| repository.clone()));
+            if let Some(task) = task_of(&part.digest) {
                 catalog
-                    .public
-                    .extend(part.is_image_public.then(|| repository.clone()));
-                if let Some(task) = task_of(&part.digest) {
-                    catalog
-                        .images
-                        .entry(task)
-                        .or_default()
-                        .insert((repository, tag.to_owned()));
-                }
+                    .images
+                    .entry(task)
+                    .or_default()
+                    .insert((repository, tag.to_owned()));
             }
-            for job in own.jobs.all().values() {
-                // A list does not say which of a job's names a file came with, and a share's address may be secret.
-                let mut names = job.spec.names.clone();
-                if job.spec.share.is_none() && names.len() > 1 {
-                    names.retain(|name| !name.starts_with(SHARE_PREFIX));
-                }
-                catalog.add_job(
-                    &names,
-                    job.files.iter().map(|it| (it.task, it.url.as_str())),
-                );
+        }
+        for job in jobs.all().values() {
+            // A list does not say which of a job's names a file came with, and a share's address may be secret.
+            let mut names = job.spec.names.clone();
+            if job.spec.share.is_none() && names.len() > 1 {
+                names.retain(|name| !name.starts_with(SHARE_PREFIX));
             }
-            let length = catalog.images.len() + catalog.shares.len();
-            (catalog, length)
-        };
-        shared.view.catalog.get(shared, make).await
+            catalog.add_job(
+                &names,
+                job.files.iter().map(|it| (it.task, it.url.as_str())),
+            );
+        }
+        let length = catalog.images.len() + catalog.shares.len();
+        (catalog, length)
     }
 
     fn add_job<'a>(&mut self, names: &[String], files: impl Iterator<Item = (TaskId, &'a str)>) {

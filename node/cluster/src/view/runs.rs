@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::ByteRate;
+use dfnode_node::Settings;
 use dfnode_node::get::WaitReason;
 use dfnode_node::hooks::{Audience, Outcome, Record};
 use dfnode_node::ops::Principal;
-use dfnode_node::{Settings, store::Progress as Held};
+use dfnode_node::store::Progress as Held;
 use dfnode_tracker::TaskId;
 use dfnode_view::content::Kind;
 use dfnode_view::downloads::{
@@ -19,10 +20,9 @@ use dfnode_view::traffic::Origins;
 use dfnode_view::{Names, Summary, Text};
 
 use super::here::Sight;
-use super::members;
 use super::names::{Address, Catalog, ImagePart, SHARE_PREFIX};
-use crate::context::Shared;
-use crate::jobs::bytes_of;
+use super::{View, members};
+use crate::entries::job::bytes_of;
 
 /// How long a failed or slow download counts as a problem.
 const MEMORY_MS: u64 = 15 * 60 * 1000;
@@ -51,8 +51,8 @@ pub(super) struct Runs {
 }
 
 impl Runs {
-    pub(super) async fn of(shared: &Arc<Shared>, sight: Sight) -> Self {
-        let mut records = shared.node.hooks().journal().records();
+    pub(super) async fn of(view: &View, sight: Sight) -> Self {
+        let mut records = view.cx.node.hooks().journal().records();
         records.sort_by_key(|it| {
             (
                 it.end.as_ref().map(|(end, _)| std::cmp::Reverse(*end)),
@@ -64,7 +64,7 @@ impl Runs {
             url.contains("/v2/") || url.starts_with(SHARE_PREFIX)
         };
         let catalog = if records.iter().any(needs_catalog) {
-            Catalog::of(shared).await
+            view.catalog().await
         } else {
             Arc::default()
         };
@@ -91,8 +91,8 @@ impl Runs {
         }
         Self {
             who: sight.who,
-            host: members::own_name(shared),
-            settings: shared.node.settings(),
+            host: members::own_name(&view.cx),
+            settings: view.cx.node.settings(),
             files: files.into_values().collect(),
         }
     }
@@ -135,9 +135,10 @@ impl Runs {
     }
 
     /// Adds one file and its map to a summary. The map tells no more than any member learns by asking for the blocks.
-    pub(super) fn explain(&self, shared: &Shared, id: &Text, summary: &mut Summary) {
+    pub(super) fn explain(&self, view: &View, id: &Text, summary: &mut Summary) {
         let task = bytes_of(id).map(TaskId::from_bytes);
-        let held = shared
+        let held = view
+            .cx
             .node
             .hooks()
             .store()

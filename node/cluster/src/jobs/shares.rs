@@ -1,0 +1,152 @@
+//! Finds the job that keeps a share, by the share's name or address.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::get::Fetch;
+use dfnode_node::hooks::{Blocked, plain};
+use dfnode_source::share::{Address, Name, Target};
+use tokio::time::timeout;
+
+use super::Jobs;
+use crate::entries::job::{File, Job};
+use crate::entries::share::{Share, check_blocks};
+use crate::error::Error;
+use crate::record::sync::pull_from;
+
+/// How long a node waits for a name that another has just written.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the host of a name has to say whether there is a newer version.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The shares in effect, the newest first.
+pub(crate) fn all(jobs: &Jobs) -> Vec<(Arc<Job>, Share)> {
+    let with_share = |job: &Arc<Job>| Some((Arc::clone(job), *job.spec.share.clone()?));
+    let mut all: Vec<_> = jobs.all().values().filter_map(with_share).collect();
+    all.sort_by_key(|(_, share)| std::cmp::Reverse(share.created));
+    all
+}
+
+pub(crate) fn versions_of(jobs: &Jobs, name: &Name) -> Vec<(Arc<Job>, Share)> {
+    let mut all = all(jobs);
+    all.retain(|(_, share)| share.name.as_ref() == Some(name));
+    all
+}
+
+/// Whether `target` may mean this share. An address without its key means a secret one too.
+pub(crate) fn is_meant(jobs: &Jobs, share: &Share, target: &Target) -> bool {
+    match target {
+        Target::Name(name) => share.name.as_ref() == Some(name),
+        Target::Address(address) if address.key.is_none() => share.address.digest == address.digest,
+        Target::Address(address) => jobs.get(share.id).is_some_and(|job| is_at(&job, address)),
+    }
+}
+
+fn is_at(job: &Job, address: &Address) -> bool {
+    job.files
+        .first()
+        .is_some_and(|it| it.task == address.task())
+}
+
+pub(crate) fn not_found(target: &Target) -> Error {
+    let url = plain(&target.url());
+    Error::NotFound(format!(
+        "{url} is not shared; `dfnode shares` lists what is"
+    ))
+}
+
+/// Waits for a while until the newest version of `name` is another than `known`.
+pub(crate) async fn wait_for_other(
+    jobs: &Jobs,
+    name: &Name,
+    known: Option<Address>,
+    limit: Duration,
+) {
+    let mut changes = jobs.subscribe();
+    let is_there = || {
+        let newest = versions_of(jobs, name).first().map(|it| it.1.address);
+        newest.is_some() && newest != known
+    };
+    let waiting = async { while !is_there() && changes.changed().await.is_ok() {} };
+    let _ = timeout(limit, waiting).await;
+}
+
+/// Gets a version that the name's host has written just before, and that has not spread yet.
+pub(crate) async fn catch_up(jobs: &Jobs, name: &Name) {
+    let host = versions_of(jobs, name).first().map(|(job, _)| job.feeder);
+    let is_up = |host: &_| {
+        jobs.members
+            .roster()
+            .live()
+            .any(|it| it.member.peer == *host)
+    };
+    if let Some(host) = host.filter(|host| *host != jobs.cx.node.peer() && is_up(host)) {
+        let pull = jobs
+            .record
+            .lock()
+            .pull(Some(dfnode_record::SHARE_PREFIX.to_owned()));
+        let _ = timeout(ASK_TIMEOUT, pull_from(&jobs.record, host, pull)).await;
+        jobs.refresh();
+    }
+}
+
+/// The version that `target` means, and then the earlier ones.
+pub(crate) async fn lookup(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Share)>, Error> {
+    let found = versions_from(jobs, target).await?;
+    if let Some((_, share)) = found.first() {
+        let blocked = |blocked: Blocked| Error::Source(plain(&target.url()), blocked.into());
+        check_blocks(jobs.cx.node.hooks().policy(), share).map_err(blocked)?;
+    }
+    Ok(found)
+}
+
+async fn versions_from(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Share)>, Error> {
+    match target {
+        Target::Name(name) => {
+            catch_up(jobs, name).await;
+            wait_for_other(jobs, name, None, SPREAD_TIMEOUT).await;
+            let found = Some(versions_of(jobs, name)).filter(|it| !it.is_empty());
+            found.ok_or_else(|| not_found(target))
+        }
+        Target::Address(address) => {
+            let Some((job, share)) = all(jobs).into_iter().find(|(job, _)| is_at(job, address))
+            else {
+                return Ok(Vec::new());
+            };
+            let earlier = share.name.iter().flat_map(|it| versions_of(jobs, it));
+            let earlier: Vec<_> = earlier.filter(|it| it.1.created < share.created).collect();
+            Ok([vec![(job, share)], earlier].concat())
+        }
+    }
+}
+
+/// The tasks of a share for a preheat or pin, each with its request.
+pub(super) async fn parts_of(jobs: &Jobs, text: &str) -> Result<Vec<(File, Fetch)>, Error> {
+    let target: Target = text.parse().map_err(Error::Invalid)?;
+    let mut changes = jobs.subscribe();
+    let listed = async {
+        loop {
+            let found = lookup(jobs, &target).await?.into_iter().next();
+            if let Some((job, _)) = found.filter(|(job, _)| job.is_listed) {
+                return Ok(job);
+            }
+            changes.changed().await.map_err(|_| not_found(&target))?;
+        }
+    };
+    let job = timeout(SPREAD_TIMEOUT + ASK_TIMEOUT, listed).await;
+    let job: Arc<Job> = job.unwrap_or_else(|_| Err(not_found(&target)))?;
+    let key = Address::of(&target.url()).and_then(|address| address.key);
+    let part = |file: &File| {
+        let address = Address {
+            key,
+            ..file.url.parse().ok()?
+        };
+        let fetch = Fetch::new(address.url());
+        let fetch = match file.base {
+            Some(base) => fetch.after(base.url()),
+            None => fetch,
+        };
+        Some((file.clone(), fetch))
+    };
+    Ok(job.files.iter().filter_map(part).collect())
+}

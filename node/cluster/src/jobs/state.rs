@@ -1,0 +1,96 @@
+//! Owns the record's jobs in parsed form, and what this host knows of their progress.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_node::ops::Principal;
+use dfnode_node::{Warning, WarningKind};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+
+use super::progress::{Local, Survey};
+use crate::context::Context;
+use crate::entries::job::{self, AllJobs, Job};
+use crate::members::Members;
+use crate::record::RecordStore;
+
+/// The limit on files that this host copies at once, over all jobs.
+const MAX_COPIES: usize = 64;
+/// The limit on jobs for which this host lists or reads files at once.
+const MAX_FED: usize = 64;
+
+pub(crate) struct Jobs {
+    pub(crate) cx: Arc<Context>,
+    pub(crate) members: Arc<Members>,
+    pub(crate) record: Arc<RecordStore>,
+    all: watch::Sender<Arc<AllJobs>>,
+    pub(super) local: Mutex<BTreeMap<u32, Local>>,
+    pub(super) surveys: Mutex<BTreeMap<u32, Survey>>,
+    pub(super) copies: Semaphore,
+    pub(super) fed: Arc<Semaphore>,
+}
+
+impl Jobs {
+    pub(super) fn new(record: &Arc<RecordStore>) -> Self {
+        Self {
+            cx: Arc::clone(&record.cx),
+            members: Arc::clone(&record.members),
+            record: Arc::clone(record),
+            all: watch::Sender::default(),
+            local: Mutex::default(),
+            surveys: Mutex::default(),
+            copies: Semaphore::new(MAX_COPIES),
+            fed: Arc::new(Semaphore::new(MAX_FED)),
+        }
+    }
+
+    /// Reads the jobs from the record again.
+    pub(crate) fn refresh(&self) {
+        // The lock keeps an older state from overtaking a newer one.
+        let (record, before) = (self.record.lock(), self.all());
+        let all = job::read(&record, &before, unix_millis());
+        let mut pairs = all.values().zip(before.values());
+        if all.len() != before.len() || pairs.any(|(new, old)| !Arc::ptr_eq(new, old)) {
+            self.all.send_replace(Arc::new(all));
+        }
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<AllJobs>> {
+        self.all.subscribe()
+    }
+
+    pub(crate) fn all(&self) -> Arc<AllJobs> {
+        Arc::clone(&self.all.borrow())
+    }
+
+    pub(crate) fn get(&self, id: u32) -> Option<Arc<Job>> {
+        self.all.borrow().get(&id).cloned()
+    }
+
+    /// The pins that this host should hold and cannot, in the words that `who` may see.
+    pub(crate) fn warnings(&self, who: Principal) -> Vec<Warning> {
+        let (all, local) = (self.all(), self.local.lock());
+        let pins = all.values().filter(|job| job.spec.is_pin);
+        let warnings = pins.filter_map(|job| {
+            let problem = local.get(&job.id)?.problem.as_ref()?;
+            let (name, id) = (job.name(), job.id);
+            let problem = name
+                .map(|_| problem.to_string())
+                .give_to(who)
+                .unwrap_or_else(|| problem.without_names());
+            let (what, command) = match (&job.spec.share, name.show_to(who)) {
+                (None, Some(name)) => (format!("the pin of {name}"), format!("jobs {id}")),
+                (None, None) => (format!("pin {id}"), format!("jobs {id}")),
+                (Some(_), Some(name)) => (format!("the share {name}"), "shares".to_owned()),
+                (Some(_), None) => ("a secret share".to_owned(), "shares".to_owned()),
+            };
+            Some(Warning {
+                kind: WarningKind::Other,
+                problem: format!("{what} is not on this host, which {problem}"),
+                remedy: format!("see `dfnode {command}`"),
+            })
+        });
+        warnings.collect()
+    }
+}

@@ -1,0 +1,50 @@
+//! Obeys each signed removal once, when this host first gets its entry.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use dfnode_node::ops::{OpError, Removed};
+use dfnode_record::Entry;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::context::Context;
+use crate::entries::removal::{PREFIX, Removal};
+
+/// The limit on removals whose outcome is remembered for the asking node.
+const MAX_REMEMBERED: usize = 64;
+
+type Outcome = watch::Receiver<Option<Result<Removed, OpError>>>;
+
+/// The outcomes of the latest removals, by their keys.
+#[derive(Default)]
+pub(crate) struct Removals(Mutex<VecDeque<(String, Outcome)>>);
+
+impl Removals {
+    /// Starts the removals among entries that are new.
+    pub(super) fn obey(&self, cx: &Context, accepted: &[Arc<Entry>]) {
+        for entry in accepted.iter().filter(|it| it.body.key.starts_with(PREFIX)) {
+            let Some(Removal { copies, .. }) = entry.value() else {
+                continue;
+            };
+            let (outcome, awaited) = watch::channel(None);
+            let mut removals = self.0.lock();
+            removals.push_front((entry.body.key.clone(), awaited));
+            removals.truncate(MAX_REMEMBERED);
+            let node = cx.node.clone();
+            cx.spawn(async move {
+                outcome.send_replace(Some(node.hooks().remove_copies(copies).await));
+            });
+        }
+    }
+
+    /// Waits until the removal with this key has ended.
+    pub(crate) async fn outcome(&self, key: &str) -> Result<Removed, OpError> {
+        let known = self.0.lock().iter().find(|it| it.0 == key).cloned();
+        let (_, mut awaited) = known
+            .ok_or_else(|| OpError::failed("takes the removal for an old one; check its clock"))?;
+        let outcome = awaited.wait_for(Option::is_some).await;
+        let outcome = outcome.ok().and_then(|it| it.clone());
+        outcome.unwrap_or_else(|| Err(OpError::failed("is stopping")))
+    }
+}

@@ -1,0 +1,57 @@
+//! Owns what the view keeps between questions.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dfnode_node::hooks::Confidential;
+use dfnode_view::content::File;
+use tokio::sync::Semaphore;
+
+use super::cache::{Kept, Recent};
+use super::history::History;
+use super::names::Catalog;
+use crate::context::Context;
+use crate::jobs::Jobs;
+use crate::members::Members;
+use crate::record::RecordStore;
+
+pub(crate) struct View {
+    pub(crate) cx: Arc<Context>,
+    pub(crate) members: Arc<Members>,
+    pub(super) record: Arc<RecordStore>,
+    jobs: Arc<Jobs>,
+    pub(super) data: PathBuf,
+    pub(crate) history: History,
+    pub(super) recent: Recent,
+    catalog: Kept<Catalog>,
+    pub(super) files: Kept<Vec<Confidential<File>>>,
+    /// Bounds the threads that make pages of content.
+    pub(super) pages: Arc<Semaphore>,
+}
+
+impl View {
+    /// Reads the history from the node's folder, and keeps it current.
+    pub(crate) fn start(jobs: &Arc<Jobs>, data: PathBuf) -> Arc<Self> {
+        let view = Arc::new(Self {
+            cx: Arc::clone(&jobs.cx),
+            members: Arc::clone(&jobs.members),
+            record: Arc::clone(&jobs.record),
+            jobs: Arc::clone(jobs),
+            history: History::load(jobs.cx.node.clone(), &data),
+            data,
+            recent: Recent::default(),
+            catalog: Kept::default(),
+            files: Kept::default(),
+            pages: Arc::new(Semaphore::new(2)),
+        });
+        let own = Arc::clone(&view);
+        view.cx.spawn(async move { own.history.keep().await });
+        view
+    }
+
+    pub(super) async fn catalog(&self) -> Arc<Catalog> {
+        let jobs = Arc::clone(&self.jobs);
+        let make = async move { Catalog::read(&jobs).await };
+        self.catalog.get(&self.cx, make).await
+    }
+}
