@@ -365,6 +365,65 @@ impl fmt::Display for Selector {
 }
 
 #[cfg(test)]
+impl Job {
+    /// A listed job of one file for all hosts, which host 2 has started at the time `id`.
+    pub(crate) fn example(id: u32, is_pin: bool, file: u8, length: u64) -> Self {
+        let task = TaskId::from_bytes([file; 32]);
+        Self {
+            id,
+            spec: Spec {
+                is_pin,
+                created: id.into(),
+                ..Spec::default()
+            },
+            feeder: crate::members::roster::example(2, |_| {}).0.peer,
+            feed: Feed {
+                lists: Some(1),
+                ..Feed::default()
+            },
+            files: vec![File {
+                name: ReplicaName::Task(task),
+                task,
+                version: VersionId::from_bytes([0; 32]),
+                length,
+                url: String::new(),
+                base: None,
+            }],
+            is_listed: true,
+            bytes: length,
+            entries: Vec::new(),
+        }
+    }
+
+    /// Makes it a version of the share `a/b`, on three hosts.
+    pub(crate) fn shared(self) -> Self {
+        let owner = super::share::Owner {
+            since: 0,
+            host: self.feeder.into(),
+            uid: 0,
+            host_name: String::new(),
+        };
+        let address = format!("dfnode://blake3/{}", "ab".repeat(32));
+        let share = Share {
+            id: self.id,
+            address: address.parse().unwrap(),
+            is_secret: false,
+            name: Some("a/b".parse().unwrap()),
+            owner,
+            uid: 0,
+            replicas: 2,
+            files: 1,
+            created: self.spec.created,
+            expires: u64::MAX,
+        };
+        Self {
+            spec: share.spec(),
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use dfnode_record::{Draft, SecretKey, Signer as _};
 

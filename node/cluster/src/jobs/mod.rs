@@ -3,16 +3,19 @@
 //! An operator's entry names the content and the hosts. The asking host, the job's *feeder*, reads the source and lists
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
-//! - `model` has the entries, and `placement` chooses the hosts.
-//! - `request` checks a new job, `resolve` finds its files, and `feeder` reads them.
-//! - `keeper` decides what this host holds, and `copy` fetches that.
+//! - `state` has the jobs and their `progress`. `manage` and `shares` find them by name.
+//! - `request` checks a new job, `resolve` finds its files, and `source` reads them.
+//! - `placement` chooses the hosts, `plan` decides what this one holds, and `ending` when something ends. All are pure.
+//! - `holdings` carries out the plan, and `copy` fetches the files.
 //! - `survey` asks the chosen hosts how far they are. `view` sums that up, with a `forecast`.
 
 mod copy;
+pub(crate) mod ending;
 mod forecast;
 mod holdings;
 mod manage;
 mod placement;
+mod plan;
 mod presence;
 mod progress;
 mod request;

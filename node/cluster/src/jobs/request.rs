@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Jobs;
+use super::ending::replaces;
 use super::placement::place;
 use super::resolve::resolve;
 use super::source::{self, Feeder};
@@ -245,18 +246,10 @@ fn write(jobs: &Jobs, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<u32, Er
     };
     // The old pin ends only once the record has taken the new one.
     actor.sign(&jobs.record, vec![own])?;
-    let place_of = |spec: &Spec| {
-        (
-            spec.is_pin && spec.share.is_none(),
-            spec.names.clone(),
-            spec.hosts.labels.clone(),
-            spec.hosts.zone.clone(),
-        )
-    };
     let all = jobs.all();
     let replaced = all
         .values()
-        .filter(|job| job.id != id && spec.is_pin && place_of(&job.spec) == place_of(spec));
+        .filter(|job| job.id != id && replaces(spec, &job.spec));
     let ends = replaced.map(|job| draft(key_of(job.id), None::<&()>));
     actor.sign(&jobs.record, ends.collect::<Result<_, _>>()?)?;
     source::write_feed(jobs, id, feed)?;

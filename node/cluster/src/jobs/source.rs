@@ -18,10 +18,9 @@ use tracing::{info, warn};
 
 use super::copy::FILES_AT_ONCE;
 use super::resolve::{Source, Wanted};
-use super::view::JobState;
-use super::{Jobs, survey};
+use super::{Jobs, ending, survey};
 use crate::entries::draft;
-use crate::entries::job::{End, Feed, File, feed_key, in_lists, key_of, list_key};
+use crate::entries::job::{Feed, File, feed_key, in_lists, key_of, list_key};
 use crate::error::{Error, printable};
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
@@ -33,8 +32,6 @@ const START_POLL: Duration = Duration::from_secs(1);
 const MAX_URL_BYTES: usize = 2048;
 /// How often the hosts are asked whether they are ready.
 const SURVEY_PAUSE: Duration = Duration::from_millis(250);
-/// A preheat fails if all is read and its hosts gain nothing for this long.
-const STALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The reads of one job, the first of which has begun.
 pub(super) struct Feeder {
@@ -302,27 +299,8 @@ async fn supervise(jobs: Arc<Jobs>, id: u32) {
         if view.done_bytes != best {
             (best, gained) = (view.done_bytes, Instant::now());
         }
-        let is_stalled = gained.elapsed() > STALL_TIMEOUT;
-        if view.state != JobState::Running || is_stalled {
-            let error = view
-                .error
-                .clone()
-                .or_else(|| (view.state != JobState::Ready).then(|| view.shortfall()));
-            let end = End {
-                unix_ms: unix_millis(),
-                wanted: view.wanted,
-                ready: view.ready,
-                hosts: view.hosts,
-            };
-            return conclude(
-                &jobs,
-                id,
-                &Feed {
-                    error,
-                    end: Some(end),
-                    ..job.feed.clone()
-                },
-            );
+        if let Some(feed) = ending::of_preheat(&job, view, gained.elapsed(), unix_millis()) {
+            return conclude(&jobs, id, &feed);
         }
         sleep(SURVEY_PAUSE).await;
     }

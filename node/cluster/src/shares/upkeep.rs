@@ -1,6 +1,6 @@
 //! Ends shares at their time, and removes the files of those that have ended or are blocked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +13,9 @@ use tokio::time::{Instant, sleep};
 use super::Shares;
 use crate::entries::share::check_blocks;
 use crate::jobs::Jobs;
+use crate::jobs::ending::unwanted_files;
 
 const PERIOD: Duration = Duration::from_secs(2);
-/// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.
-const GRACE: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(shares: Arc<Shares>) {
     let jobs = &shares.jobs;
@@ -29,19 +28,8 @@ pub(super) async fn run(shares: Arc<Shares>) {
     while let Some(store) = hooks.store() {
         let (all, now) = (changes.borrow_and_update().clone(), Instant::now());
         known.extend(shares.offers.tasks().into_iter().map(|task| (task, now)));
-        for job in all.values().filter(|job| job.is_active()) {
-            let share = job.spec.share.as_ref();
-            let is_blocked = share.is_some_and(|it| check_blocks(hooks.policy(), it).is_err());
-            for file in &job.files {
-                if is_blocked {
-                    known.entry(file.task).or_insert(now);
-                } else if share.is_some() || known.contains_key(&file.task) {
-                    known.insert(file.task, now);
-                }
-            }
-        }
-        let ended = known.iter().filter(|(_, wanted)| now - **wanted > GRACE);
-        for task in ended.map(|(task, _)| *task).collect::<BTreeSet<_>>() {
+        let is_blocked = |share: &_| check_blocks(hooks.policy(), share).is_err();
+        for task in unwanted_files(&mut known, &all, is_blocked, now) {
             if remove(jobs, &store, task).await {
                 known.remove(&task);
             }

@@ -1,0 +1,138 @@
+//! Decides when a preheat, a pin and the files of a share end. It does no I/O and reads no clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dfnode_tracker::TaskId;
+use tokio::time::Instant;
+
+use super::view::{JobState, JobView};
+use crate::entries::job::{AllJobs, End, Feed, Job, Spec};
+use crate::entries::share::Share;
+
+/// A preheat fails if all is read and its hosts gain nothing for this long.
+const STALL_TIMEOUT: Duration = Duration::from_mins(2);
+/// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// The last entry of a preheat, if it ends. Its hosts have gained nothing for `idle`.
+pub(super) fn of_preheat(job: &Job, view: JobView, idle: Duration, unix_ms: u64) -> Option<Feed> {
+    let shortfall = (view.state != JobState::Ready).then(|| view.shortfall());
+    (view.state != JobState::Running || idle > STALL_TIMEOUT).then(|| Feed {
+        error: view.error.or(shortfall),
+        end: Some(End {
+            unix_ms,
+            wanted: view.wanted,
+            ready: view.ready,
+            hosts: view.hosts,
+        }),
+        ..job.feed.clone()
+    })
+}
+
+/// Whether a new job ends an old one: both are operators' pins of the same names, labels and zone.
+pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
+    [new, old].iter().all(|it| it.is_pin && it.share.is_none())
+        && new.names == old.names
+        && (&new.hosts.labels, &new.hosts.zone) == (&old.hosts.labels, &old.hosts.zone)
+}
+
+/// Notes in `known` when each file of a share was last wanted, and returns those to remove.
+pub(crate) fn unwanted_files(
+    known: &mut BTreeMap<TaskId, Instant>,
+    all: &AllJobs,
+    is_blocked: impl Fn(&Share) -> bool,
+    now: Instant,
+) -> Vec<TaskId> {
+    for job in all.values().filter(|job| job.is_active()) {
+        let share = job.spec.share.as_deref();
+        let is_blocked = share.is_some_and(&is_blocked);
+        for file in &job.files {
+            if is_blocked {
+                known.entry(file.task).or_insert(now);
+            } else if share.is_some() || known.contains_key(&file.task) {
+                known.insert(file.task, now);
+            }
+        }
+    }
+    let ended = known.iter().filter(|(_, wanted)| now - **wanted > GRACE);
+    ended.map(|(task, _)| *task).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::jobs::placement::place;
+    use crate::jobs::progress::{Here, Problem, Survey};
+    use crate::members::roster::{Roster, example};
+
+    #[test]
+    fn a_preheat_ends_ready_lost_or_stalled() {
+        let (job, now) = (Job::example(1, false, 1, 10), Instant::now());
+        let roster = Roster::default().next(now, vec![example(2, |_| {})]);
+        let placement = place(job.id, &job.spec, job.feeder, &roster, now);
+        let stalled = "only 0 of 1 hosts have it; h2.lan makes no progress";
+        let lost = "no live host has all of it any more; start the job again";
+        for (is_ready, problem, idle, expected) in [
+            (true, None, Duration::ZERO, Some("")),
+            (false, None, STALL_TIMEOUT, None),
+            (false, None, STALL_TIMEOUT * 2, Some(stalled)),
+            (false, Some(Problem::NoCopy), Duration::ZERO, Some(lost)),
+        ] {
+            let mut survey = Survey::default();
+            let here = Here {
+                bytes: 0,
+                is_ready,
+                problem,
+            };
+            survey.replies.insert(job.feeder, here);
+            let view = JobView::of(&job, String::new(), &roster, &placement, &survey);
+            let error = of_preheat(&job, view, idle, 0).map(|it| it.error.unwrap_or_default());
+            assert_eq!(error.as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_pin_replaces_only_its_like() {
+        let share = Job::example(1, true, 1, 10).shared().spec;
+        let pin = |change: fn(&mut Spec)| {
+            let mut spec = share.clone();
+            spec.share = None;
+            change(&mut spec);
+            spec
+        };
+        for (other, expected) in [
+            (pin(|it| it.hosts.count = Some(7)), true),
+            (pin(|it| it.is_pin = false), false),
+            (pin(|it| it.names.clear()), false),
+            (pin(|it| it.hosts.zone = Some("z".to_owned())), false),
+            (share.clone(), false),
+        ] {
+            assert_eq!(replaces(&pin(|_| {}), &other), expected, "{other:?}");
+            assert_eq!(replaces(&other, &pin(|_| {})), expected, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn a_shared_file_stays_while_anything_wants_it() {
+        let pin = || Some(Job::example(1, true, 1, 10));
+        let share = || pin().map(Job::shared);
+        let all = |job: Option<Job>| AllJobs::from_iter(job.map(|it| (it.id, Arc::new(it))));
+        for (case, before, after, is_blocked, later, removed) in [
+            ("shared", share(), share(), false, GRACE * 2, 0),
+            ("just ended", share(), None, false, GRACE, 0),
+            ("ended", share(), None, false, GRACE * 2, 1),
+            ("blocked", share(), share(), true, GRACE * 2, 1),
+            ("ended but pinned", share(), pin(), false, GRACE * 2, 0),
+            ("never shared", pin(), None, false, GRACE * 2, 0),
+        ] {
+            let (mut known, now) = (BTreeMap::new(), Instant::now());
+            let mut count =
+                |job, now| unwanted_files(&mut known, &all(job), |_| is_blocked, now).len();
+            let counts = [count(before, now), count(after, now + later)];
+            assert_eq!(counts, [0, removed], "{case}");
+        }
+    }
+}
