@@ -248,6 +248,13 @@ impl<V: Pack> fmt::Debug for PackedMap<V> {
     }
 }
 
+/// Frees the memory of `map` if it is empty.
+pub(crate) fn free_unused<K, V>(map: &mut BTreeMap<K, V>) {
+    if map.is_empty() {
+        *map = BTreeMap::new();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;

@@ -1,19 +1,18 @@
 //! What a kind of source must provide. `backends` lists the kinds.
 
 use dfnode_tracker::SourceFailure;
-use futures::future::{BoxFuture, ready};
+use futures::future::ready;
 use hyper::Method;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
 use url::Url;
 
-use super::listing::{Asker, Page};
+use super::failure::Asked;
+use super::listing::Page;
 use super::ranged::Ranged;
+use super::requester::Asker;
 use super::response::Response;
 use super::sign::{self, Signer};
-
-/// The result of something that a backend asks of its source.
-pub(crate) type Asked<'a, T> = BoxFuture<'a, Result<T, SourceFailure>>;
 
 /// One kind of source.
 pub(crate) trait Backend: Sync {

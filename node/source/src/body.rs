@@ -8,7 +8,7 @@ use hyper::header::TRANSFER_ENCODING;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::SourceEvent;
+use super::events::{Redirects, SourceEvent};
 use super::failure::{final_, of_error, of_unframed_error, transient};
 use super::response::{Response, next_chunk};
 use super::timeouts::Patience;
@@ -85,7 +85,7 @@ impl From<SourceFailure> for ReadError {
 /// The destination of a body, with its rate limits and timeouts.
 pub(super) struct Sink {
     pub(super) events: mpsc::Sender<SourceEvent>,
-    pub(super) redirects: super::Redirects,
+    pub(super) redirects: Redirects,
     pub(super) limits: Vec<Limiter>,
     pub(super) patience: Patience,
 }

@@ -16,8 +16,8 @@ use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, StatusCode, Uri};
 use url::Url;
 
-use super::SourceConfig;
 use super::auth::has_user_info;
+use super::config::SourceConfig;
 use super::failure::{final_, transient};
 use super::redact::host_of;
 use super::response::Response;

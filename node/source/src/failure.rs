@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dfnode_base::ambient;
 use dfnode_tracker::SourceFailure;
+use futures::future::BoxFuture;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap};
 
@@ -13,6 +14,9 @@ use hyper::header::{self, HeaderMap};
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(10);
 /// Retry delay for a busy source that sends no valid `Retry-After`.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// The result of something that a backend asks of its source.
+pub(crate) type Asked<'a, T> = BoxFuture<'a, Result<T, SourceFailure>>;
 
 pub(super) fn transient(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Transient { what: what.into() }

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 
 use bytes::Bytes;
+use dfnode_testkit::input::Input;
 use dfnode_tracker::{MAX_VALIDATOR_BYTES, Meta, SourceFailure};
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -15,13 +16,13 @@ use url::Url;
 
 use super::backends::web::{index_page, webdav};
 use super::body::{ReadError, Sink, Tail, Window};
+use super::events::SourceEvent;
 use super::failure::of_status;
 use super::head::{ContentRange, read};
 use super::held::{Held, held};
+use super::normalize;
 use super::response::Response;
 use super::timeouts::Patience;
-use super::{SourceEvent, normalize};
-use dfnode_testkit::input::Input;
 
 /// Upper bound on the retry delay, in milliseconds.
 const MAX_WAIT_MS: u64 = 600_000;

@@ -28,6 +28,8 @@ use super::auth::Auth;
 use super::backend::Backend;
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
+use super::config::SourceConfig;
+use super::events::{HeadAt, Redirects, SourceEvent};
 use super::failure::of_status;
 use super::head::{ContentRange, read as read_head, restrict, varies};
 use super::headers::of_caller;
@@ -42,7 +44,7 @@ use super::send::{FinalResponse, Target, send};
 use super::sign::Signer;
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
-use super::{HeadAt, Redirects, SourceConfig, SourceEvent, SourceSetupError, validators};
+use super::{SourceSetupError, validators};
 
 /// Where a resource is served over HTTP(S), and the backend that signs requests for it.
 pub(crate) struct Endpoint {

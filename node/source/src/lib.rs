@@ -19,7 +19,9 @@ mod backends;
 mod body;
 mod checksums;
 mod client;
+mod config;
 mod content;
+mod events;
 mod failure;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
@@ -36,6 +38,7 @@ mod parts;
 mod ranged;
 mod redact;
 mod request;
+mod requester;
 mod response;
 mod resumable;
 mod sample;
@@ -53,12 +56,12 @@ mod xml;
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::{HttpProxy, Routes};
-use dfnode_tracker::{Freshness, SourceFailure, SourceHead};
+use dfnode_http::Routes;
+use dfnode_tracker::SourceFailure;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -66,107 +69,35 @@ use url::Url;
 
 pub use self::auth::{Auth, is_credentialed, secrets};
 pub use self::backends::{
-    UnknownScheme, check_scheme, is_web, known_schemes, named_region, normalize, served_at,
+    UnknownScheme, check_scheme, known_schemes, named_region, normalize, served_at,
 };
+use self::body::{ReadError, Sink};
 pub use self::client::SourceSetupError;
-pub use self::content::ContentName;
-pub use self::content::authority;
+pub use self::config::SourceConfig;
+pub use self::content::{ContentName, authority};
+use self::events::Redirects;
+pub use self::events::{Confirmed, HeadAt, SourceEvent};
 pub use self::head::{named_version, validated_version, varies};
 pub use self::header_role::HeaderRole;
 pub use self::headers::{check_header_count, is_signed};
 pub use self::held::{Held, held};
+use self::http::{Endpoint, HttpReader};
+use self::hubs::{Lookups, Repositories};
 pub use self::listing::{Entry, Page};
+use self::parts::Role;
 pub use self::ranged::Description;
 pub use self::redact::Redacted;
 pub use self::request::{ReadRequest, SourceRequest};
+use self::requester::Asker;
 pub use self::response::FirstResponse;
 pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::sign::RingCrypto;
 pub use self::timeouts::Patience;
-pub use self::url_parts::below;
+pub use self::url_parts::{below, is_web};
 pub use self::validators::{is_from_own_url, settles_in};
-
-use self::body::{ReadError, Sink};
-use self::http::{Endpoint, HttpReader};
-use self::hubs::{Lookups, Repositories};
-use self::listing::Asker;
-use self::parts::Role;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
-
-/// How sources are read.
-#[derive(Debug, Clone)]
-pub struct SourceConfig {
-    /// Additional trust roots in PEM. The system's roots are always trusted.
-    pub cacert: Vec<Vec<u8>>,
-    /// The upstream proxy. The library reads no proxy variables.
-    pub proxy: Option<Url>,
-    /// Hosts that are read without that proxy, written as in `no_proxy`. Invalid entries match nothing.
-    pub direct: Vec<String>,
-    /// Timeouts for sources.
-    pub patience: Patience,
-    /// The `User-Agent` sent if the caller sets none.
-    pub user_agent: String,
-}
-
-impl Default for SourceConfig {
-    fn default() -> Self {
-        Self {
-            cacert: Vec::new(),
-            proxy: None,
-            direct: Vec::new(),
-            patience: Patience::default(),
-            user_agent: concat!("dfnode/", env!("CARGO_PKG_VERSION")).to_owned(),
-        }
-    }
-}
-
-impl SourceConfig {
-    #[doc(hidden)]
-    pub fn routes(&self) -> Result<Arc<Routes>, SourceSetupError> {
-        let proxy = self.proxy.as_ref().map(HttpProxy::new).transpose()?;
-        let direct = self.direct.iter().filter_map(|rule| rule.parse().ok());
-        Ok(Arc::new(Routes::new(
-            proxy.clone(),
-            proxy,
-            direct.collect(),
-        )))
-    }
-}
-
-/// The events of a read, in order.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SourceEvent {
-    /// The source responded, and bytes follow. For a validation, this describes a new version and no bytes follow.
-    Head(HeadAt),
-    /// The next bytes.
-    Bytes(Bytes),
-    /// The validated version is current.
-    Unchanged(Confirmed),
-    /// The last event. On success, holds the number of bytes delivered.
-    End(Result<u64, SourceFailure>),
-}
-
-/// A response head and the offset of the bytes that follow it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeadAt {
-    /// The resource's metadata.
-    pub head: SourceHead,
-    /// Offset in the resource of the first byte that follows.
-    pub offset: u64,
-    /// Whether `Vary` shows that the response depends on the caller's headers.
-    pub is_chosen: bool,
-}
-
-/// The source's confirmation that a version is current.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Confirmed {
-    /// How long the confirmation is valid.
-    pub freshness: Freshness,
-    /// As in [`HeadAt`].
-    pub is_chosen: bool,
-}
 
 /// Reads sources. Clones share their connections.
 #[derive(Debug, Clone)]
@@ -309,11 +240,11 @@ impl Source {
         is_part: bool,
     ) -> Result<u64, ReadError> {
         if let Some(supply) = &request.supply {
-            return ranged::read(supply.ranged(), request, sink).await;
+            return ranged::reader::read(supply.ranged(), request, sink).await;
         }
         let endpoint = endpoint_of(&request.what.url)?;
         if let Some(ranged) = endpoint.backend.ranged(Asker::new(self, request)?) {
-            return ranged::read(&*ranged, request, sink).await;
+            return ranged::reader::read(&*ranged, request, sink).await;
         }
         match parts::Plan::of(self, request).filter(|_| !is_part) {
             Some(plan) => Box::pin(plan.run(sink)).await,
@@ -327,9 +258,6 @@ fn endpoint_of(url: &Url) -> Result<Endpoint, SourceFailure> {
     let url = backend.resolve(url)?;
     Ok(Endpoint { url, backend })
 }
-
-/// The URLs that the last request of a read was redirected to.
-type Redirects = Arc<Mutex<Vec<Url>>>;
 
 /// A read in progress. Dropping it cancels the read and closes its connection if necessary.
 #[derive(Debug)]

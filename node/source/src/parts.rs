@@ -16,8 +16,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
 use super::body::{ReadError, Sink};
+use super::events::SourceEvent;
 use super::failure::transient;
-use super::{ReadRequest, Source, SourceEvent, SourceRead, is_web};
+use super::{ReadRequest, Source, SourceRead, is_web};
 
 /// The length of a part, which is rounded up to whole blocks.
 const PART_BYTES: u64 = 4 * 1024 * 1024;

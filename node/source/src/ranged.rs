@@ -3,20 +3,19 @@
 //! The file is described before and after each chunk. A chunk is delivered only if both descriptions are equal, so bytes
 //! of two versions are never mixed.
 
+pub(crate) mod reader;
+
 use std::fs::Metadata;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 
 use bytes::Bytes;
-use dfnode_tracker::{Extent, Freshness, SourceFailure, SourceHead, Validators, VersionId};
+use dfnode_tracker::VersionId;
 use url::Url;
 
-use super::backend::Asked;
-use super::body::{ReadError, Sink};
-use super::failure::transient;
+use super::failure::Asked;
 use super::http::PROBE_BYTES;
 use super::listing::{Entry, version_of_tag};
-use super::{Confirmed, HeadAt, ReadRequest, SourceEvent};
 
 /// The usual length of a chunk. Each costs two requests, and is held in memory.
 pub(crate) const MAX_CHUNK_BYTES: u64 = 8 * 1024 * 1024;
@@ -60,24 +59,6 @@ impl Description {
     pub(crate) fn version(&self) -> VersionId {
         version_of_tag(&self.tag)
     }
-
-    fn head(&self, request: &ReadRequest, offset: u64) -> SourceEvent {
-        let head = SourceHead {
-            length: Some(self.length),
-            validators: Validators {
-                etag: Some(format!("\"{}\"", self.tag)),
-                last_modified: None,
-            },
-            ranges: true,
-            public: request.secrets().is_empty(),
-            ..SourceHead::default()
-        };
-        SourceEvent::Head(HeadAt {
-            head,
-            offset,
-            is_chosen: false,
-        })
-    }
 }
 
 /// A file at such a source.
@@ -91,59 +72,5 @@ pub(crate) trait Ranged: Send + Sync {
     /// The length of the longest range to read.
     fn chunk_bytes(&self) -> u64 {
         MAX_CHUNK_BYTES
-    }
-}
-
-/// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
-pub(crate) async fn read(
-    file: &dyn Ranged,
-    request: &ReadRequest,
-    sink: &Sink,
-) -> Result<u64, ReadError> {
-    let found = file.describe().await?;
-    let range = match request.extent() {
-        Extent::Probe => 0..found.length.min(PROBE_BYTES),
-        Extent::Blocks { meta, .. } if meta.version != found.version() => {
-            return Err(SourceFailure::Changed.into());
-        }
-        Extent::Blocks { meta, run } => {
-            let range = meta.layout.range_of_run(run);
-            request.what.from.clamp(range.start, range.end)..range.end
-        }
-        Extent::Validate { meta } => {
-            file.read(0..found.length.min(1)).await?;
-            if meta.version != found.version() {
-                sink.emit(found.head(request, 0)).await?;
-                return Err(SourceFailure::Changed.into());
-            }
-            let confirmed = Confirmed {
-                freshness: Freshness::default(),
-                is_chosen: false,
-            };
-            sink.emit(SourceEvent::Unchanged(confirmed)).await?;
-            return Ok(0);
-        }
-    };
-    let mut at = range.start;
-    loop {
-        let end = range.end.min(at + file.chunk_bytes());
-        let bytes = file.read(at..end).await;
-        if file.describe().await? != found {
-            return Err(SourceFailure::Changed.into());
-        }
-        let bytes = bytes?;
-        if bytes.len() as u64 != end - at {
-            let (sent, wanted) = (bytes.len(), end - at);
-            return Err(transient(format!("it sent {sent} bytes instead of {wanted}")).into());
-        }
-        // A head authorizes the caller, so it follows the first read.
-        if at == range.start {
-            sink.emit(found.head(request, at)).await?;
-        }
-        sink.deliver(bytes).await?;
-        at = end;
-        if at == range.end {
-            return Ok(range.end - range.start);
-        }
     }
 }

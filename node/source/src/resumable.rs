@@ -11,8 +11,9 @@ use dfnode_tracker::{Extent, Meta, SourceFailure};
 use tokio::time::sleep;
 use url::Url;
 
+use super::events::{Confirmed, HeadAt, SourceEvent};
 use super::failure::transient;
-use super::{Confirmed, HeadAt, ReadRequest, Source, SourceEvent, SourceRead};
+use super::{ReadRequest, Source, SourceRead};
 
 /// What happens next in a [`ResumableRead`].
 #[derive(Debug)]

@@ -57,11 +57,16 @@ pub(crate) fn endpoint(text: &str) -> Result<String, String> {
     let url = Url::parse(&format!("{scheme}{text}")).ok();
     let is_plain = |url: &Url| {
         let has_more = has_user_info(url) || url.query().is_some() || url.fragment().is_some();
-        super::is_web(url) && !has_more
+        is_web(url) && !has_more
     };
     let url = url.filter(is_plain);
     let url = url.ok_or("an endpoint is written http://HOST:PORT or https://HOST")?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+/// Whether `url` is that of a web server. Only those may have different content for different callers.
+pub fn is_web(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https")
 }
 
 /// Whether `text` can be the name of a bucket, an owner or a repository.

@@ -12,7 +12,7 @@ use dfnode_tracker::TaskId;
 use dfnode_tracker::packed::{Pack, PackedMap};
 
 use super::entry::{Entry, PackedEntry, Unwritten};
-use super::inner::path_in;
+use super::files::path_in;
 use super::newer::NewerTask;
 
 /// Uses within one millisecond get consecutive timestamps, until these are so far ahead of the clock.

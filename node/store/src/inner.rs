@@ -2,10 +2,9 @@
 //!
 //! Lock order: the catalog first, then a task's state. Neither lock is held during disk I/O.
 
-use std::fs;
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -21,6 +20,7 @@ use super::catalog::Catalog;
 use super::committer::Committer;
 use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
+use super::files::{path_in, unlink};
 use super::index::Index;
 use super::outside::{Registry, record};
 use super::progress::WriteFailure;
@@ -473,20 +473,6 @@ impl Inner {
         let idle = self.catalog().note_read(task);
         for entry in idle {
             entry.close_idle();
-        }
-    }
-}
-
-pub(super) fn path_in(folder: &Path, task: TaskId, generation: u64) -> PathBuf {
-    folder.join(format!("{task}.{generation:x}"))
-}
-
-pub(super) fn unlink(path: &Path) {
-    match fs::remove_file(path) {
-        Ok(()) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => {
-            warn!(path = %path.display(), %error, "cannot remove a file of the cache");
         }
     }
 }

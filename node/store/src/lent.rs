@@ -12,7 +12,8 @@ use dfnode_tracker::BlockSet;
 use rustix::fs::{Mode, OFlags};
 use tracing::{info, warn};
 
-use super::entry::{Digests, read_range};
+use super::entry::Digests;
+use super::files::read_range;
 use super::index::Indexed;
 use super::inner::Inner;
 

@@ -19,6 +19,7 @@ mod config;
 pub mod containerd;
 mod entry;
 mod error;
+mod files;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod index;
@@ -57,26 +58,35 @@ use tokio::task::spawn_blocking;
 
 pub use self::about::About;
 pub use self::backlog::StoredTasks;
+use self::catalog::Catalog;
 pub use self::config::{StoreConfig, disk_bytes};
+use self::entry::Entry;
 pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
+use self::inner::Inner;
+use self::lock::FolderLock;
 pub use self::progress::{Progress, WriteFailure};
 pub use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
-pub use self::space_watch::{Returns, SpaceWatches};
-pub use self::space_watch::{SpaceWatch, WORTH_BYTES};
-pub use self::view::{Opened, StoreEvent, StoreStats, StoredTask, TaskSummary};
-
-use self::catalog::Catalog;
-use self::entry::Entry;
-use self::inner::Inner;
-use self::lock::FolderLock;
+pub use self::space_watch::{Returns, SpaceWatch, SpaceWatches, WORTH_BYTES};
+pub use self::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
 
 /// A cheaply cloneable handle to the store.
 ///
 /// Dropping the last handle writes and commits all pending data, then unlocks the folder.
 #[derive(Debug, Clone)]
 pub struct Store(Arc<Threads>);
+
+/// The result of [`Store::open`].
+#[derive(Debug)]
+pub struct Opened {
+    /// The store.
+    pub store: Store,
+    /// The tasks found on disk.
+    pub tasks: Vec<StoredTask>,
+    /// Evictions and write failures, at most two events per stored task.
+    pub events: mpsc::UnboundedReceiver<StoreEvent>,
+}
 
 struct Threads {
     inner: Arc<Inner>,

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::{BlockIndex, Layout, TaskId, VersionId};
 
-use super::entry::{BlockLocation, read_range};
+use super::entry::BlockLocation;
+use super::files::read_range;
 use super::{ReadError, Store};
 
 /// What a span has of one block.

@@ -1,20 +1,8 @@
 //! The listings, events and statistics that the store reports.
 
 use dfnode_tracker::{BlockSet, Meta, SignedBatch, TaskId};
-use tokio::sync::mpsc;
 
-use super::{About, Store, WriteFailure};
-
-/// The result of [`Store::open`].
-#[derive(Debug)]
-pub struct Opened {
-    /// The store.
-    pub store: Store,
-    /// The tasks found on disk.
-    pub tasks: Vec<StoredTask>,
-    /// Evictions and write failures, at most two events per stored task.
-    pub events: mpsc::UnboundedReceiver<StoreEvent>,
-}
+use super::{About, WriteFailure};
 
 /// A task as it was found on disk.
 #[derive(Debug, Clone)]

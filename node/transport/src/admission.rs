@@ -17,8 +17,9 @@ use dfnode_gossip::PeerId;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
 
 use super::close::Close;
+use super::cluster_key::ClusterKeys;
+use super::endpoint::CONTROL_PRIORITY;
 use super::tls;
-use crate::cluster_key::ClusterKeys;
 
 /// The time limit for the whole exchange, from the end of the TLS handshake.
 pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -147,7 +148,7 @@ async fn finish(
 /// Gives the control stream priority over blocks.
 fn prefer_control(send: &SendStream) {
     // This fails only on a closed stream, which the next write reports.
-    let _ = send.set_priority(super::CONTROL_PRIORITY);
+    let _ = send.set_priority(CONTROL_PRIORITY);
 }
 
 fn exporter(connection: &Connection) -> Result<[u8; 32], AdmissionError> {

@@ -21,6 +21,8 @@ use super::handshakes::MAX_PENDING;
 use super::tls::TlsConfigs;
 use crate::identity::Identity;
 
+/// Messages and push/pulls go before blocks, whose streams have priority 0 and below.
+pub(crate) const CONTROL_PRIORITY: i32 = 1;
 /// Blocks that one peer may be sending us at a time.
 pub(crate) const MAX_BLOCK_STREAMS: u32 = 64;
 /// The control stream, and push/pulls beside it.

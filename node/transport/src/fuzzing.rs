@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
+use dfnode_testkit::input::Input;
 use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES, TaskId, VersionId};
 
 use super::admission::{ANSWER_BYTES, HELLO_BYTES, Me, check_answer, check_hello, hello};
+use super::block_body::Body;
 use super::block_header::{BlockHeader, HEADER_BYTES};
+use super::cluster_key::{ClusterKeys, Token};
 use super::compression::{Base, DeltaRequest, delta};
 use super::demux::{QUIC_FIXED_BIT, sort_segments};
 pub use super::lane::fuzzing::lane;
-use super::receiving::Body;
 use super::replay::{ALIVE, Seen, Sender, WINDOW};
 use super::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES, Seal};
-use crate::cluster_key::{ClusterKeys, Token};
-use dfnode_testkit::input::Input;
 
 fn token(byte: u8) -> Token {
     let text = format!("dfnode-cluster-key-1:{}", hex::encode([byte; 32]));

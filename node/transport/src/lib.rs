@@ -9,6 +9,7 @@ mod accept;
 mod addresses;
 mod admission;
 mod arrival;
+mod block_body;
 mod block_header;
 mod block_stream;
 mod certificate;
@@ -85,9 +86,6 @@ use crate::identity::Identity;
 
 /// The port that nodes use unless told otherwise.
 pub const DEFAULT_PORT: u16 = 65_000;
-
-/// Messages and push/pulls go before blocks, whose streams have priority 0 and below.
-const CONTROL_PRIORITY: i32 = 1;
 
 /// The configuration of a [`Transport`].
 #[derive(Clone, Debug)]
@@ -288,6 +286,11 @@ impl Transport {
     /// This node's id.
     pub fn me(&self) -> PeerId {
         self.0.me
+    }
+
+    #[doc(hidden)]
+    pub fn twins(&self) -> &Twins {
+        &self.0.twins
     }
 
     /// Where the socket is bound.

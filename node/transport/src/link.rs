@@ -1,5 +1,7 @@
 //! A link: one admitted connection to a peer, with everything that runs over it.
 
+mod run;
+
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,20 +11,18 @@ use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::{Admitted, StartId};
-use super::arrival::{Arrival, Arrivals};
+use super::block_body::Announced;
 use super::block_header::BlockHeader;
 use super::block_stream::{self, Outbox, SendBlockError};
 use super::close::Close;
-use super::control::{self, KEEPALIVE_MESSAGE, Queue, SendMessageError};
+use super::control::{KEEPALIVE_MESSAGE, Queue, SendMessageError};
 use super::demux::canonical;
-use super::lane::{self, Lane, Lanes, Opener};
-use super::links::Links;
-use super::receiving::{Announced, Receiving};
+use super::lane::{Lane, Lanes};
+use super::receiving::Receiving;
 use super::sync_stream::{self, SyncAnswer, SyncError};
 
 /// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
@@ -247,63 +247,5 @@ impl Link {
     /// Resolves once `LinkDown` has been reported.
     pub(crate) async fn ended(&self) {
         self.0.ended.cancelled().await;
-    }
-
-    /// Reports `LinkUp`, serves the link, and reports `LinkDown`. `before` is the link that this one replaces. `first`
-    /// is sent before all messages.
-    pub(crate) async fn run(
-        self,
-        streams: Streams,
-        before: Option<Self>,
-        first: Option<Bytes>,
-        opener: Opener,
-        links: Arc<Links>,
-        arrivals: Arrivals,
-    ) {
-        if let Some(before) = before {
-            before.close(Close::Replaced);
-            before.ended().await;
-        }
-        if arrivals.send(Arrival::LinkUp(self.clone())).await.is_ok() {
-            self.serve(streams, first, opener, &arrivals).await;
-        }
-        self.close(Close::Shutdown);
-        self.0.lanes.close();
-        // Report before unregistering, so that a replacement still finds this link and delays its own `LinkUp`. Sending
-        // fails only during shutdown.
-        let _ = arrivals.send(Arrival::LinkDown { peer: self.0.peer }).await;
-        links.leave(&self);
-        self.0.ended.cancel();
-    }
-
-    /// Runs the link's tasks until one ends, then ends the others.
-    async fn serve(
-        &self,
-        streams: Streams,
-        first: Option<Bytes>,
-        opener: Opener,
-        arrivals: &Arrivals,
-    ) {
-        let mut parts = JoinSet::new();
-        let Streams {
-            messages,
-            lanes,
-            send,
-            recv,
-        } = streams;
-        parts.spawn(control::write(self.clone(), messages, send, first));
-        parts.spawn(control::read(self.clone(), recv, arrivals.clone()));
-        parts.spawn(block_stream::accept(self.clone(), arrivals.clone()));
-        parts.spawn(lane::accept(self.clone(), lanes, arrivals.clone()));
-        parts.spawn(lane::open(self.clone(), opener));
-        parts.spawn(sync_stream::accept(self.clone(), arrivals.clone()));
-        while let Some(ended) = parts.join_next().await {
-            // The link must not outlive a task that panicked.
-            let ended = ended.unwrap_or(Err(Close::Unwanted));
-            if ended == Err(Close::Violation) {
-                tracing::warn!(addr = %self.remote(), "a host broke the protocol");
-            }
-            self.close(ended.err().unwrap_or(Close::Unwanted));
-        }
     }
 }

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::arrival::{Arrival, Arrivals};
 use super::close::Close;
+use super::endpoint::CONTROL_PRIORITY;
 use super::frame::{self, FrameError};
 use super::link::Link;
 
@@ -95,7 +96,7 @@ pub(crate) async fn open(connection: &Connection, first: Vec<u8>) -> Result<Sync
     step(async {
         let (mut send, mut recv) = connection.open_bi().await.map_err(|_| SyncError::Ended)?;
         // This fails only on a closed stream, which the next write reports.
-        let _ = send.set_priority(super::CONTROL_PRIORITY);
+        let _ = send.set_priority(CONTROL_PRIORITY);
         write(&mut send, first).await?;
         let answer = frame::read(&mut recv, MAX_SYNC_BYTES).await?;
         Ok(SyncAnswer { answer, send })
@@ -123,7 +124,7 @@ pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> 
 
 async fn receive(link: Link, send: SendStream, mut recv: RecvStream, arrivals: Arrivals) {
     // This fails only on a closed stream, which the next write reports.
-    let _ = send.set_priority(super::CONTROL_PRIORITY);
+    let _ = send.set_priority(CONTROL_PRIORITY);
     let first = step(async { Ok(frame::read(&mut recv, MAX_SYNC_BYTES).await?) }).await;
     match first {
         Ok(open) => {

@@ -11,7 +11,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Close, Link, Transport, tls};
+use super::{Close, Link, tls};
 
 /// The signs of a twin that the transport has seen.
 #[derive(Debug)]
@@ -51,12 +51,5 @@ impl Twins {
         if reason.and_then(|reason| Close::of(&reason)) == Some(Close::Replaced) {
             self.doubt.send_replace(Some(link.peer()));
         }
-    }
-}
-
-impl Transport {
-    #[doc(hidden)]
-    pub fn twins(&self) -> &Twins {
-        &self.0.twins
     }
 }

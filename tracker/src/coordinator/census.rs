@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_gossip::PeerId;
 
-use super::lease_assignment::SourceLimits;
+use super::leases::SourceLimits;
 use super::registrants::Registrant;
 use super::table::Table;
 use crate::blocks::BlockSet;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::{PROBE_HEAD_START, SourceLimits};
-use super::leases::{Leases, OpenLease};
+use super::lease_assignment::PROBE_HEAD_START;
+use super::leases::{Leases, OpenLease, SourceLimits};
 use super::registrants::Registrant;
 use super::table::Table;
 use crate::blocks::BlockSet;

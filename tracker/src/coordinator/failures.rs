@@ -4,79 +4,17 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::SourceLimits;
-use super::leases::{LEASE_TIMEOUT, OpenLease};
+use super::failure_streak::FailureStreak;
+use super::leases::{LEASE_TIMEOUT, OpenLease, SourceLimits};
 use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;
 use crate::meta::SourceFailure;
 use crate::pauses::CHECK_TIME;
-use crate::source_retries::{
-    INITIAL_BACKOFF, MAX_DOUBLINGS, MAX_FAILURES, MAX_RETRY_AFTER, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
-};
+use crate::source_retries::{MAX_FAILURES, MAX_RETRY_AFTER, MIN_RETRY_TIME};
 
-/// A task fails after this many consecutive failures without a complete block. This allows for a 4 MiB block delivered
-/// in 4 KiB responses.
-const MAX_FAILURES_PER_BLOCK: u32 = 1000;
-/// Failures older than this are forgotten.
-const FAILURES_TTL: Duration = Duration::from_mins(2);
 /// A table gives up after this many version changes in which the wanted blocks were never all read.
 const MAX_VERSIONS: u32 = 4;
-
-/// Consecutive failures since the last complete block.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct FailureStreak {
-    /// Failures since the last byte.
-    count: u32,
-    /// Failures since the last complete block.
-    since_block: u32,
-    /// When the last byte arrived, or else when the first failed read started.
-    since: Option<Now>,
-    last: Option<Now>,
-    /// The byte count of the last read that received any.
-    last_bytes: u64,
-    /// Failures that were permanent for their reader.
-    finals: u32,
-}
-
-impl FailureStreak {
-    /// Records the failure of a read that last received data at `last_data_at`.
-    fn add(&mut self, now: Now, last_data_at: Now) {
-        let is_old = |last| last_data_at.saturating_since(last) >= FAILURES_TTL;
-        if self.last.is_some_and(is_old) {
-            *self = Self::default();
-        }
-        self.count += 1;
-        self.since_block += 1;
-        self.since.get_or_insert(last_data_at);
-        self.last = Some(now);
-    }
-
-    /// Records that a read has received `bytes` so far, even if less than a block.
-    ///
-    /// If a source always breaks off at one offset, each further host receives the same bytes again. They do not extend
-    /// the retry time.
-    pub(super) const fn note_bytes(&mut self, bytes: u64) {
-        self.count = 0;
-        if bytes != self.last_bytes {
-            self.since = None;
-        }
-        self.last_bytes = bytes;
-    }
-
-    fn backoff(&self) -> Duration {
-        INITIAL_BACKOFF * (1 << self.count.min(MAX_DOUBLINGS))
-    }
-
-    /// Whether the retry limits have been reached.
-    fn is_over(&self, now: Now, timeout: Duration) -> bool {
-        let lasts = self.since.map(|since| now.saturating_since(since));
-        let lasts = lasts.unwrap_or_default();
-        self.count >= MAX_FAILURES && lasts >= timeout
-            || self.since_block >= MAX_FAILURES_PER_BLOCK
-            || lasts >= NO_BYTE_TIMEOUT
-    }
-}
 
 impl Table {
     pub(super) fn lease_failed(
@@ -305,26 +243,5 @@ impl Table {
             self.send_outcome(cx, holder, 0, Outcome::Report);
         }
         silent
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_new_bytes_extend_the_retry_time() {
-        let at = |second: u64| Now::from_micros(second * 1_000_000);
-        for (bytes, is_over) in [(100, true), (200, false)] {
-            let mut streak = FailureStreak::default();
-            streak.note_bytes(100);
-            streak.add(at(0), at(0));
-            streak.note_bytes(bytes);
-            for second in 14..19 {
-                assert!(!streak.is_over(at(second), MIN_RETRY_TIME));
-                streak.add(at(second), at(second));
-            }
-            assert_eq!(streak.is_over(at(19), MIN_RETRY_TIME), is_over);
-        }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::SourceLimits;
+use super::leases::SourceLimits;
 use super::table::{Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::failures::FailureStreak;
-use super::leases::{OpenLease, lease_start};
+use super::failure_streak::FailureStreak;
+use super::leases::{OpenLease, SourceLimits, lease_start};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::blocks::BlockSet;
@@ -23,13 +23,6 @@ pub(super) const PROBE_HEAD_START: Duration = Duration::from_secs(1);
 /// Backoff after a search found no eligible reader, when only parts of the file are wanted. New registrations are still
 /// served immediately.
 const SEARCH_BACKOFF: Duration = Duration::from_millis(100);
-
-/// Limits on the load that a task puts on its source.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct SourceLimits {
-    /// Maximum number of concurrent readers per task.
-    pub(crate) readers: usize,
-}
 
 impl Table {
     /// The lease that `to` should have next, if any.

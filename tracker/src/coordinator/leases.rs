@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::failures::FailureStreak;
+use super::failure_streak::FailureStreak;
 use super::registrants::Registrant;
 use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
@@ -39,6 +39,13 @@ const FAILURE_TTL: Duration = Duration::from_secs(2);
     clippy::struct_excessive_bools,
     reason = "the flags are independent, not states of one machine"
 )]
+/// Limits on the load that a task puts on its source.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SourceLimits {
+    /// Maximum number of concurrent readers per task.
+    pub(crate) readers: usize,
+}
+
 pub(super) struct OpenLease {
     pub(super) holder: PeerId,
     pub(super) lease: Lease,

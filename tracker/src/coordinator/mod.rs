@@ -8,6 +8,7 @@ mod capacity;
 mod census;
 mod copies;
 mod extents;
+mod failure_streak;
 mod failures;
 mod holder_search;
 mod lease_assignment;
@@ -27,7 +28,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 pub(crate) use self::capacity::MAX_TABLE_BYTES;
-pub(crate) use self::lease_assignment::SourceLimits;
+pub(crate) use self::leases::SourceLimits;
 use self::succession::is_better;
 use self::table::{Role, Table};
 use self::tables::Tables;

@@ -4,8 +4,7 @@
 
 use dfnode_gossip::PeerId;
 
-use super::lease_assignment::SourceLimits;
-use super::leases::{Leases, OpenLease};
+use super::leases::{Leases, OpenLease, SourceLimits};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::context::Context;

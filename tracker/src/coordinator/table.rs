@@ -6,8 +6,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::holder_search::HolderSearch;
-use super::lease_assignment::SourceLimits;
-use super::leases::Leases;
+use super::leases::{Leases, SourceLimits};
 use super::registrants::{Registrants, sample_of};
 use super::validations::Validations;
 use super::zones::Zones;

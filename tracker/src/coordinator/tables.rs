@@ -9,7 +9,7 @@ use dfnode_gossip::Now;
 
 use super::table::Table;
 use crate::ids::TaskId;
-use crate::task::free_unused;
+use crate::packed::free_unused;
 
 #[derive(Debug)]
 struct Entry {

@@ -9,8 +9,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::census::REPORT_TIMEOUT;
-use super::lease_assignment::SourceLimits;
-use super::leases::{Leases, OpenLease};
+use super::leases::{Leases, OpenLease, SourceLimits};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::confirmation::{Anchor, Confirmation};

@@ -13,8 +13,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::neighbour::{HandshakeState, Neighbour};
-use super::priorities::BACKGROUND_PATIENCE;
-use super::{QUIET, Session};
+use super::{BACKGROUND_PATIENCE, QUIET, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::BlockIndex;

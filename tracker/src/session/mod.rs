@@ -28,7 +28,6 @@ use self::concurrency::Concurrency;
 use self::counts::{Counts, Tally};
 use self::cross_zone::ZoneGateway;
 use self::neighbour::{HandshakeState, Neighbour};
-use self::picking::front_due;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
@@ -36,9 +35,9 @@ use crate::ledger::Ledger;
 use crate::message::SignedBatch;
 use crate::meta::Meta;
 use crate::output::{Output, TaskEvent};
+use crate::packed::free_unused;
 use crate::rate_limit::RateLimit;
 use crate::scope::{Part, Scope};
-use crate::task::free_unused;
 
 /// Maximum number of neighbours, inbound and outbound combined.
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
@@ -52,6 +51,14 @@ const QUIET: Duration = Duration::from_secs(1);
 /// How long a neighbour may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// A background download may go this long without a block before it counts as stalled.
+const BACKGROUND_PATIENCE: Duration = Duration::from_secs(10);
+/// After this long, the first missing block takes priority over rarer ones, because streaming callers wait for it. With
+/// few holders every block is rare, so blocks would otherwise arrive in random order.
+///
+/// Each node adds up to 100% jitter derived from its id. Otherwise nodes that started together would all request the
+/// same block from its only holder.
+pub(crate) const FRONT_TIMEOUT_MS: u64 = 2000;
 /// A node straggles only if a downloading neighbour has this many more blocks.
 const STRAGGLING_BLOCKS: u32 = 10;
 
@@ -434,6 +441,13 @@ impl Session {
             }
         }
     }
+}
+
+/// The deadline for a block that has just become the first missing one.
+fn front_due(cx: &Context<'_>) -> Now {
+    let [low, high, ..] = *cx.view.me().as_bytes();
+    let share = (FRONT_TIMEOUT_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
+    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share)
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::Session;
 use super::concurrency::MANY_PARTNERS;
 use super::counts::RARE;
+use super::{Session, front_due};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::BlockIndex;
@@ -17,25 +17,11 @@ const HEDGE_FACTOR: u32 = 4;
 /// Minimum delay before such a hedged request.
 const MIN_HEDGE: Duration = Duration::from_millis(300);
 
-/// After this long, the first missing block takes priority over rarer ones, because streaming callers wait for it. With
-/// few holders every block is rare, so blocks would otherwise arrive in random order.
-///
-/// Each node adds up to 100% jitter derived from its id. Otherwise nodes that started together would all request the
-/// same block from its only holder.
-const FRONT_TIMEOUT_MS: u64 = 2000;
-
 /// Two nodes have a backlog if each holds more than this many blocks that the other lacks.
 const BACKLOG_BLOCKS: usize = 64;
 
 /// The limit on urgent blocks. The oldest gives way.
 const MAX_URGENT_BLOCKS: usize = 24;
-
-/// The deadline for a block that has just become the first missing one.
-pub(super) fn front_due(cx: &Context<'_>) -> Now {
-    let [low, high, ..] = *cx.view.me().as_bytes();
-    let share = (FRONT_TIMEOUT_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
-    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share)
-}
 
 impl Session {
     /// Has `block` requested before all others.

@@ -1,16 +1,11 @@
 //! The [priority](crate::priority) of a session's download, and of its neighbours'.
 
-use std::time::Duration;
-
 use dfnode_gossip::Now;
 
-use super::Session;
 use super::concurrency::Baseline;
+use super::{BACKGROUND_PATIENCE, Session};
 use crate::context::Context;
 use crate::priority::{Class, NOBODY_WAITS};
-
-/// A background download may go this long without a block before it counts as stalled.
-pub(super) const BACKGROUND_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Session {
     pub(crate) const fn class(&self) -> Class {

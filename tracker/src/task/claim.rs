@@ -4,21 +4,12 @@
 
 use std::time::Duration;
 
+use super::state::Claim;
 use super::{DownloadRequest, Task};
 use crate::context::Context;
 use crate::message::{Extent, Lease};
 use crate::output::Output;
 use crate::reads::{Purpose, Read};
-
-/// The state of a claim.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claim {
-    /// The coordinator has not answered.
-    Asked,
-    /// This node holds the probe with this id. The read starts when the claim ends.
-    Granted(u64),
-    Refused,
-}
 
 impl Task {
     /// Registers a new task on behalf of a caller that is yet to come.

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use dfnode_gossip::Now;
-
 use super::Task;
 use super::versions::MAX_RESTARTS;
 use crate::blocks::BlockSet;
@@ -35,23 +33,6 @@ const CUT_OFF_JITTER_MS: u64 = 3000;
 /// Maximum number of pieces per unleased read. The size doubles with each consecutive read, to approach the speed of a
 /// direct download.
 const MAX_UNLEASED_PIECES: u32 = 64;
-
-/// The state of loss detection and unleased reads.
-#[derive(Debug, Default)]
-pub(super) struct Losses {
-    looked: Option<Now>,
-    holes: BlockSet,
-    /// Whether the coordinator is to be told that blocks are missing.
-    pub(super) should_report: bool,
-    /// When to start reading without a lease. Set while no reachable peer has a missing block.
-    cut_off: Option<Now>,
-    /// A later such time, which holds whether or not the listed peers are reachable.
-    unoffered: Option<Now>,
-    /// When the source may be asked again without a lease.
-    not_before: Option<Now>,
-    /// The number of pieces in the last unleased read.
-    alone: u32,
-}
 
 impl Task {
     /// Asks the coordinator to replace lost neighbours, and reports blocks that seem lost.

@@ -12,6 +12,7 @@ mod reads;
 mod reports;
 mod small_file;
 mod spreading;
+mod state;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,16 +21,16 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use self::arbitration::Dispute;
-pub(crate) use self::claim::Claim;
 use self::confirmations::Inquiry;
-use self::losses::Losses;
-use self::small_file::FileRequest;
 use self::spreading::Spreading;
+pub(crate) use self::state::Claim;
+use self::state::{FileRequest, Losses};
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::inventory::TOLD_COORDINATORS;
 use crate::message::{LeaseEnd, Message};
 use crate::output::{BlameReason, Output, TaskEvent, TaskFailure, Verdict};
+use crate::packed::free_unused;
 use crate::reads::{Purpose, Read, Unsigned};
 use crate::registration::{Registration, Step};
 use crate::scope::Part;
@@ -474,12 +475,5 @@ impl Task {
         self.look_for_losses(cx);
         let alone = self.registers() && self.ask_if_due(cx, interested) == Some(Step::ActAlone);
         (unsigned, alone)
-    }
-}
-
-/// Frees the memory of `map` if it is empty.
-pub(crate) fn free_unused<K, V>(map: &mut BTreeMap<K, V>) {
-    if map.is_empty() {
-        *map = BTreeMap::new();
     }
 }

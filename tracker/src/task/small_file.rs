@@ -1,9 +1,10 @@
 //! Asks one holder for all of a [small file](crate::small_files), and verifies what it sends.
 
 use bytes::Bytes;
-use dfnode_gossip::{Now, PeerId};
+use dfnode_gossip::PeerId;
 
 use super::Task;
+use super::state::FileRequest;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::layout::Layout;
@@ -12,16 +13,6 @@ use crate::output::{BlameReason, Verdict};
 use crate::session::IDLE_TIMEOUT;
 use crate::small_files::{FileMessage, MAX_FILE_WAIT};
 use crate::wire;
-
-/// A pending request for the whole file.
-#[derive(Debug)]
-pub(super) struct FileRequest {
-    holder: PeerId,
-    sent: Now,
-    pub(super) due: Now,
-    /// The neighbours for a session, if the request fails.
-    peers: Vec<PeerRef>,
-}
 
 impl Task {
     /// Gets blocks from the peers that the coordinator has named, in a session unless the file is small.

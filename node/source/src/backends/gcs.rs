@@ -7,9 +7,10 @@ use serde::Deserialize;
 use url::Url;
 
 use super::object::Object;
-use crate::backend::{Asked, Backend};
-use crate::failure::final_;
-use crate::listing::{Asker, Page, bounded};
+use crate::backend::Backend;
+use crate::failure::{Asked, final_};
+use crate::listing::{Page, bounded};
+use crate::requester::Asker;
 use crate::url_parts::with_query;
 
 pub(super) struct Gcs;

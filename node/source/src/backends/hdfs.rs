@@ -9,10 +9,11 @@ use hyper::header::HeaderMap;
 use serde::Deserialize;
 use url::Url;
 
-use crate::backend::{Asked, Backend};
-use crate::failure::final_;
-use crate::listing::{Asker, Entry, Page, bounded};
+use crate::backend::Backend;
+use crate::failure::{Asked, final_};
+use crate::listing::{Entry, Page, bounded};
 use crate::ranged::{Description, Ranged};
+use crate::requester::Asker;
 use crate::url_parts::{self, Parts, below, encode_path, with_query};
 
 /// A scheme: `swebhdfs` is for https, and the others are for http.

@@ -55,11 +55,6 @@ pub fn check_scheme(url: &Url) -> Result<(), UnknownScheme> {
     find(url).map(drop)
 }
 
-/// Whether `url` is that of a web server. Only those may have different content for different callers.
-pub fn is_web(url: &Url) -> bool {
-    matches!(url.scheme(), "http" | "https")
-}
-
 /// Returns the one spelling of `url` that names its task.
 ///
 /// # Errors

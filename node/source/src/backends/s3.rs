@@ -7,10 +7,11 @@ use url::{Host, Url};
 
 use super::object::{Object, is_region};
 use crate::auth::Auth;
-use crate::backend::{Asked, Backend};
-use crate::failure::final_;
+use crate::backend::Backend;
+use crate::failure::{Asked, final_};
 use crate::head::text;
-use crate::listing::{Asker, Page, bounded, read_text};
+use crate::listing::{Page, bounded};
+use crate::requester::{Asker, read_text};
 use crate::response::Response;
 use crate::sign::{self, Key, Signer};
 use crate::url_parts::{decode, with_query};

@@ -5,9 +5,10 @@ use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use hyper::header::HeaderMap;
 
 use super::range_header;
+use crate::events::{Redirects, SourceEvent};
 use crate::held::Held;
-use crate::listing::Asker;
-use crate::{ReadRequest, Redirects, Source, SourceEvent, endpoint_of};
+use crate::requester::Asker;
+use crate::{ReadRequest, Source, endpoint_of};
 
 impl Source {
     /// Asks for the first byte of a resource. Returns its version, if the response names one that holds for all callers.

@@ -10,11 +10,11 @@ use hyper::header::HeaderMap;
 
 use super::{ParsedResponse, Read, range_header};
 use crate::body::ReadError;
+use crate::events::{Confirmed, SourceEvent};
 use crate::failure::transient;
 use crate::held::Held;
 use crate::hints::Strategy;
 use crate::version_match::is_proven_same;
-use crate::{Confirmed, SourceEvent};
 
 impl Read<'_> {
     /// Checks whether a version is still current, requesting one byte if the source supports ranges.

@@ -7,10 +7,12 @@ use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LINK, LOCATION};
 use serde::Deserialize;
 use url::Url;
 
-use super::{DigestKind, File, FileHasher, MAX_GIT_BYTES, Place, SHA1_DIGITS, entry, is_hash};
+use super::file::{File, entry, is_hash};
+use super::{DigestKind, FileHasher, MAX_GIT_BYTES, Place, SHA1_DIGITS};
 use crate::failure::final_;
 use crate::head::{number, text};
-use crate::listing::{Asker, Page, bounded};
+use crate::listing::{Page, bounded};
+use crate::requester::Asker;
 use crate::response::Response;
 use crate::url_parts::{encode, encode_path, with_query};
 

@@ -9,9 +9,10 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::debug;
 
+use super::file::File;
 use super::repositories::{file_key, key_of};
-use super::{File, Place, hugging_face};
-use crate::listing::Asker;
+use super::{Place, hugging_face};
+use crate::requester::Asker;
 
 /// The limit on remembered folders. The oldest is listed again when it is needed.
 const MAX_FOLDERS: usize = 16;

@@ -5,6 +5,8 @@
 //! another repository need a content proof.
 
 mod expected;
+mod file;
+mod hub;
 mod hugging_face;
 mod lookups;
 mod modelscope;
@@ -17,81 +19,22 @@ use dfnode_tracker::{Digest, SourceFailure, VersionId};
 use hyper::Method;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
-use serde::{Deserialize, Serialize};
 use url::Url;
 
-use self::expected::SHA1_DIGITS;
 pub use self::expected::{DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch};
+pub use self::file::{File, is_hash};
+pub use self::hub::Hub;
 pub(crate) use self::lookups::Lookups;
 pub use self::place::Place;
 pub(crate) use self::repositories::Repositories;
 pub use self::repositories::may_be_on_display;
 use crate::auth::Auth;
-use crate::backend::{Asked, Backend};
-use crate::failure::final_;
-use crate::listing::{Asker, Entry, Page, version_of_tag};
+use crate::backend::Backend;
+use crate::failure::{Asked, final_};
+use crate::listing::{Page, version_of_tag};
+use crate::requester::Asker;
 use crate::sign::{self, Signer};
 use crate::{ContentName, ReadRequest, Source};
-
-/// A kind of hub.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hub {
-    /// huggingface.co, and servers that imitate it.
-    HuggingFace,
-    /// modelscope.cn, and servers that imitate it.
-    ModelScope,
-}
-
-/// What a hub says of a file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct File {
-    /// The commit or other revision under which to read it.
-    pub revision: String,
-    /// The digest or entity tag, in 40 or 64 hex digits.
-    pub digest: Option<String>,
-    /// The length, if the hub has named it.
-    pub length: Option<u64>,
-    /// What the digest is, unless its length tells: the notes of older releases do not say.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    kind: Option<DigestKind>,
-    /// Whether the hub is the endpoint of a node.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_from_node: bool,
-}
-
-impl File {
-    fn new(revision: &str, digest: Option<&str>, length: Option<u64>) -> Self {
-        Self {
-            revision: revision.to_owned(),
-            // A gated repository lists asterisks.
-            digest: digest.filter(|digest| is_hash(digest)).map(str::to_owned),
-            length,
-            kind: None,
-            is_from_node: false,
-        }
-    }
-
-    /// What the digest is.
-    pub fn kind(&self) -> DigestKind {
-        match (self.kind, &self.digest) {
-            (Some(kind), _) => kind,
-            (None, Some(digest)) if digest.len() != SHA1_DIGITS => DigestKind::Sha256,
-            (None, _) => DigestKind::Tag,
-        }
-    }
-
-    fn expected(&self) -> Option<Expected> {
-        let kind = self.kind();
-        // Some servers name the length 0 for every file.
-        let length = self
-            .length
-            .filter(|length| *length > 0 || kind == DigestKind::Git)?;
-        let may_be_digest = kind != DigestKind::Tag || length <= MAX_GIT_BYTES;
-        let digest = self.digest.clone().filter(|_| may_be_digest);
-        let digest = digest.map(|digest| (kind, digest));
-        Some(Expected { length, digest })
-    }
-}
 
 /// What a caller needs to know of a file.
 #[derive(Debug, Clone, Copy)]
@@ -115,54 +58,6 @@ pub struct Pinned {
     pub digest: Option<Digest>,
     /// What else the content is compared with.
     pub expected: Option<Expected>,
-}
-
-impl Hub {
-    fn of(url: &Url) -> Option<Self> {
-        let all = [Self::HuggingFace, Self::ModelScope];
-        all.into_iter().find(|hub| hub.name() == url.scheme())
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::HuggingFace => "hf",
-            Self::ModelScope => "modelscope",
-        }
-    }
-
-    const fn default_endpoint(self) -> &'static str {
-        match self {
-            Self::HuggingFace => "huggingface.co",
-            Self::ModelScope => "modelscope.cn",
-        }
-    }
-
-    /// The branch that clients read unless they name another.
-    pub const fn default_revision(self) -> &'static str {
-        match self {
-            Self::HuggingFace => "main",
-            Self::ModelScope => "master",
-        }
-    }
-}
-
-/// Whether `text` is a commit or a digest.
-pub fn is_hash(text: &str) -> bool {
-    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    matches!(text.len(), 40 | 64) && text.bytes().all(is_digit)
-}
-
-/// The entry for `file`, if that is below `folder`.
-fn entry(folder: &Place, (place, file): (Place, File)) -> Option<Entry> {
-    let path = place
-        .path
-        .strip_prefix(&folder.path)
-        .filter(|path| !path.is_empty())?;
-    Some(Entry {
-        length: file.length,
-        tag: file.digest,
-        ..Entry::new(path, place.url().ok()?)
-    })
 }
 
 impl Backend for Hub {

@@ -6,10 +6,12 @@ use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use url::Url;
 
-use super::{File, Place, entry};
+use super::Place;
+use super::file::{File, entry};
 use crate::failure::final_;
 use crate::http::range_header;
-use crate::listing::{Asker, Page, bounded};
+use crate::listing::{Page, bounded};
+use crate::requester::Asker;
 use crate::url_parts::with_query;
 
 /// The hub silently cuts a model's listing at this length.

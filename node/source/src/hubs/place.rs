@@ -3,7 +3,7 @@
 use dfnode_tracker::SourceFailure;
 use url::Url;
 
-use super::Hub;
+use super::hub::Hub;
 use crate::failure::final_;
 use crate::url_parts::{self, decode, encode_path, is_name, with_query};
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
-use super::{File, Place, is_hash};
+use super::Place;
+use super::file::{File, is_hash};
 use crate::ReadRequest;
 
 /// How long a read of one file authorizes for the others. Any other authorization lasts as long.

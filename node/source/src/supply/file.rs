@@ -17,8 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::{Sharing, TRUSTED_THREADS, UNTRUSTED_THREADS, blocking};
-use crate::backend::Asked;
-use crate::failure::{final_, transient};
+use crate::failure::{Asked, final_, transient};
 use crate::ranged::{Description, Ranged};
 
 /// Describing a file is cheap, so chunks are short.

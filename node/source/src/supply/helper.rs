@@ -2,14 +2,13 @@
 //!
 //! The node sends a [`Question`] and waits for its [`Reply`], one at a time. The program's own protocol is in the manual.
 
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use bytes::Bytes;
 use dfnode_base::descriptor::Descriptor;
@@ -21,8 +20,7 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::backend::Asked;
-use crate::failure::{final_, transient};
+use crate::failure::{Asked, final_, transient};
 use crate::ranged::{Description, MAX_CHUNK_BYTES, Ranged};
 
 /// How long a helper may take for one question.

@@ -7,31 +7,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dfnode_base::buffers::Buffer;
 use dfnode_tracker::BlockIndex;
 
 use super::{Entry, Opening, Stage, Stamp, Written};
 use crate::error::ReadError;
-
-/// Reads a range. Returns `None` if the file ends before it or, with `exact`, within it. Blocking.
-pub(crate) fn read_range(
-    file: &File,
-    range: &Range<u64>,
-    exact: bool,
-) -> Result<Option<Bytes>, ReadError> {
-    let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-    let (mut buffer, mut filled) = (Buffer::new(length), 0);
-    while filled < length {
-        match rustix::io::pread(file, &mut buffer[filled..], range.start + filled as u64) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(rustix::io::Errno::INTR) => {}
-            Err(errno) => return Err(ReadError::Io(errno.into())),
-        }
-    }
-    let whole = filled == length || (!exact && filled > 0);
-    Ok(whole.then(|| buffer.freeze(filled)))
-}
+use crate::files::read_range;
 
 impl Entry {
     /// Reads a range of the file. Blocking.

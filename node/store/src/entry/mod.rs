@@ -26,26 +26,25 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, SignedBatch, TaskId, VersionId};
 use tokio::sync::watch;
 
-pub(super) use self::account::Unwritten;
-#[cfg(test)]
-pub(super) use self::begun::MAX_BEGUN;
-pub(super) use self::file::read_range;
-pub(super) use self::outside::Custody;
-pub(super) use self::packed::PackedEntry;
-pub(super) use self::snapshot::Snapshot;
-pub(super) use self::verification::{Digests, Stamp};
-
 use self::account::Account;
+pub(super) use self::account::Unwritten;
 use self::fresh::Fresh;
 pub use self::fresh::MAX_FRESH_TIME;
+pub(super) use self::outside::Custody;
 use self::outside::Outside;
+pub(super) use self::packed::PackedEntry;
+pub(super) use self::snapshot::Snapshot;
 use self::subtrees::Subtrees;
 use self::verification::Verification;
+pub(super) use self::verification::{Digests, Stamp};
 use crate::about::About;
 use crate::error::{PutError, ReserveError};
 use crate::index::Indexed;
 use crate::progress::WriteFailure;
 use crate::record::BegunBlock;
+
+#[cfg(test)]
+pub(super) use self::begun::MAX_BEGUN;
 
 /// Digests that a task's batches may hold, as a multiple of its blocks: signers may overlap.
 const MAX_DIGESTS_PER_BLOCK: u32 = 8;

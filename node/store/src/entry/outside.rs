@@ -10,7 +10,8 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet};
 use tracing::debug;
 
-use super::{Entry, Stage, State, Verification, read_range};
+use super::{Entry, Stage, State, Verification};
+use crate::files::read_range;
 use crate::outside::Fallback;
 use crate::progress::Progress;
 

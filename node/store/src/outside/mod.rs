@@ -2,11 +2,12 @@
 //!
 //! The file's owner may change it at any time. The store therefore compares each block with its digest whenever it reads
 //! one, and gives the descriptor to nobody. Readers by descriptor get the task's own file, and
-//! [`Progress`] lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
+//! [`crate::Progress`] lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
 //!
 //! The file is a caller's output. The store writes it while it is a nameless draft ([`Placement`]), and then only reads.
 //! Or it is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
 
+mod fallback;
 mod holes;
 mod identity;
 mod placement;
@@ -18,57 +19,19 @@ mod upkeep;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+pub use dfnode_base::descriptor::Descriptor;
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::sync::Notify;
 
+pub use self::fallback::Fallback;
 pub use self::holes::fill_holes;
 pub use self::placement::{Invitation, Placement};
 pub use self::reader::Reader;
 pub use self::reference::{HashedFile, OfferError, ShareName};
 use crate::entry::{Custody, Entry};
-use crate::{Progress, Store};
-pub use dfnode_base::descriptor::Descriptor;
 
 /// The limit on outputs. Each takes a descriptor.
 pub(crate) const MAX_OUTSIDE_FILES: usize = 128;
-
-/// Why an output is not written once, or not all of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Fallback {
-    /// The node is set to keep its own copy.
-    Disabled,
-    /// The cache has much of the file already.
-    Cached,
-    /// The caller has offered no draft.
-    NotOffered,
-    /// The draft is not on the cache's file system, or that is of an unsupported kind.
-    FileSystem,
-    /// The draft is not an empty, nameless and preallocated file, or cannot be written.
-    Unsuitable,
-    /// Another caller wants the file too.
-    SecondCaller,
-    /// The store holds as many outside files as it may.
-    TooMany,
-    /// The download restarted, or its caller left without naming the draft.
-    Unfinished,
-}
-
-impl Fallback {
-    /// The label in metrics.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::Disabled => "disabled",
-            Self::Cached => "cached",
-            Self::NotOffered => "not-offered",
-            Self::FileSystem => "file-system",
-            Self::Unsuitable => "unsuitable",
-            Self::SecondCaller => "second-caller",
-            Self::TooMany => "too-many",
-            Self::Unfinished => "unfinished",
-        }
-    }
-}
 
 /// The tasks that have an outside file.
 #[derive(Default)]
@@ -120,31 +83,9 @@ impl Registry {
         self.lock().entries.get(&task).cloned()
     }
 
-    /// Queues a dropped block for [`Store::next_lost`].
+    /// Queues a dropped block for [`crate::Store::next_lost`].
     pub(crate) fn report_lost(&self, entry: &Arc<Entry>, block: BlockIndex) {
         self.lost().push_back((Arc::clone(entry), block));
         self.has_lost.notify_one();
-    }
-}
-
-impl Store {
-    /// Like the current value of [`Self::progress`], but blocks in an outside file count as written.
-    #[doc(hidden)]
-    pub fn held(&self, task: TaskId) -> Option<Progress> {
-        self.inner().entry(task).map(|entry| entry.held())
-    }
-
-    /// Waits until a task with an outside file has lost a block, which must be fetched again. Cancel safe.
-    #[doc(hidden)]
-    pub async fn next_lost(&self) -> (TaskId, BlockIndex) {
-        let registry = &self.inner().outside;
-        loop {
-            let next = registry.lost().pop_front();
-            match next {
-                Some((entry, _)) if entry.progress.borrow().gone => {}
-                Some((entry, block)) => return (entry.task, block),
-                None => registry.has_lost.notified().await,
-            }
-        }
     }
 }

@@ -1,17 +1,16 @@
 //! Writes a task's blocks into a caller's draft instead of the cache.
 
-use std::fmt;
 use std::fs::File;
-use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{fmt, io, thread};
 
 use rustix::fs::{OFlags, fcntl_getfl, statfs};
 
-use super::{Descriptor, Fallback, record};
+use super::fallback::Fallback;
+use super::{Descriptor, record};
 use crate::entry::Entry;
 use crate::inner::Inner;
 

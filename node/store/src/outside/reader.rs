@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dfnode_tracker::{Meta, TaskId, VersionId};
+use dfnode_tracker::{BlockIndex, Meta, TaskId, VersionId};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::{Fallback, Invitation};
-use crate::Store;
+use super::Invitation;
+use super::fallback::Fallback;
 use crate::entry::Entry;
 use crate::writer::{Job, Part};
+use crate::{Progress, Store};
 
 /// Smaller outputs are copies of the cache file.
 const MIN_OUTPUT_BYTES: u64 = 64 * 1024 * 1024;
@@ -29,6 +30,26 @@ pub struct Reader {
 }
 
 impl Store {
+    /// Like the current value of [`Self::progress`], but blocks in an outside file count as written.
+    #[doc(hidden)]
+    pub fn held(&self, task: TaskId) -> Option<Progress> {
+        self.inner().entry(task).map(|entry| entry.held())
+    }
+
+    /// Waits until a task with an outside file has lost a block, which must be fetched again. Cancel safe.
+    #[doc(hidden)]
+    pub async fn next_lost(&self) -> (TaskId, BlockIndex) {
+        let registry = &self.inner().outside;
+        loop {
+            let next = registry.lost().pop_front();
+            match next {
+                Some((entry, _)) if entry.progress.borrow().gone => {}
+                Some((entry, block)) => return (entry.task, block),
+                None => registry.has_lost.notified().await,
+            }
+        }
+    }
+
     /// Counts a reader of `task`, which need not be in the store yet.
     #[doc(hidden)]
     pub fn reader(&self, task: TaskId) -> Reader {

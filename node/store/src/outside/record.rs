@@ -13,15 +13,16 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
+use dfnode_base::private_file::write_in_place;
 use rustix::fs::{Mode, OFlags, open};
 use tracing::{debug, info};
 
 use super::identity::{Identity, may_be_planted};
 use crate::entry::{Custody, Digests, Entry};
+use crate::files::unlink;
 use crate::index::Indexed;
-use crate::inner::{Inner, unlink};
-use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
-use dfnode_base::private_file::write_in_place;
+use crate::inner::Inner;
 
 /// How long a start waits for a path, which may lead through a file system that hangs.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);

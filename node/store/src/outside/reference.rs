@@ -18,8 +18,9 @@ use rustix::process::{Resource, getrlimit};
 use tokio::task::spawn_blocking;
 
 use super::record;
-use crate::entry::{Custody, Entry, read_range};
-use crate::inner::{Inner, unlink};
+use crate::entry::{Custody, Entry};
+use crate::files::{read_range, unlink};
+use crate::inner::Inner;
 use crate::whole_digest::{Algorithm, Hasher};
 use crate::{About, ReserveError, Store, StoredTask};
 

@@ -10,14 +10,12 @@
 
 use std::io;
 
-use super::Stream;
 use super::cipher::{Cipher, Kind, Secret, Suite};
-use super::receive::BlockReader;
+use super::protocol::{AnswerReader, BlockReader, BlockWriter, Parcel, Stream};
 use super::records::{RecordReader, RecordWriter};
-use super::send::{AnswerReader, BlockWriter, Parcel};
+use crate::block_body::{Announced, Body, BodyError, ChunkSource};
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::close::Close;
-use crate::receiving::{Announced, Body, BodyError, ChunkSource};
 
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-lane/3";
 

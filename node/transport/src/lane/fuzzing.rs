@@ -6,20 +6,20 @@
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
+use dfnode_testkit::input::Input;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 
-use super::NOT_TAKEN;
 use super::cipher::{Cipher, Kind, Secret, Suite};
 use super::framed::{Reader, decode_header, encode_header};
-use super::receive::{BlockReader as _, skip};
+use super::protocol::{BlockReader as _, NOT_TAKEN};
+use super::receive::skip;
 use super::records::{MAX_RECORD_BYTES, PREFIX_BYTES, RecordReader, RecordWriter, seal};
+use crate::block_body::{Announced, Body, ChunkSource as _};
 use crate::block_header::BlockHeader;
 use crate::compression::{compress, decompress};
-use crate::receiving::{Announced, Body, ChunkSource as _};
-use dfnode_testkit::input::Input;
 
 const SECRET: Secret = [7; 32];
 /// These bound the time of one run.

@@ -1,16 +1,17 @@
 //! The lanes that a peer opens for its blocks.
 
-use std::io;
-
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
-use super::{Lane, NOT_TAKEN, TAKEN, Wire, framed, v1};
+use super::connection::{Lane, Wire};
+use super::protocol::{BlockReader, NOT_TAKEN, TAKEN};
+use super::{framed, v1};
 use crate::arrival::Arrivals;
+use crate::block_body::BodyError;
 use crate::close::Close;
 use crate::link::Link;
-use crate::receiving::{Announced, BodyError, ChunkSource, STREAM_TIMEOUT, receive};
+use crate::receiving::{STREAM_TIMEOUT, receive};
 
 /// The limit on lanes from one peer: the newest, and one whose failure is not yet detected.
 const MAX_LANES: usize = 2;
@@ -41,21 +42,6 @@ pub(crate) async fn accept(
     };
     lanes.shutdown().await;
     ended
-}
-
-/// The receiving end of a lane protocol.
-pub(super) trait BlockReader: ChunkSource + Send {
-    /// Reads the next header, or returns `None` to end the lane. An unknown kind ends it too, because data of unknown
-    /// length cannot be skipped.
-    async fn header(&mut self) -> Result<Option<Announced>, Close>;
-
-    async fn answer(&mut self, answer: u8) -> io::Result<()>;
-
-    /// The payload bytes of the current block that are still to come.
-    fn remaining(&self) -> usize;
-
-    /// Drops the next bytes of the current block.
-    async fn skip_some(&mut self) -> Result<(), BodyError>;
 }
 
 /// Receives a lane's blocks. An error closes the link.

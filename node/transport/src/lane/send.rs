@@ -3,18 +3,17 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{NOT_TAKEN, Opener, Outgoing, TAKEN, Wire};
+use super::connection::{Opener, Wire};
+use super::protocol::{AnswerReader, BlockWriter, NOT_TAKEN, TAKEN};
+use super::queue::{Answer, Job, Jobs, Outgoing};
 use crate::admission::ADMISSION_TIMEOUT;
 use crate::block_stream::SendBlockError;
 use crate::close::Close;
 use crate::endpoint::MAX_BLOCK_STREAMS;
 use crate::link::Link;
-use crate::receiving::Announced;
 
 /// How long blocks wait for a lane before they use the link. Waiting pays off, because in a flash crowd the first
 /// blocks make up a twentieth of a 100 MB file.
@@ -23,78 +22,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_mins(1);
 /// The lane is closed if a cancelled block gets no response for this long.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The sending end of a lane protocol.
-pub(super) trait BlockWriter {
-    const CARRIES_COMPRESSED: bool;
-
-    /// Writes a block, or its beginning if it becomes unwanted.
-    async fn write_block(&mut self, parcel: &Parcel) -> io::Result<()>;
-}
-
-/// Reads the receiver's answers in a lane protocol.
-pub(super) trait AnswerReader {
-    async fn read_answer(&mut self) -> io::Result<u8>;
-}
-
-/// The queue of an open lane.
-#[derive(Clone, Debug)]
-pub(super) struct Jobs {
-    pub(super) queue: mpsc::Sender<Job>,
-    pub(super) carries_compressed: bool,
-}
-
-/// A block that is to be sent.
-#[derive(Debug)]
-pub(super) struct Job {
-    parcel: Parcel,
-    answer: Answer,
-}
-
-/// What a [`BlockWriter`] needs of a job.
-#[derive(Debug)]
-pub(super) struct Parcel {
-    pub(super) block: Announced,
-    pub(super) payload: Bytes,
-    pub(super) unwanted: CancellationToken,
-}
-
-/// Where the receiver's answer to a block goes.
-#[derive(Debug)]
-struct Answer {
-    outcome: oneshot::Sender<Result<(), SendBlockError>>,
-    /// Cancelled when either side no longer wants the block.
-    unwanted: CancellationToken,
-}
-
-impl Job {
-    /// Returns a job and a future for its outcome, which is `None` if the lane breaks first. Dropping the future
-    /// cancels the block.
-    pub(super) fn new(
-        block: Announced,
-        payload: Bytes,
-    ) -> (
-        Self,
-        impl Future<Output = Option<Result<(), SendBlockError>>>,
-    ) {
-        let (outcome, told) = oneshot::channel();
-        let unwanted = CancellationToken::new();
-        let taken_back: DropGuard = unwanted.clone().drop_guard();
-        let job = Self {
-            parcel: Parcel {
-                block,
-                payload,
-                unwanted: unwanted.clone(),
-            },
-            answer: Answer { outcome, unwanted },
-        };
-        let outcome = async move {
-            let _taken_back = taken_back;
-            told.await.ok()
-        };
-        (job, outcome)
-    }
-}
 
 /// Opens a lane on demand, and reopens it after failures, until the link ends.
 pub(crate) async fn open(link: Link, opener: Opener) -> Result<(), Close> {

@@ -11,12 +11,10 @@ use std::io;
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
-use super::Stream;
-use super::receive::BlockReader;
-use super::send::{AnswerReader, BlockWriter, Parcel};
+use super::protocol::{AnswerReader, BlockReader, BlockWriter, Parcel, Stream};
+use crate::block_body::{Announced, Body, BodyError, ChunkSource};
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::close::Close;
-use crate::receiving::{Announced, Body, BodyError, ChunkSource};
 
 /// A part and its marker byte fill exactly four TLS records.
 const PART_BYTES: usize = 64 * 1024 - 1;

@@ -5,6 +5,7 @@
 //! packets between the peer ports while the other side keeps sending.
 
 mod visit;
+mod visitors;
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,12 +23,12 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-pub use self::visit::MAX_TARGETS;
-pub use self::visit::Visit;
-pub(super) use self::visit::{Visitors, answer, is_visit};
+pub(super) use self::visit::answer;
+pub use self::visit::{MAX_TARGETS, Visit};
+pub(super) use self::visitors::{Visitors, is_visit};
+use super::identity::Identity;
 use super::tls::{self, TlsConfigs};
 use super::{Transport, admission, endpoint, socket};
-use crate::identity::Identity;
 
 /// How long a handshake may take. TCP sends its third SYN after three seconds at the latest.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(3500);

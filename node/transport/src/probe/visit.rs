@@ -5,27 +5,22 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::ambient::{self, Clock};
 use futures::future::join_all;
 use quinn::Connection;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::visitors::is_visit;
 use super::{PathProbe, Prober, Target};
 use crate::admission::{self, AdmissionError, Admitted, Me};
-use crate::tls::PROBE_PROTOCOL;
 use crate::{Close, Shared, Transport, exchange};
 
 /// The limit on nodes that a visitor can have probed.
 pub const MAX_TARGETS: usize = 8;
-/// The limit on visits that a node serves at once. It hangs up on further ones.
-const MAX_VISITS: usize = 8;
-/// The limit on remembered addresses of nodes with another key.
-const MAX_STRANGERS: usize = 16;
 /// The size limit of a request or response.
 const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 /// How long a visit may take: two rounds of probes.
@@ -66,36 +61,6 @@ impl Response {
         0_i64
             .saturating_add_unsigned(ahead)
             .saturating_sub_unsigned(behind)
-    }
-}
-
-/// The state of the accepting side.
-#[derive(Debug)]
-pub(crate) struct Visitors {
-    permits: Semaphore,
-    strangers: Mutex<VecDeque<SocketAddr>>,
-}
-
-impl Visitors {
-    pub(crate) fn new() -> Self {
-        Self {
-            permits: Semaphore::new(MAX_VISITS),
-            strangers: Mutex::default(),
-        }
-    }
-
-    /// Remembers the address of a node that was not admitted because of its key.
-    pub(crate) fn note_refusal(&self, connection: &Connection, error: &AdmissionError) {
-        if matches!(error, AdmissionError::WrongClusterKey) && !is_visit(connection) {
-            let addr = crate::demux::canonical(connection.remote_address());
-            let mut strangers = self
-                .strangers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            strangers.retain(|known| *known != addr);
-            strangers.push_front(addr);
-            strangers.truncate(MAX_STRANGERS);
-        }
     }
 }
 
@@ -158,11 +123,6 @@ impl Prober {
         visit.onward.truncate(onward.len());
         Some(())
     }
-}
-
-/// Whether the handshake has chosen the protocol of visits.
-pub(crate) fn is_visit(connection: &Connection) -> bool {
-    exchange::speaks(connection, PROBE_PROTOCOL)
 }
 
 /// Serves a visitor that has proved that it holds the cluster key.

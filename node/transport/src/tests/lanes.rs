@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 use super::blocks::block;
 use super::*;
-use crate::receiving::Announced;
+use crate::block_body::Announced;
 
 impl Node {
     async fn next_but_flow(&mut self) -> Arrival {

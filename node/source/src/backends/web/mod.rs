@@ -8,8 +8,10 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use url::Url;
 
-use crate::backend::{Asked, Backend};
-use crate::listing::{Asker, Entry, Page};
+use crate::backend::Backend;
+use crate::failure::Asked;
+use crate::listing::{Entry, Page};
+use crate::requester::Asker;
 use crate::send::FinalResponse;
 use crate::url_parts::decode;
 

@@ -3,10 +3,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::block_body::Announced;
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::lane::cipher::{Secret, Suite};
-use crate::lane::send::{BlockWriter as _, Parcel};
-use crate::receiving::Announced;
+use crate::lane::protocol::{BlockWriter as _, Parcel};
 
 const SECRET: Secret = [7; 32];
 const KINDS: [Kind; 4] = [Kind::Ready, Kind::Header, Kind::Payload, Kind::Answer];

@@ -1,0 +1,178 @@
+//! The requests with which a backend asks its source for listings and other facts.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dfnode_tracker::SourceFailure;
+use hyper::Method;
+use hyper::header::HeaderMap;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use url::Url;
+
+use crate::backend::Backend;
+use crate::events::Redirects;
+use crate::failure::{final_, of_error, of_status, transient};
+use crate::http::Endpoint;
+use crate::redact::host_of;
+use crate::response::{Response, next_chunk};
+use crate::send::FinalResponse;
+use crate::{ReadRequest, Source, backends};
+
+/// The limit on one page of a listing, as the source sends it.
+const MAX_PAGE_BYTES: usize = 32 * 1024 * 1024;
+/// The limit on the length of the URL at which a page is found.
+const MAX_URL_BYTES: usize = 8 * 1024;
+/// How long the body of a page may take. Other callers may wait for its turn.
+const PAGE_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// A text from the source.
+pub(crate) struct Document {
+    /// Where it was found, after any redirects.
+    pub(crate) url: Url,
+    pub(crate) headers: HeaderMap,
+    pub(crate) text: String,
+}
+
+/// Sends requests with the headers, credential and certificates of a caller.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker<'a> {
+    pub(crate) source: &'a Source,
+    pub(crate) request: &'a ReadRequest,
+    pub(crate) backend: &'static dyn Backend,
+}
+
+impl<'a> Asker<'a> {
+    pub(crate) fn new(source: &'a Source, request: &'a ReadRequest) -> Result<Self, SourceFailure> {
+        Ok(Self {
+            source,
+            request,
+            backend: backends::of(&request.what.url)?,
+        })
+    }
+
+    /// The URL that the caller asks for.
+    pub(crate) const fn url(&self) -> &'a Url {
+        &self.request.what.url
+    }
+
+    /// Sends a request to `url`, which must belong to the caller's source.
+    pub(crate) async fn ask(
+        &self,
+        method: Method,
+        url: Url,
+        extra: &HeaderMap,
+    ) -> Result<FinalResponse, SourceFailure> {
+        let (http, backend) = (&self.source.http, self.backend);
+        let context = http.context(
+            Endpoint { url, backend },
+            self.request,
+            Redirects::default(),
+        )?;
+        Box::pin(context.ask(method, extra)).await
+    }
+
+    /// Fails if the status is that of an error.
+    pub(crate) fn accept(
+        &self,
+        method: &Method,
+        answer: FinalResponse,
+    ) -> Result<FinalResponse, SourceFailure> {
+        let (status, headers) = (answer.response.status(), answer.response.headers());
+        if status.is_success() || status.is_redirection() && self.backend.is_answer(method, headers)
+        {
+            return Ok(answer);
+        }
+        Err(of_status(status, headers, &answer.host))
+    }
+
+    /// [Asks](Self::ask), and [accepts](Self::accept) the answer.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        url: Url,
+        extra: &HeaderMap,
+    ) -> Result<FinalResponse, SourceFailure> {
+        self.accept(&method, self.ask(method.clone(), url, extra).await?)
+    }
+
+    /// Reads a body of at most `limit` bytes.
+    pub(crate) async fn body(
+        &self,
+        FinalResponse {
+            mut response, host, ..
+        }: FinalResponse,
+        limit: usize,
+    ) -> Result<Bytes, SourceFailure> {
+        let mut bytes = BytesMut::new();
+        loop {
+            let chunk = timeout(self.source.http.patience.silence, next_chunk(&mut response)).await;
+            let chunk = chunk.map_err(|_| transient(format!("{host} sends nothing")))?;
+            match chunk.map_err(|error| of_error(&*error, &host))? {
+                None => return Ok(bytes.freeze()),
+                Some(chunk) if bytes.len() + chunk.len() <= limit => {
+                    bytes.extend_from_slice(&chunk);
+                }
+                Some(_) => return Err(final_(format!("{host} sends over {limit} bytes"))),
+            }
+        }
+    }
+
+    /// Reads the response to a request for `asked`.
+    pub(crate) async fn document(
+        &self,
+        mut answer: FinalResponse,
+        asked: &Url,
+    ) -> Result<Document, SourceFailure> {
+        let url = answer
+            .redirect
+            .take()
+            .map_or_else(|| asked.clone(), |target| target.url);
+        let headers = answer.response.headers().clone();
+        if url.as_str().len() > MAX_URL_BYTES {
+            return Err(final_(format!(
+                "the listing's URL has over {MAX_URL_BYTES} bytes"
+            )));
+        }
+        let body = timeout(PAGE_TIMEOUT, self.body(answer, MAX_PAGE_BYTES)).await;
+        let body = body.map_err(|_| final_("the source sends its listing too slowly"))??;
+        let text = String::from_utf8_lossy(&body).into_owned();
+        Ok(Document { url, headers, text })
+    }
+
+    pub(crate) async fn get(&self, url: Url) -> Result<Document, SourceFailure> {
+        let answer = self
+            .send(Method::GET, url.clone(), &HeaderMap::new())
+            .await?;
+        self.document(answer, &url).await
+    }
+
+    pub(crate) async fn json<T: DeserializeOwned>(&self, url: Url) -> Result<T, SourceFailure> {
+        serde_json::from_str(&self.get(url).await?.text).map_err(|_| self.malformed())
+    }
+
+    /// The failure for a response that is not what the protocol says.
+    pub(crate) fn malformed(&self) -> SourceFailure {
+        let url = self.url();
+        let mut endpoint = url.query_pairs().filter(|(name, _)| name == "endpoint");
+        let host = endpoint
+            .next()
+            .map_or_else(|| host_of(url), |(_, it)| it.into_owned());
+        final_(format!(
+            "{host} does not answer as a server of {}:// URLs does",
+            url.scheme()
+        ))
+    }
+}
+
+/// Reads a short body. `None` if it is longer than `limit`, or breaks off.
+pub(crate) async fn read_text(response: &mut Response, limit: usize) -> Option<String> {
+    let mut bytes = Vec::new();
+    while let Some(chunk) = next_chunk(response).await.ok()? {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() > limit {
+            return None;
+        }
+    }
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,0 +1,39 @@
+//! The reasons for which an output is copied from the cache instead of being written once.
+
+/// Why an output is not written once, or not all of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fallback {
+    /// The node is set to keep its own copy.
+    Disabled,
+    /// The cache has much of the file already.
+    Cached,
+    /// The caller has offered no draft.
+    NotOffered,
+    /// The draft is not on the cache's file system, or that is of an unsupported kind.
+    FileSystem,
+    /// The draft is not an empty, nameless and preallocated file, or cannot be written.
+    Unsuitable,
+    /// Another caller wants the file too.
+    SecondCaller,
+    /// The store holds as many outside files as it may.
+    TooMany,
+    /// The download restarted, or its caller left without naming the draft.
+    Unfinished,
+}
+
+impl Fallback {
+    /// The label in metrics.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Disabled => "disabled",
+            Self::Cached => "cached",
+            Self::NotOffered => "not-offered",
+            Self::FileSystem => "file-system",
+            Self::Unsuitable => "unsuitable",
+            Self::SecondCaller => "second-caller",
+            Self::TooMany => "too-many",
+            Self::Unfinished => "unfinished",
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! What each lane protocol must provide.
+
+use std::io;
+
+use bytes::Bytes;
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+
+use crate::block_body::{Announced, BodyError, ChunkSource};
+use crate::close::Close;
+
+pub(crate) type Stream = tokio_rustls::TlsStream<BufReader<TcpStream>>;
+
+/// The receiver's answers: the block arrived completely, or it is unwanted or incomplete.
+pub(super) const TAKEN: u8 = 1;
+pub(super) const NOT_TAKEN: u8 = 2;
+
+/// What a [`BlockWriter`] needs of a job.
+#[derive(Debug)]
+pub(super) struct Parcel {
+    pub(super) block: Announced,
+    pub(super) payload: Bytes,
+    pub(super) unwanted: CancellationToken,
+}
+
+/// The sending end of a lane protocol.
+pub(super) trait BlockWriter {
+    const CARRIES_COMPRESSED: bool;
+
+    /// Writes a block, or its beginning if it becomes unwanted.
+    async fn write_block(&mut self, parcel: &Parcel) -> io::Result<()>;
+}
+
+/// Reads the receiver's answers in a lane protocol.
+pub(super) trait AnswerReader {
+    async fn read_answer(&mut self) -> io::Result<u8>;
+}
+
+/// The receiving end of a lane protocol.
+pub(super) trait BlockReader: ChunkSource + Send {
+    /// Reads the next header, or returns `None` to end the lane. An unknown kind ends it too, because data of unknown
+    /// length cannot be skipped.
+    async fn header(&mut self) -> Result<Option<Announced>, Close>;
+
+    async fn answer(&mut self, answer: u8) -> io::Result<()>;
+
+    /// The payload bytes of the current block that are still to come.
+    fn remaining(&self) -> usize;
+
+    /// Drops the next bytes of the current block.
+    async fn skip_some(&mut self) -> Result<(), BodyError>;
+}

@@ -1,0 +1,151 @@
+//! The queues between a link and the tasks that serve its lanes.
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::connection::Lane;
+use super::protocol::Parcel;
+use crate::block_body::Announced;
+use crate::block_stream::SendBlockError;
+
+/// The state of the outgoing lane.
+#[derive(Clone, Debug)]
+pub(super) enum Outgoing {
+    /// No block has needed a lane yet.
+    Unused,
+    /// Blocks wait for it.
+    Opening,
+    /// Blocks use the link instead.
+    Closed,
+    Open(Jobs),
+}
+
+/// A link's lanes.
+#[derive(Debug)]
+pub(crate) struct Lanes {
+    pub(super) outgoing: watch::Sender<Outgoing>,
+    /// Passes incoming lanes to the task that reads them.
+    entered: mpsc::Sender<Lane>,
+}
+
+impl Lanes {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<Lane>) {
+        let (entered, lanes_of_peer) = mpsc::channel(1);
+        let lanes = Self {
+            outgoing: watch::Sender::new(Outgoing::Unused),
+            entered,
+        };
+        (lanes, lanes_of_peer)
+    }
+
+    /// Sends a block over the outgoing lane. Returns `None` if no lane can carry it or the lane broke. The caller must
+    /// then use the link, because the receiver expects every requested block while the link is up.
+    pub(crate) async fn send(
+        &self,
+        block: Announced,
+        payload: &Bytes,
+    ) -> Option<Result<(), SendBlockError>> {
+        let jobs = self.jobs().await?;
+        if block.compressed.is_some() && !jobs.carries_compressed {
+            return None;
+        }
+        let (job, outcome) = Job::new(block, payload.clone());
+        jobs.queue.send(job).await.ok()?;
+        // A job queued on a broken lane is dropped only with the last sender, and `outcome` waits for that.
+        drop(jobs);
+        outcome.await
+    }
+
+    /// Whether the outgoing lane is open and carries compressed blocks.
+    pub(crate) fn carries_compressed(&self) -> bool {
+        matches!(&*self.outgoing.borrow(), Outgoing::Open(jobs) if jobs.carries_compressed)
+    }
+
+    /// Like [`Self::carries_compressed`], but opens the lane and waits for it.
+    pub(crate) async fn opens_compressed(&self) -> bool {
+        self.jobs()
+            .await
+            .is_some_and(|jobs| jobs.carries_compressed)
+    }
+
+    /// Queues an incoming lane, or drops it if one is already queued.
+    pub(crate) fn enter(&self, lane: Lane) {
+        let _superfluous = self.entered.try_send(lane);
+    }
+
+    /// Wakes all senders that wait for a lane, because the link has ended.
+    pub(crate) fn close(&self) {
+        self.outgoing.send_replace(Outgoing::Closed);
+    }
+
+    async fn jobs(&self) -> Option<Jobs> {
+        self.outgoing.send_if_modified(|outgoing| {
+            let is_first = matches!(outgoing, Outgoing::Unused);
+            if is_first {
+                *outgoing = Outgoing::Opening;
+            }
+            is_first
+        });
+        let mut outgoing = self.outgoing.subscribe();
+        match &*outgoing
+            .wait_for(|outgoing| !matches!(outgoing, Outgoing::Opening))
+            .await
+            .ok()?
+        {
+            Outgoing::Open(jobs) => Some(jobs.clone()),
+            Outgoing::Unused | Outgoing::Opening | Outgoing::Closed => None,
+        }
+    }
+}
+
+/// The queue of an open lane.
+#[derive(Clone, Debug)]
+pub(super) struct Jobs {
+    pub(super) queue: mpsc::Sender<Job>,
+    pub(super) carries_compressed: bool,
+}
+
+/// A block that is to be sent.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) parcel: Parcel,
+    pub(super) answer: Answer,
+}
+
+/// Where the receiver's answer to a block goes.
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) outcome: oneshot::Sender<Result<(), SendBlockError>>,
+    /// Cancelled when either side no longer wants the block.
+    pub(super) unwanted: CancellationToken,
+}
+
+impl Job {
+    /// Returns a job and a future for its outcome, which is `None` if the lane breaks first. Dropping the future
+    /// cancels the block.
+    pub(super) fn new(
+        block: Announced,
+        payload: Bytes,
+    ) -> (
+        Self,
+        impl Future<Output = Option<Result<(), SendBlockError>>>,
+    ) {
+        let (outcome, told) = oneshot::channel();
+        let unwanted = CancellationToken::new();
+        let taken_back: DropGuard = unwanted.clone().drop_guard();
+        let job = Self {
+            parcel: Parcel {
+                block,
+                payload,
+                unwanted: unwanted.clone(),
+            },
+            answer: Answer { outcome, unwanted },
+        };
+        let outcome = async move {
+            let _taken_back = taken_back;
+            told.await.ok()
+        };
+        (job, outcome)
+    }
+}
