@@ -390,8 +390,7 @@ impl Resources {
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         DriverContext {
             me,
-            parents: parents
-                .map(|it| Arc::new(Parents::new(it, &self.source, me, metrics.clone()))),
+            parents: parents.map(|it| Arc::new(self.source.parents(it, me, metrics.clone()))),
             identity: self.identity.clone(),
             data: config.data.clone(),
             transport: self.transport.clone(),

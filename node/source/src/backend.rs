@@ -1,21 +1,16 @@
 //! What a kind of source must provide. `backends` lists the kinds.
 
 use dfnode_tracker::SourceFailure;
-use futures::future::ready;
-use hyper::Method;
-use hyper::header::HeaderMap;
-use hyper::http::request::Parts;
 use url::Url;
 
 use super::failure::Asked;
 use super::listing::Page;
 use super::ranged::Ranged;
 use super::requester::Asker;
-use super::response::Response;
-use super::sign::{self, Signer};
+use super::sign::HttpRules;
 
 /// One kind of source.
-pub(crate) trait Backend: Sync {
+pub(crate) trait Backend: HttpRules {
     /// The URL scheme that selects this backend.
     fn scheme(&self) -> &'static str;
 
@@ -27,21 +22,6 @@ pub(crate) trait Backend: Sync {
     ///
     /// The credential has no say in this. Otherwise a caller could plant a server's bytes under another's URL.
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure>;
-
-    /// Signs a request that is otherwise complete. It is called for each request and hop, until one leaves the origin.
-    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
-        Box::pin(ready(sign::plainly(signer.auth, request)))
-    }
-
-    /// Passes a response on, unless it shows a failure that its status does not explain.
-    fn inspect(&self, response: Response) -> Asked<'_, Response> {
-        Box::pin(ready(Ok(response)))
-    }
-
-    /// Whether a response with these headers answers the request, even if it also redirects.
-    fn is_answer(&self, _method: &Method, _headers: &HeaderMap) -> bool {
-        false
-    }
 
     /// The reader for a source that has no conditional ranges. By default the HTTP reader reads the resolved URL.
     fn ranged<'a>(&self, _asker: Asker<'a>) -> Option<Box<dyn Ranged + 'a>> {

@@ -25,7 +25,6 @@ use url::Url;
 
 pub(crate) use self::first::PROBE_BYTES;
 use super::auth::Auth;
-use super::backend::Backend;
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::config::SourceConfig;
@@ -41,7 +40,7 @@ use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
 use super::response::{FirstResponse, Response};
 use super::send::{FinalResponse, Target, send};
-use super::sign::Signer;
+use super::sign::{HttpRules, Signer};
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
 use super::{SourceSetupError, validators};
@@ -49,7 +48,7 @@ use super::{SourceSetupError, validators};
 /// Where a resource is served over HTTP(S), and the backend that signs requests for it.
 pub(crate) struct Endpoint {
     pub(crate) url: Url,
-    pub(crate) backend: &'static dyn Backend,
+    pub(crate) backend: &'static dyn HttpRules,
 }
 
 /// The connections and hints that all reads share.

@@ -60,6 +60,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::metrics::Metrics;
+use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
 use dfnode_tracker::SourceFailure;
 use futures::future::BoxFuture;
@@ -84,6 +86,7 @@ pub use self::held::{Held, held};
 use self::http::{Endpoint, HttpReader};
 use self::hubs::{Lookups, Repositories};
 pub use self::listing::{Entry, Page};
+use self::parent::{ParentConfig, Parents};
 use self::parts::Role;
 pub use self::ranged::Description;
 pub use self::redact::Redacted;
@@ -198,7 +201,7 @@ impl Source {
         request: &ReadRequest,
         cursor: Option<&str>,
     ) -> Result<Page, SourceFailure> {
-        let asker = Asker::new(self, request)?;
+        let asker = self.asker(request)?;
         asker.backend.list(&asker, cursor).await
     }
 
@@ -217,6 +220,22 @@ impl Source {
     /// Whether a plain GET for this request failed in the last few minutes, so that no fallback is left.
     pub fn has_plain_get_failed(&self, request: &ReadRequest) -> bool {
         self.http.has_plain_get_failed(request)
+    }
+
+    /// Prepares the node `me` to reach its parents with this reader's certificates and proxies.
+    #[doc(hidden)]
+    pub fn parents(&self, config: &ParentConfig, me: PeerId, metrics: Metrics) -> Parents {
+        Parents::new(config, self.http.common_client(), me, metrics)
+    }
+
+    fn asker<'a>(&'a self, request: &'a ReadRequest) -> Result<Asker<'a>, SourceFailure> {
+        Ok(Asker {
+            http: &self.http,
+            repositories: &self.repositories,
+            lookups: &self.lookups,
+            request,
+            backend: backends::of(&request.what.url)?,
+        })
     }
 
     /// Performs a read and sends all of its events to `sink`.
@@ -243,7 +262,8 @@ impl Source {
             return ranged::reader::read(supply.ranged(), request, sink).await;
         }
         let endpoint = endpoint_of(&request.what.url)?;
-        if let Some(ranged) = endpoint.backend.ranged(Asker::new(self, request)?) {
+        let asker = self.asker(request)?;
+        if let Some(ranged) = asker.backend.ranged(asker) {
             return ranged::reader::read(&*ranged, request, sink).await;
         }
         match parts::Plan::of(self, request).filter(|_| !is_part) {

@@ -10,14 +10,15 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use url::Url;
 
+use crate::ReadRequest;
 use crate::backend::Backend;
 use crate::events::Redirects;
 use crate::failure::{final_, of_error, of_status, transient};
-use crate::http::Endpoint;
+use crate::http::{Endpoint, HttpReader};
+use crate::hubs::{Lookups, Repositories};
 use crate::redact::host_of;
 use crate::response::{Response, next_chunk};
 use crate::send::FinalResponse;
-use crate::{ReadRequest, Source, backends};
 
 /// The limit on one page of a listing, as the source sends it.
 const MAX_PAGE_BYTES: usize = 32 * 1024 * 1024;
@@ -37,20 +38,14 @@ pub(crate) struct Document {
 /// Sends requests with the headers, credential and certificates of a caller.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker<'a> {
-    pub(crate) source: &'a Source,
+    pub(crate) http: &'a HttpReader,
+    pub(crate) repositories: &'a Repositories,
+    pub(crate) lookups: &'a Lookups,
     pub(crate) request: &'a ReadRequest,
     pub(crate) backend: &'static dyn Backend,
 }
 
 impl<'a> Asker<'a> {
-    pub(crate) fn new(source: &'a Source, request: &'a ReadRequest) -> Result<Self, SourceFailure> {
-        Ok(Self {
-            source,
-            request,
-            backend: backends::of(&request.what.url)?,
-        })
-    }
-
     /// The URL that the caller asks for.
     pub(crate) const fn url(&self) -> &'a Url {
         &self.request.what.url
@@ -63,7 +58,7 @@ impl<'a> Asker<'a> {
         url: Url,
         extra: &HeaderMap,
     ) -> Result<FinalResponse, SourceFailure> {
-        let (http, backend) = (&self.source.http, self.backend);
+        let (http, backend) = (self.http, self.backend);
         let context = http.context(
             Endpoint { url, backend },
             self.request,
@@ -106,7 +101,7 @@ impl<'a> Asker<'a> {
     ) -> Result<Bytes, SourceFailure> {
         let mut bytes = BytesMut::new();
         loop {
-            let chunk = timeout(self.source.http.patience.silence, next_chunk(&mut response)).await;
+            let chunk = timeout(self.http.patience.silence, next_chunk(&mut response)).await;
             let chunk = chunk.map_err(|_| transient(format!("{host} sends nothing")))?;
             match chunk.map_err(|error| of_error(&*error, &host))? {
                 None => return Ok(bytes.freeze()),

@@ -11,7 +11,7 @@ use crate::backend::Backend;
 use crate::failure::{Asked, final_};
 use crate::listing::{Page, bounded};
 use crate::requester::Asker;
-use crate::sign::{self, Signer};
+use crate::sign::{self, HttpRules, Signer};
 use crate::url_parts::with_query;
 use crate::xml::{self, Fields};
 
@@ -19,6 +19,19 @@ use crate::xml::{self, Fields};
 const API_VERSION: &str = "2020-10-02";
 
 pub(super) struct Azure;
+
+impl HttpRules for Azure {
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+        Box::pin(async move {
+            let version = HeaderValue::from_static(API_VERSION);
+            request.headers.insert("x-ms-version", version);
+            match signer.auth {
+                Some(Auth::Key { id, secret, .. }) => sign::azure(id, secret, request).await,
+                other => sign::plainly(other, request),
+            }
+        })
+    }
+}
 
 impl Backend for Azure {
     fn scheme(&self) -> &'static str {
@@ -32,17 +45,6 @@ impl Backend for Azure {
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
         let object = Object::of(url)?;
         object.served(&object.in_path(), "versionid")
-    }
-
-    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
-        Box::pin(async move {
-            let version = HeaderValue::from_static(API_VERSION);
-            request.headers.insert("x-ms-version", version);
-            match signer.auth {
-                Some(Auth::Key { id, secret, .. }) => sign::azure(id, secret, request).await,
-                other => sign::plainly(other, request),
-            }
-        })
     }
 
     fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {

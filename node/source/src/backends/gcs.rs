@@ -11,6 +11,7 @@ use crate::backend::Backend;
 use crate::failure::{Asked, final_};
 use crate::listing::{Page, bounded};
 use crate::requester::Asker;
+use crate::sign::HttpRules;
 use crate::url_parts::with_query;
 
 pub(super) struct Gcs;
@@ -31,6 +32,8 @@ struct Item {
     /// In base64. The XML API's entity tag has it in hexadecimal.
     md5_hash: Option<String>,
 }
+
+impl HttpRules for Gcs {}
 
 impl Backend for Gcs {
     fn scheme(&self) -> &'static str {

@@ -14,6 +14,7 @@ use crate::failure::{Asked, final_};
 use crate::listing::{Entry, Page, bounded};
 use crate::ranged::{Description, Ranged};
 use crate::requester::Asker;
+use crate::sign::HttpRules;
 use crate::url_parts::{self, Parts, below, encode_path, with_query};
 
 /// A scheme: `swebhdfs` is for https, and the others are for http.
@@ -67,6 +68,8 @@ impl Status {
 fn operation(asker: &Asker<'_>, query: &[(&str, Option<&str>)]) -> Result<Url, SourceFailure> {
     with_query(asker.backend.resolve(asker.url())?.as_str(), query).map_err(final_)
 }
+
+impl HttpRules for Hdfs {}
 
 impl Backend for Hdfs {
     fn scheme(&self) -> &'static str {

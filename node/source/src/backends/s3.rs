@@ -13,7 +13,7 @@ use crate::head::text;
 use crate::listing::{Page, bounded};
 use crate::requester::{Asker, read_text};
 use crate::response::Response;
-use crate::sign::{self, Key, Signer};
+use crate::sign::{self, HttpRules, Key, Signer};
 use crate::url_parts::{decode, with_query};
 use crate::xml::{self, Fields};
 
@@ -200,6 +200,16 @@ async fn inspect(mut response: Response) -> Result<Response, SourceFailure> {
     }
 }
 
+impl HttpRules for S3 {
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+        Box::pin(self.sign_with(signer, request))
+    }
+
+    fn inspect(&self, response: Response) -> Asked<'_, Response> {
+        Box::pin(inspect(response))
+    }
+}
+
 impl Backend for S3 {
     fn scheme(&self) -> &'static str {
         match self.0 {
@@ -217,14 +227,6 @@ impl Backend for S3 {
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
         let object = Object::of(url)?;
         object.served(&self.bucket(&object), "versionId")
-    }
-
-    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
-        Box::pin(self.sign_with(signer, request))
-    }
-
-    fn inspect(&self, response: Response) -> Asked<'_, Response> {
-        Box::pin(inspect(response))
     }
 
     fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {

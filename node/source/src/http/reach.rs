@@ -7,7 +7,6 @@ use hyper::header::HeaderMap;
 use super::range_header;
 use crate::events::{Redirects, SourceEvent};
 use crate::held::Held;
-use crate::requester::Asker;
 use crate::{ReadRequest, Source, endpoint_of};
 
 impl Source {
@@ -18,11 +17,8 @@ impl Source {
     #[doc(hidden)]
     pub async fn reach(&self, request: &ReadRequest) -> Result<Option<VersionId>, SourceFailure> {
         let endpoint = endpoint_of(&request.what.url)?;
-        if endpoint
-            .backend
-            .ranged(Asker::new(self, request)?)
-            .is_some()
-        {
+        let asker = self.asker(request)?;
+        if asker.backend.ranged(asker).is_some() {
             // Such a store describes a file itself, and redirects only the reads.
             let mut read = self.fetch(request.clone());
             loop {

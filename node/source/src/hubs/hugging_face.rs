@@ -100,7 +100,7 @@ pub(super) async fn describe(
             let cached = asker.send(Method::HEAD, target, &none).await;
             file.length = cached.ok().and_then(|it| length_of(&it.response));
         }
-        let (lookups, place) = (&asker.source.lookups, place.at(commit, &place.path));
+        let (lookups, place) = (asker.lookups, place.at(commit, &place.path));
         if is_in_doubt(&file, has_linked_size)
             && let Some(listed) = lookups.find(asker, &place).await
         {
@@ -175,7 +175,6 @@ pub(super) async fn list(
     let files = || items.iter().map(|item| item.file(folder));
     let entries = bounded(files().filter_map(|file| entry(folder, file)))?;
     asker
-        .source
         .repositories
         .keep_listing(asker.request, folder, files());
     let mut page = Page::new(entries, next.map(|query| format!("{commit}?{query}")));

@@ -33,7 +33,7 @@ use crate::backend::Backend;
 use crate::failure::{Asked, final_};
 use crate::listing::{Page, version_of_tag};
 use crate::requester::Asker;
-use crate::sign::{self, Signer};
+use crate::sign::{self, HttpRules, Signer};
 use crate::{ContentName, ReadRequest, Source};
 
 /// What a caller needs to know of a file.
@@ -60,19 +60,7 @@ pub struct Pinned {
     pub expected: Option<Expected>,
 }
 
-impl Backend for Hub {
-    fn scheme(&self) -> &'static str {
-        self.name()
-    }
-
-    fn normalize(&self, url: &Url) -> Result<Url, String> {
-        Place::parse(*self, url)?.url()
-    }
-
-    fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
-        Place::of_request(*self, url)?.served_at()
-    }
-
+impl HttpRules for Hub {
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
         Box::pin(async move {
             if let (Self::ModelScope, Some(Auth::Bearer { token })) = (self, signer.auth) {
@@ -84,6 +72,20 @@ impl Backend for Hub {
 
     fn is_answer(&self, method: &Method, headers: &HeaderMap) -> bool {
         method == Method::HEAD && headers.contains_key(hugging_face::COMMIT)
+    }
+}
+
+impl Backend for Hub {
+    fn scheme(&self) -> &'static str {
+        self.name()
+    }
+
+    fn normalize(&self, url: &Url) -> Result<Url, String> {
+        Place::parse(*self, url)?.url()
+    }
+
+    fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
+        Place::of_request(*self, url)?.served_at()
     }
 
     fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
@@ -109,7 +111,7 @@ impl Source {
         place: &Place,
         question: Question,
     ) -> Result<File, SourceFailure> {
-        let asker = &Asker::new(self, request)?;
+        let asker = &self.asker(request)?;
         if place.path.is_empty() || place.path.ends_with('/') {
             return Err(final_("the URL names a folder; download it with -r"));
         }
@@ -155,10 +157,7 @@ impl Source {
         let listed = async {
             let url = &request.what.url;
             let hub = Hub::of(url).filter(|hub| may_ask && *hub == Hub::HuggingFace)?;
-            let (asker, place) = (
-                Asker::new(self, request).ok()?,
-                Place::of_request(hub, url).ok()?,
-            );
+            let (asker, place) = (self.asker(request).ok()?, Place::of_request(hub, url).ok()?);
             self.lookups.find(&asker, &place).await?.digest
         };
         let listed = listed.await.filter(|listed| listed.len() == digest.len());

@@ -92,7 +92,6 @@ async fn items(
     // These files need no listing of their own.
     let files = items.iter().map(|item| item.file(folder));
     asker
-        .source
         .repositories
         .keep_listing(asker.request, folder, files);
     Ok(items)

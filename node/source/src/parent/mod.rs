@@ -28,8 +28,8 @@ use self::config::read_authorization;
 pub use self::config::{ParentConfig, ParentUrl};
 use self::protocol::Reason;
 pub(crate) use self::transfer::Wanted;
+use crate::Redacted;
 use crate::client::Client;
-use crate::{Redacted, Source};
 
 const BYPASSES: Metric = Metric::new(
     "parent_bypasses",
@@ -74,8 +74,7 @@ struct Failure {
 }
 
 impl Parents {
-    /// Prepares the node `me` to reach its parents with the certificates and proxies of `source`.
-    pub fn new(config: &ParentConfig, source: &Source, me: PeerId, metrics: Metrics) -> Self {
+    pub(crate) fn new(config: &ParentConfig, client: Client, me: PeerId, metrics: Metrics) -> Self {
         let nodes = config.urls.iter().map(|url| Parent {
             url: url.clone(),
             failure: watch::Sender::new(None),
@@ -83,7 +82,7 @@ impl Parents {
         Self {
             nodes: nodes.collect(),
             config: Mutex::new(config.clone()),
-            client: source.http.common_client(),
+            client,
             me,
             metrics,
             refusals: Mutex::default(),

@@ -10,9 +10,10 @@ use std::sync::LazyLock;
 
 use dfnode_base::ambient;
 use dfnode_tracker::SourceFailure;
-use hyper::Request;
-use hyper::header::{HOST, HeaderName, HeaderValue};
+use futures::future::ready;
+use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
+use hyper::{Method, Request};
 use reqsign_core::time::Timestamp;
 use reqsign_core::{Context, SignRequest as _};
 use url::Url;
@@ -20,15 +21,33 @@ use url::Url;
 pub use self::crypto::RingCrypto;
 pub(crate) use self::vendors::{cos, obs, oss};
 use super::auth::Auth;
-use super::backend::Backend;
-use super::failure::final_;
+use super::failure::{Asked, final_};
+use super::response::Response;
 
 static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(RingCrypto));
+
+/// How the requests and responses of a kind of source differ from plain HTTP.
+pub(crate) trait HttpRules: Sync {
+    /// Signs a request that is otherwise complete. It is called for each request and hop, until one leaves the origin.
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+        Box::pin(ready(plainly(signer.auth, request)))
+    }
+
+    /// Passes a response on, unless it shows a failure that its status does not explain.
+    fn inspect(&self, response: Response) -> Asked<'_, Response> {
+        Box::pin(ready(Ok(response)))
+    }
+
+    /// Whether a response with these headers answers the request, even if it also redirects.
+    fn is_answer(&self, _method: &Method, _headers: &HeaderMap) -> bool {
+        false
+    }
+}
 
 /// What signs the requests of one caller.
 #[derive(Clone, Copy)]
 pub(crate) struct Signer<'a> {
-    pub(crate) backend: &'static dyn Backend,
+    pub(crate) backend: &'static dyn HttpRules,
     pub(crate) auth: Option<&'a Auth>,
     /// The URL that the caller asks for.
     pub(crate) url: &'a Url,

@@ -36,7 +36,7 @@ impl Child {
         let (me, metrics) = (PeerId::from_bytes([1; 32]), Metrics::new());
         Self {
             origin,
-            parents: Arc::new(Parents::new(&config, &source, me, metrics.clone())),
+            parents: Arc::new(source.parents(&config, me, metrics.clone())),
             source,
             metrics,
             folder,

@@ -13,6 +13,7 @@ use crate::failure::Asked;
 use crate::listing::{Entry, Page};
 use crate::requester::Asker;
 use crate::send::FinalResponse;
+use crate::sign::HttpRules;
 use crate::url_parts::decode;
 
 /// The cursors for the folders below the first, which has shown how the server lists.
@@ -21,6 +22,8 @@ const BY_INDEX: &str = "index";
 
 /// A scheme.
 pub(super) struct Web(pub(super) &'static str);
+
+impl HttpRules for Web {}
 
 impl Backend for Web {
     fn scheme(&self) -> &'static str {
