@@ -5,13 +5,14 @@
 //! blobs, objects and web files.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::Allowlist;
 use dfnode_source::Source;
 use dfnode_source::hubs::Place;
 use dfnode_tracker::{Extent, SourceFailure, VersionId};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::get::{Fetch, GetError, SourcePolicy};
@@ -62,13 +63,13 @@ impl Confinement {
         allowlist: &Arc<Allowlist>,
     ) -> Result<(), GetError> {
         let key: [u8; 32] = blake3::hash(request.url.as_str().as_bytes()).into();
-        if self.lock().get(&key) == Some(allowlist) {
+        if self.0.lock().get(&key) == Some(allowlist) {
             return Ok(());
         }
         let read = request.for_source(Extent::Probe, Vec::new());
         match timeout(HUB_TIMEOUT, source.reach(&read)).await {
             Ok(Ok(_)) => {
-                let mut reached = self.lock();
+                let mut reached = self.0.lock();
                 if reached.len() >= MAX_REACHED {
                     reached.pop_first();
                 }
@@ -82,10 +83,6 @@ impl Confinement {
             Ok(Err(SourceFailure::Final { what })) => Err(GetError::Usage { what }),
             Ok(Err(failure)) => Err(failure.into()),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], Arc<Allowlist>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

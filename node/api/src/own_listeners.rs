@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use dfnode_base::locality::is_own_address;
 use dfnode_source::hubs::Place;
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use url::Url;
 
@@ -19,12 +20,12 @@ pub struct OwnListeners(Arc<Mutex<BTreeMap<SocketAddr, Hubs>>>);
 impl OwnListeners {
     /// Adds a listener, or replaces its hubs.
     pub fn set(&self, listen: SocketAddr, hubs: Hubs) {
-        self.lock().insert(listen, hubs);
+        self.0.lock().insert(listen, hubs);
     }
 
     /// Removes a listener that has closed.
     pub fn remove(&self, listen: SocketAddr) {
-        self.lock().remove(&listen);
+        self.0.lock().remove(&listen);
     }
 
     /// The listener that `url` leads to. It blocks to look up a name, but only if a listener has the URL's port.
@@ -41,18 +42,14 @@ impl OwnListeners {
         self.at_port_of(&named).first()?;
         let (all, path) = (self.clone(), named.path().to_owned());
         let listen = spawn_blocking(move || all.find(&named)).await.ok()??;
-        let hubs = self.lock().get(&listen)?.clone();
+        let hubs = self.0.lock().get(&listen)?.clone();
         (_, place.endpoint) = hubs.into_iter().find(|(own, _)| *own == path)?;
         place.url().ok()
     }
 
     fn at_port_of(&self, url: &Url) -> Vec<SocketAddr> {
         let has_port = |listen: &SocketAddr| url.port_or_known_default() == Some(listen.port());
-        self.lock().keys().copied().filter(has_port).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Hubs>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().keys().copied().filter(has_port).collect()
     }
 }
 

@@ -1,9 +1,9 @@
 //! What the cluster's operators have decided for this node: blocks, pins, and who may remove files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use dfnode_tracker::{Digest, TaskId};
+use parking_lot::RwLock;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use url::{Position, Url};
 
@@ -44,33 +44,33 @@ impl From<Blocked> for GetError {
 impl Policy {
     /// Whether the node ignores removals that any member can announce.
     pub fn removals_need_role(&self) -> bool {
-        self.read().removals_need_role
+        self.0.read().removals_need_role
     }
 
     /// Sets [`Self::removals_need_role`].
     pub fn set_removals_need_role(&self, need_role: bool) {
-        self.write().removals_need_role = need_role;
+        self.0.write().removals_need_role = need_role;
     }
 
     /// Whether only a block may remove the task.
     pub fn is_pinned(&self, task: &TaskId) -> bool {
-        self.read().pinned.contains(task)
+        self.0.read().pinned.contains(task)
     }
 
     /// Replaces the pinned tasks.
     pub fn set_pinned(&self, tasks: BTreeSet<TaskId>) {
-        self.write().pinned = tasks;
+        self.0.write().pinned = tasks;
     }
 
     /// Replaces the reason of each [rule](block_rule). Returns whether that changed anything.
     pub fn set_blocks(&self, blocks: BTreeMap<String, String>) -> bool {
-        let mut decisions = self.write();
+        let mut decisions = self.0.write();
         std::mem::replace(&mut decisions.blocks, blocks) != decisions.blocks
     }
 
     /// Whether anything is blocked.
     pub fn has_blocks(&self) -> bool {
-        !self.read().blocks.is_empty()
+        !self.0.read().blocks.is_empty()
     }
 
     /// Checks a URL against the blocks of itself, its folders and its host.
@@ -110,20 +110,12 @@ impl Policy {
     }
 
     fn check<'a>(&self, mut rules: impl Iterator<Item = &'a str>) -> Result<(), Blocked> {
-        let decisions = self.read();
+        let decisions = self.0.read();
         let found = rules.find_map(|rule| decisions.blocks.get_key_value(rule));
         found.map_or(Ok(()), |(rule, reason)| {
             let (rule, reason) = (rule.clone(), reason.clone());
             Err(Blocked { rule, reason })
         })
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, Decisions> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Decisions> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,10 +2,11 @@
 
 mod sizes;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -172,7 +173,7 @@ impl Limiter {
             changed: None,
         };
         let Some(shared) = &self.0 else { return wait };
-        let (bucket, seen) = &mut *shared.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let (bucket, seen) = &mut *shared.bucket.lock();
         if seen.has_changed().unwrap_or_default() {
             *bucket = seen.borrow_and_update().map(TokenBucket::new);
         }

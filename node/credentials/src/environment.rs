@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fmt};
 
@@ -14,6 +14,7 @@ use dfnode_http::{DialConfig, Dialer, HttpClient, Routes, TlsTrust};
 use dfnode_source::RingCrypto;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, Response};
+use parking_lot::Mutex;
 use reqsign_core::{CommandExecute, CommandOutput, Context, Env, Error, FileRead, HttpSend};
 use tokio::process::Command;
 use tokio::sync::OnceCell;
@@ -128,14 +129,11 @@ impl Environment {
     }
 
     pub(crate) fn take_trouble(&self) -> Option<String> {
-        self.trouble
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.trouble.lock().take()
     }
 
     fn note_trouble(&self, what: String) -> Error {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(what.clone());
+        *self.trouble.lock() = Some(what.clone());
         Error::unexpected(what)
     }
 

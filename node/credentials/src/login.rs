@@ -1,10 +1,10 @@
 //! The endpoint and the current credential for the URLs of one scheme.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use dfnode_source::hubs::Place as HubPlace;
 use dfnode_source::{Auth, normalize};
+use parking_lot::Mutex;
 use reqsign_core::time::Timestamp;
 use tokio::time::Instant;
 use url::Url;
@@ -83,10 +83,7 @@ impl Login {
     }
 
     fn place(&self) -> Place {
-        self.place
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.place.lock().clone()
     }
 
     /// Adds the endpoint or region, and the revision, to `url`, unless it has its own.
@@ -126,7 +123,7 @@ impl Login {
 
     /// Corrects the region to the one that the store has named. Returns whether that changes anything.
     pub fn set_region(&self, region: &str) -> bool {
-        let mut place = self.place.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut place = self.place.lock();
         place.region.replace(region.to_owned()).as_deref() != Some(region)
     }
 

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tracing::warn;
 
 use super::dial::DialError;
@@ -80,7 +80,7 @@ impl Allowlist {
             Forbidden::Unnamed(self.clients.0, self.clients.1)
         };
         self.refusals.fetch_add(1, Ordering::Relaxed);
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         if logged.len() < MAX_LOGGED && logged.insert(host.clone()) {
             warn!(%host, "refused a connection: {why}");
         }

@@ -3,10 +3,11 @@
 //! The server treats every later request on such a connection as that user's, so the connection never enters the pool.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, PROXY_AUTHORIZATION, WWW_AUTHENTICATE};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::client::Connection;
@@ -29,7 +30,7 @@ pub struct ConnectionLogins(Arc<Mutex<BTreeMap<Origin, Option<Connection>>>>);
 impl ConnectionLogins {
     /// Whether a request with these headers logs in, or follows a login of this client at `origin`.
     pub fn apply_to(&self, origin: &Origin, headers: &HeaderMap) -> bool {
-        logs_in(headers) || self.lock().contains_key(origin)
+        logs_in(headers) || self.0.lock().contains_key(origin)
     }
 
     /// Whether a response with these headers offers such a login.
@@ -39,21 +40,17 @@ impl ConnectionLogins {
 
     /// Takes the connection to `origin`, if it can carry another request.
     pub(super) async fn take(&self, origin: &Origin) -> Option<Connection> {
-        let mut connection = self.lock().get_mut(origin)?.take()?;
+        let mut connection = self.0.lock().get_mut(origin)?.take()?;
         let is_open = timeout(BUSY_TIMEOUT, connection.is_done()).await;
         is_open.ok()?.then_some(connection)
     }
 
     pub(super) fn keep(&self, origin: Origin, connection: Connection) {
-        let mut connections = self.lock();
+        let mut connections = self.0.lock();
         if connections.len() >= MAX_ORIGINS && !connections.contains_key(&origin) {
             connections.pop_first();
         }
         connections.insert(origin, Some(connection));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Origin, Option<Connection>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,10 @@
 //! A pool of idle connections.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::client::Connection;
@@ -32,7 +33,7 @@ pub(super) struct Pool {
 impl Pool {
     /// Takes the most recently used connection to `origin` that still appears open.
     pub(super) fn take(&self, origin: &Origin) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         let connections = idle.connections.get_mut(origin)?;
         while let Some((since, connection)) = connections.pop() {
             if since.elapsed() < IDLE_TIMEOUT && connection.is_ready() {
@@ -61,16 +62,12 @@ impl Pool {
 
     /// Closes all idle connections to `origin`.
     pub(super) fn clear(&self, origin: &Origin) {
-        lock(&self.idle).connections.remove(origin);
+        self.idle.lock().connections.remove(origin);
     }
 }
 
-fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
-    idle.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn keep(idle: &Arc<Mutex<Idle>>, origin: Origin, connection: Connection) {
-    let mut all = lock(idle);
+    let mut all = idle.lock();
     if !all.is_watched {
         all.is_watched = true;
         tokio::spawn(expire(Arc::downgrade(idle)));
@@ -88,7 +85,7 @@ async fn expire(idle: Weak<Mutex<Idle>>) {
         let Some(idle) = idle.upgrade() else {
             return;
         };
-        let mut all = lock(&idle);
+        let mut all = idle.lock();
         all.connections.retain(|_, connections| {
             connections.retain(|(since, connection)| {
                 since.elapsed() < IDLE_TIMEOUT && connection.is_ready()

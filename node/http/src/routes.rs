@@ -3,10 +3,10 @@
 //! A node and its proxy share one [`Routes`], so they follow the same rules and have the same id in `Via`.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hyper::header::{CACHE_CONTROL, HeaderMap, HeaderValue};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -55,7 +55,7 @@ impl Routes {
 
     /// Records that this node's request for `origin` came back to it, so that the next ones go direct.
     pub fn record_loop(&self, origin: Origin) {
-        let mut loops = self.loops();
+        let mut loops = self.loops.lock();
         if loops.is_empty() {
             warn!(%origin, "the upstream proxy leads back to this node; connecting directly");
         }
@@ -86,12 +86,8 @@ impl Routes {
 
     /// Whether a request for `origin` recently came back to this node.
     pub(super) fn is_looping(&self, origin: &Origin) -> bool {
-        let since = self.loops().get(origin).copied();
+        let since = self.loops.lock().get(origin).copied();
         since.is_some_and(|since| since.elapsed() < LOOP_TTL)
-    }
-
-    fn loops(&self) -> MutexGuard<'_, BTreeMap<Origin, Instant>> {
-        self.loops.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,10 @@
 //! The certificate authorities that the system trusts.
 
-use std::env;
-use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+use std::{env, fmt};
 
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 use tracing::debug;
@@ -38,7 +38,7 @@ pub(super) fn renewed() -> Arc<SystemStore> {
 }
 
 fn read_if_older(age: Duration) -> Arc<SystemStore> {
-    let mut store = STORE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut store = STORE.lock();
     if let Some((at, known)) = &*store
         && at.elapsed() < age
     {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -16,10 +17,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::engine_certificates;
 use super::origin::Authority;
-use super::system_store;
 use super::trust::{TrustError, read_all, trusting_named};
+use super::{engine_certificates, system_store};
 
 /// The message for a server that identifies its clients by their certificates.
 pub(super) const NO_CERTIFICATE: &str =
@@ -145,10 +145,7 @@ impl TlsTrust {
             hasher.update(certificate);
         }
         let key = *hasher.finalize().as_bytes();
-        let mut known = self
-            .with_engines
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.with_engines.lock();
         if let Some(config) = known.get(&key) {
             return Ok(Arc::clone(config));
         }

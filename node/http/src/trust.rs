@@ -3,8 +3,9 @@
 //! A certificate is accepted if a trusted CA issued it, or if it is itself in the system store or configured by the
 //! user. The second case covers `openssl req -x509`, which marks a server's certificate as a CA.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
@@ -137,7 +138,7 @@ impl Verifier {
             return None;
         }
         let snapshot = Arc::new(TrustSnapshot::new(system, &self.named, &self.provider));
-        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&snapshot);
+        *self.snapshot.lock() = Arc::clone(&snapshot);
         Some(snapshot)
     }
 
@@ -173,7 +174,7 @@ impl ServerCertVerifier for Verifier {
                 }
             })
         };
-        let snapshot = Arc::clone(&self.snapshot.lock().unwrap_or_else(PoisonError::into_inner));
+        let snapshot = Arc::clone(&self.snapshot.lock());
         let first = verify(&snapshot);
         if !matches!(&first, Err(error) if is_distrust(error)) {
             return first;

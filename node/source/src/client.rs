@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin};
@@ -14,6 +14,7 @@ use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, StatusCode, Uri};
+use parking_lot::Mutex;
 use url::Url;
 
 use super::auth::has_user_info;
@@ -102,7 +103,7 @@ impl Clients {
             // The client keeps its allowlist alive, so no other gets this address.
             allowlist.map(|list| Arc::as_ptr(list).addr()),
         );
-        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = self.own.lock();
         if let Some(client) = own.get(&key) {
             return Ok(client.clone());
         }

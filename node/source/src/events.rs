@@ -1,9 +1,10 @@
 //! What a read reports to its receiver.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_tracker::{Freshness, SourceFailure, SourceHead};
+use parking_lot::Mutex;
 use url::Url;
 
 /// The events of a read, in order.

@@ -3,12 +3,12 @@
 //! Hints are local to this host, bounded, and expire. Losing one only makes a read slower.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::VersionId;
+use parking_lot::Mutex;
 
 use super::request::ReadRequest;
 use super::send::Target;
@@ -137,12 +137,12 @@ impl Hints {
     }
 
     fn look<T>(&self, key: Key, look: impl FnOnce(&Known) -> T) -> Option<T> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.get(&key).filter(|known| !known.is_old()).map(look)
     }
 
     fn change<T>(&self, key: Key, change: impl FnOnce(&mut Known) -> T) -> T {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if all.get(&key).is_some_and(Known::is_old) {
             all.remove(&key);
         }
@@ -199,7 +199,7 @@ mod tests {
             key[..8].copy_from_slice(&at.to_le_bytes());
             hints.fall_back(Key(key), Strategy::Whole);
         }
-        let known = hints.0.lock().unwrap();
+        let known = hints.0.lock();
         assert_eq!(known.len(), MAX_RESOURCES + 1 - EVICTED_AT_ONCE);
         assert!(!known.contains_key(&oldest));
     }

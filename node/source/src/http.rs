@@ -12,7 +12,7 @@ mod validate;
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -274,10 +274,7 @@ impl RequestContext<'_> {
             let mut all = redirects.chain([response.headers()]);
             any_hop_varies = all.any(|headers| varies(headers, &self.request.headers));
         }
-        *self
-            .redirects
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = hops.into_iter().map(|hop| hop.to).collect();
+        *self.redirects.lock() = hops.into_iter().map(|hop| hop.to).collect();
         let mut answer = ParsedResponse {
             head: told,
             sent,

@@ -56,7 +56,7 @@ mod xml;
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -299,8 +299,7 @@ impl SourceRead {
     /// The URLs that the request for the last head or confirmation was redirected to.
     #[doc(hidden)]
     pub fn redirects(&self) -> Vec<Url> {
-        let redirects = self.redirects.lock();
-        redirects.unwrap_or_else(PoisonError::into_inner).clone()
+        self.redirects.lock().clone()
     }
 }
 

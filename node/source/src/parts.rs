@@ -7,7 +7,6 @@
 //! Beside other hosts, requests therefore end at the tracker's read-ahead limit.
 
 use std::collections::VecDeque;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -183,8 +182,7 @@ impl<'a> Plan<'a> {
         while let Some(event) = part.read.next().await {
             match &event {
                 SourceEvent::Head(_) => {
-                    let redirects = sink.redirects.lock();
-                    *redirects.unwrap_or_else(PoisonError::into_inner) = part.read.redirects();
+                    *sink.redirects.lock() = part.read.redirects();
                 }
                 SourceEvent::Bytes(bytes) => self.delivered += bytes.len() as u64,
                 SourceEvent::End(Err(failure)) => return Err(failure.clone().into()),

@@ -1,11 +1,12 @@
 //! A source's HTTP response, with a body that is read chunk by chunk.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_http::{Body, BodyError};
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 
 pub(super) type Response = hyper::Response<Body>;
 
@@ -18,11 +19,11 @@ pub struct FirstResponse(Arc<Mutex<Option<Response>>>);
 impl FirstResponse {
     /// Keeps a response whose body is unread.
     pub fn put(&self, response: hyper::Response<Body>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+        *self.0.lock() = Some(response);
     }
 
     pub(super) fn take(&self) -> Option<Response> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::close::Close;
@@ -92,7 +92,8 @@ struct Watch {
 impl Links {
     /// The open link to `peer`.
     pub(crate) fn get(&self, peer: &PeerId) -> Option<Link> {
-        self.lock()
+        self.links
+            .lock()
             .get(peer)
             .map(|watched| watched.link.clone())
             .filter(|link| !link.is_closed())
@@ -114,7 +115,7 @@ impl Links {
 
     /// Registers `link`. Only the node that `decides` rejects duplicates.
     pub(crate) fn enter(&self, link: &Link, decides: bool) -> Entered {
-        let mut links = self.lock();
+        let mut links = self.links.lock();
         let before = links.get(&link.peer());
         if let Some(before) = before
             && decides
@@ -139,7 +140,7 @@ impl Links {
     /// A host may send from any of its addresses, so only a change of IP version counts. Packets normally follow the
     /// link, so such a change means that the peer has lost the link's IP version.
     pub(crate) fn heard(&self, peer: &PeerId, addr: SocketAddr) {
-        if let Some(watched) = self.lock().get_mut(peer) {
+        if let Some(watched) = self.links.lock().get_mut(peer) {
             let is_other = watched.link.remote().is_ipv4() != addr.is_ipv4();
             watched.elsewhere = is_other.then(|| Elsewhere {
                 addr,
@@ -150,12 +151,12 @@ impl Links {
 
     /// The other address that `peer` has sent from since its link fell silent. Data sent on that link may be lost.
     pub(crate) fn elsewhere(&self, peer: &PeerId) -> Option<SocketAddr> {
-        self.lock().get(peer)?.elsewhere()
+        self.links.lock().get(peer)?.elsewhere()
     }
 
     /// Unregisters `link` unless it has been replaced.
     pub(crate) fn leave(&self, link: &Link) {
-        let mut links = self.lock();
+        let mut links = self.links.lock();
         if links
             .get(&link.peer())
             .is_some_and(|watched| watched.link.is_same(link))
@@ -172,7 +173,7 @@ impl Links {
             (link, stats.udp_rx.datagrams, stats.udp_tx.datagrams)
         });
         for (link, received, sent) in all.collect::<Vec<_>>() {
-            let mut links = self.lock();
+            let mut links = self.links.lock();
             let watched = links.get_mut(&link.peer());
             let is_silent = watched
                 .filter(|watched| watched.link.is_same(&link))
@@ -187,18 +188,13 @@ impl Links {
 
     /// How many links there are.
     pub(crate) fn len(&self) -> usize {
-        self.lock().len()
+        self.links.lock().len()
     }
 
     /// Returns all links.
     pub(crate) fn all(&self) -> Vec<Link> {
-        let links = self.lock();
+        let links = self.links.lock();
         links.values().map(|watched| watched.link.clone()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Watched>> {
-        // A panic cannot leave the map inconsistent.
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockIndex, TaskId};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -105,7 +106,7 @@ fn flow_is_due(last_reported: &mut Now) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Receiving {
     share: Share,
-    entries: std::sync::Mutex<Vec<(BlockHeader, CancellationToken)>>,
+    entries: Mutex<Vec<(BlockHeader, CancellationToken)>>,
 }
 
 /// A block's registration in [`Receiving`], removed on drop.
@@ -117,7 +118,7 @@ pub(crate) struct Entry<'a> {
 impl Receiving {
     fn enter(&self, header: &BlockHeader) -> Entry<'_> {
         let token = CancellationToken::new();
-        self.lock().push((*header, token.clone()));
+        self.entries.lock().push((*header, token.clone()));
         Entry {
             receiving: self,
             token,
@@ -125,18 +126,11 @@ impl Receiving {
     }
 
     pub(crate) fn stop(&self, task: &TaskId, block: BlockIndex) {
-        for (header, token) in self.lock().iter() {
+        for (header, token) in self.entries.lock().iter() {
             if header.task == *task && header.block == block {
                 token.cancel();
             }
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<(BlockHeader, CancellationToken)>> {
-        // A panic cannot leave the list inconsistent.
-        self.entries
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 

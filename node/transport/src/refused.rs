@@ -1,10 +1,10 @@
 //! Peers whose links this node temporarily refuses.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::{Now, PeerId};
+use parking_lot::Mutex;
 
 /// The limit on entries. Beyond it, the one that expires first is dropped.
 const MAX_REFUSED: usize = 1024;
@@ -15,7 +15,7 @@ pub(crate) struct Refused(Mutex<BTreeMap<PeerId, Now>>);
 
 impl Refused {
     pub(crate) fn insert(&self, peer: PeerId, until: Now) {
-        let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.0.lock();
         refused.insert(peer, until);
         if refused.len() > MAX_REFUSED {
             let soonest = refused.iter().min_by_key(|(_, until)| **until);
@@ -26,7 +26,7 @@ impl Refused {
     }
 
     pub(crate) fn has(&self, peer: &PeerId) -> bool {
-        let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.0.lock();
         let Some(until) = refused.get(peer) else {
             return false;
         };
@@ -60,6 +60,6 @@ mod tests {
         }
         assert!(refused.has(&peer(1999)));
         assert!(!refused.has(&peer(0)));
-        assert_eq!(refused.0.lock().unwrap().len(), MAX_REFUSED);
+        assert_eq!(refused.0.lock().len(), MAX_REFUSED);
     }
 }

@@ -8,15 +8,15 @@
 //! replayed to a node that has not seen it. Protocols that use packets must tolerate this.
 
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dfnode_base::ambient;
 use dfnode_gossip::PeerId;
+use parking_lot::Mutex;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, Tag, UnboundKey};
 
+use super::cluster_key::ClusterKeys;
 use super::replay::{Seen, Sender};
-use crate::cluster_key::ClusterKeys;
 
 const KEY_CONTEXT: &str = "dfnode 1 sealed packets";
 const SENDER_AT: usize = 1;
@@ -158,7 +158,7 @@ impl Seal {
             return Err(OpenError::OwnEcho);
         }
         let sender = Sender { from, salt };
-        if self.seen().has(&sender, counter) {
+        if self.seen.lock().has(&sender, counter) {
             return Err(OpenError::Replayed);
         }
         let length = body.len() - TAG_BYTES;
@@ -166,7 +166,8 @@ impl Seal {
         self.decrypt(&sender, counter, header, text, tag)?;
         // Record the sender only after authentication, so that outsiders cannot fill the table.
         if !self
-            .seen()
+            .seen
+            .lock()
             .note(ambient::Clock::now(), sender, counter, addr)
         {
             return Err(OpenError::Replayed);
@@ -205,24 +206,17 @@ impl Seal {
 
     /// The source address of the newest packet of `peer`.
     pub(crate) fn addr_of(&self, peer: &PeerId) -> Option<SocketAddr> {
-        self.seen().addr_of(peer)
+        self.seen.lock().addr_of(peer)
     }
 
     /// When the newest packet of `peer` arrived.
     pub(crate) fn heard_at(&self, peer: &PeerId) -> Option<dfnode_gossip::Now> {
-        self.seen().heard_at(peer)
+        self.seen.lock().heard_at(peer)
     }
 
     /// Records the peer's advertised addresses.
     pub(crate) fn set_advertised(&self, peer: &PeerId, addrs: &[SocketAddr]) {
-        self.seen().set_advertised(peer, addrs);
-    }
-
-    fn seen(&self) -> std::sync::MutexGuard<'_, Seen> {
-        // A panic cannot leave the table inconsistent.
-        self.seen
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.seen.lock().set_advertised(peer, addrs);
     }
 }
 

@@ -8,10 +8,10 @@
 //! A restart voids all of this, and the caller copies everything.
 
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_store::outside::{Descriptor, Fallback, Invitation, Placement};
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::download::merge_runs;
@@ -73,13 +73,9 @@ impl Drop for State {
 }
 
 impl OutputSlot {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets whether the caller may offer a draft. It has an effect only before the first `Started`.
     pub fn invite(&self, invitation: Option<Result<Invitation, Fallback>>, metrics: &Metrics) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if let Some(invitation) = invitation.filter(|_| !state.has_started) {
             let why = invitation.as_ref().err().copied();
             state.outcome = Some((metrics.clone(), Err(why.unwrap_or(Fallback::NotOffered))));
@@ -89,7 +85,7 @@ impl OutputSlot {
 
     /// Notes a `Started` or `Restarted`. After any but the first, the caller has another draft.
     pub(super) fn start(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if std::mem::replace(&mut state.has_started, true) {
             (state.invitation, state.placement, state.placed) = (None, None, None);
             state.is_answer_due = false;
@@ -98,14 +94,14 @@ impl OutputSlot {
 
     /// Whether to ask the caller for its draft.
     pub fn ask(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.is_asked = true;
         state.invitation.is_some()
     }
 
     /// Handles the caller's offer. `draft` is `None` if its descriptor was not received.
     pub fn offer(&self, draft: Option<Descriptor>) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if let Some(invitation) = state.invitation.take() {
             let draft = draft.ok_or(Fallback::TooMany);
             let placement = draft.and_then(|draft| invitation.accept(draft));
@@ -118,18 +114,18 @@ impl OutputSlot {
 
     /// Whether the caller has blocks in its draft, or will get some.
     pub fn is_in_use(&self) -> bool {
-        self.lock().placement.is_some()
+        self.0.lock().placement.is_some()
     }
 
     /// Adds the ranges in the draft to those of the cache file.
     pub fn add_placed(&self, mut runs: Vec<Range<u64>>) -> Vec<Range<u64>> {
-        runs.extend(self.lock().placed());
+        runs.extend(self.0.lock().placed());
         merge_runs(runs)
     }
 
     /// Ends all writing to the draft.
     pub fn seal(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.invitation = None;
         if let Some(placement) = &state.placement {
             placement.seal();
@@ -139,23 +135,23 @@ impl OutputSlot {
 
     /// Returns the final ranges in the draft, once. The caller must get them before any later event.
     pub fn take_answer(&self) -> Option<Vec<Range<u64>>> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         std::mem::take(&mut state.is_answer_due).then(|| state.placed.clone().unwrap_or_default())
     }
 
     /// Whether the caller will send its finished output.
     pub fn awaits_output(&self) -> bool {
-        let state = self.lock();
+        let state = self.0.lock();
         state.placed.as_ref().is_some_and(|runs| !runs.is_empty())
     }
 
     /// Handles the finished output. Returns once the node has no descriptor for writing it.
     pub async fn keep(&self, output: Option<Descriptor>) {
-        let placement = self.lock().placement.take();
+        let placement = self.0.lock().placement.take();
         if let Some((placement, output)) = placement.zip(output)
             && let Ok(outcome) = spawn_blocking(move || placement.keep(output)).await
         {
-            self.lock().note(outcome);
+            self.0.lock().note(outcome);
         }
     }
 }

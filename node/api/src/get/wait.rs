@@ -1,11 +1,12 @@
 //! What a download waits for, and how its source behaves meanwhile.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
 use dfnode_tracker::{SourceFailure, WaitReason};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use url::Url;
@@ -82,12 +83,12 @@ impl Waits {
 impl WaitReasonCell {
     /// Returns the latest reason, or `None` if the node has named none.
     pub fn get(&self) -> Option<WaitReason> {
-        self.lock().reason
+        self.0.state.lock().reason
     }
 
     /// Returns how the source behaves, or `None` if the node has not said.
     pub fn source(&self) -> Option<SourceWait> {
-        let (mut source, measured) = self.lock().source.clone()?;
+        let (mut source, measured) = self.0.state.lock().source.clone()?;
         let age = Clock::now().saturating_since(measured);
         source.silence = source.silence.saturating_add(age);
         Some(source)
@@ -95,7 +96,7 @@ impl WaitReasonCell {
 
     #[doc(hidden)]
     pub fn set(&self, reason: Option<WaitReason>) {
-        let (mut state, now) = (self.lock(), Clock::now());
+        let (mut state, now) = (self.0.state.lock(), Clock::now());
         state.reason = reason;
         // The first reason lasts only a moment, so a reason counts for the time before it.
         if let Some((reason, since)) = reason.zip(state.set_at.replace(now)) {
@@ -106,7 +107,7 @@ impl WaitReasonCell {
     /// What the download has waited for so far.
     #[doc(hidden)]
     pub fn waits(&self) -> Waits {
-        let state = self.lock();
+        let state = self.0.state.lock();
         let mut waits = state.past.clone();
         if let Some((reason, since)) = state.reason.zip(state.set_at) {
             waits.add(reason, Clock::now() - since);
@@ -117,7 +118,7 @@ impl WaitReasonCell {
     #[doc(hidden)]
     pub fn set_source(&self, source: Option<SourceWait>) {
         let is_retry = source.as_ref().is_some_and(|source| source.retry.is_some());
-        self.lock().source = source.map(|source| (source, Clock::now()));
+        self.0.state.lock().source = source.map(|source| (source, Clock::now()));
         if is_retry {
             self.0.retried.notify_one();
         }
@@ -147,8 +148,12 @@ impl WaitReasonCell {
             | SourceFailure::Final { .. }
             | SourceFailure::Changed => return,
         };
-        self.lock().past.add_error(unix_millis(), cause.clone());
-        if let Some((source, _)) = &mut self.lock().source {
+        self.0
+            .state
+            .lock()
+            .past
+            .add_error(unix_millis(), cause.clone());
+        if let Some((source, _)) = &mut self.0.state.lock().source {
             let failed = source.retry.as_ref().map_or(1, |retry| retry.attempt);
             let attempt = failed.saturating_add(1);
             source.retry = Some(Retry { cause, attempt, of });
@@ -159,9 +164,5 @@ impl WaitReasonCell {
     /// Waits until there may be a new [`Retry`]. Only one waiter wakes up.
     pub async fn retried(&self) {
         self.0.retried.notified().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

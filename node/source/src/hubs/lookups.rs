@@ -1,10 +1,11 @@
 //! Finds a file in the listing of its folder, where the head of the file leaves its digest in doubt.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_tracker::SourceFailure;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::debug;
@@ -44,7 +45,7 @@ impl Lookups {
     }
 
     fn cell(&self, key: [Key; 2]) -> Arc<OnceCell<Files>> {
-        let mut folders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut folders = self.0.lock();
         if let Some((_, cell)) = folders.iter().find(|(known, _)| *known == key) {
             return Arc::clone(cell);
         }

@@ -1,10 +1,11 @@
 //! Remembers for a short time what hubs have listed for each credential, and whether it may read their files.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_tracker::SourceFailure;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Place;
@@ -68,7 +69,7 @@ impl Repositories {
         folder: &Place,
         files: impl Iterator<Item = (Place, File)>,
     ) {
-        let (mut all, key, now) = (self.lock(), key_of(request, folder), Instant::now());
+        let (mut all, key, now) = (self.0.lock(), key_of(request, folder), Instant::now());
         all.retain(|_, repository| now - repository.used_at < IDLE_TTL);
         let kept = make_room(&mut all, &key);
         let repository = all.entry(key).or_insert_with(|| Repository {
@@ -94,6 +95,7 @@ impl Repositories {
         ask: impl FnOnce(Option<File>) -> F,
     ) -> Result<File, SourceFailure> {
         let listed = self
+            .0
             .lock()
             .get_mut(&key_of(request, place))
             .and_then(|repository| {
@@ -122,10 +124,6 @@ impl Repositories {
         let file = ask(Some(file)).await?;
         *read_at = Some((asked, file.is_from_node));
         Ok(file)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], Repository>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

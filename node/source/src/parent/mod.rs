@@ -9,7 +9,6 @@ pub mod protocol;
 mod transfer;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
@@ -18,6 +17,7 @@ use dfnode_base::{Warning, WarningKind};
 use dfnode_gossip::PeerId;
 use futures::future::join_all;
 use hyper::header::HeaderValue;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -97,9 +97,9 @@ impl Parents {
     async fn keep_checking_one(&self, parent: &Parent) {
         let (mut failure, mut failures) = (parent.failure.subscribe(), 0_u32);
         loop {
-            let file = lock(&self.config).token_file.clone();
+            let file = self.config.lock().token_file.clone();
             if let Ok(Ok(value)) = spawn_blocking(move || read_authorization(&file)).await {
-                lock(&self.config).authorization = value;
+                self.config.lock().authorization = value;
             }
             parent.set_failure(self.check(parent).await.err());
             let fails = failure.wait_for(Option::is_some);
@@ -119,7 +119,7 @@ impl Parents {
 
     /// Whether it is worth asking for `url`. If not, the read is counted as a bypass.
     pub(crate) fn may_have(&self, url: &Url) -> bool {
-        let refusal = lock(&self.refusals).get(&key_of(url)).copied();
+        let refusal = self.refusals.lock().get(&key_of(url)).copied();
         let refusal = refusal.filter(|(_, since)| since.elapsed() < REFUSAL_TTL);
         let reason = refusal
             .map(|(reason, _)| reason)
@@ -142,7 +142,7 @@ impl Parents {
     pub(crate) fn avoid(&self, url: &Url, reason: Reason) {
         info!(url = %Redacted(url), reason = reason.name(), "the parent does not supply this file; reading the source");
         self.count(reason);
-        let mut refusals = lock(&self.refusals);
+        let mut refusals = self.refusals.lock();
         if refusals.len() >= MAX_REFUSALS {
             refusals.pop_first();
         }
@@ -150,7 +150,7 @@ impl Parents {
     }
 
     fn authorization(&self) -> HeaderValue {
-        lock(&self.config).authorization.clone()
+        self.config.lock().authorization.clone()
     }
 }
 
@@ -195,8 +195,4 @@ pub fn is_about_a_parent(warning: &Warning) -> bool {
 
 fn key_of(url: &Url) -> [u8; 32] {
     blake3::hash(url.as_str().as_bytes()).into()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

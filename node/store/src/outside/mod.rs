@@ -17,10 +17,11 @@ pub(crate) mod reference;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub use dfnode_base::descriptor::Descriptor;
 use dfnode_tracker::{BlockIndex, TaskId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 pub use self::fallback::Fallback;
@@ -64,11 +65,11 @@ impl Lists {
 
 impl Registry {
     fn lock(&self) -> MutexGuard<'_, Lists> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lists.lock()
     }
 
     fn lost(&self) -> MutexGuard<'_, VecDeque<(Arc<Entry>, BlockIndex)>> {
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lost.lock()
     }
 
     /// Lists `entry` if it has an outside file.

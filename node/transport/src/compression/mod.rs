@@ -10,13 +10,14 @@ mod sampling;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::{BlockDigest, MIN_BLOCK_BYTES, TaskId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -222,7 +223,7 @@ impl Compression {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

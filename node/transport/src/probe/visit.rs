@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::{self, Clock};
@@ -68,8 +68,7 @@ impl Transport {
     /// The nodes that most recently tried to connect with another cluster key.
     #[doc(hidden)]
     pub fn strangers(&self) -> VecDeque<SocketAddr> {
-        let strangers = self.0.visitors.strangers.lock();
-        strangers.unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.visitors.strangers.lock().clone()
     }
 }
 

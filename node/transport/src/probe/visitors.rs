@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::Semaphore;
 
@@ -35,10 +35,7 @@ impl Visitors {
     pub(crate) fn note_refusal(&self, connection: &Connection, error: &AdmissionError) {
         if matches!(error, AdmissionError::WrongClusterKey) && !is_visit(connection) {
             let addr = crate::demux::canonical(connection.remote_address());
-            let mut strangers = self
-                .strangers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut strangers = self.strangers.lock();
             strangers.retain(|known| *known != addr);
             strangers.push_front(addr);
             strangers.truncate(MAX_STRANGERS);
