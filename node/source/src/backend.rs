@@ -3,10 +3,10 @@
 use dfnode_tracker::SourceFailure;
 use url::Url;
 
-use super::failure::Asked;
+use super::failure::SourceFuture;
 use super::listing::Page;
 use super::ranged::Ranged;
-use super::requester::Asker;
+use super::requester::Requester;
 use super::sign::HttpRules;
 
 /// One kind of source.
@@ -24,10 +24,14 @@ pub(crate) trait Backend: HttpRules {
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure>;
 
     /// The reader for a source that has no conditional ranges. By default the HTTP reader reads the resolved URL.
-    fn ranged<'a>(&self, _asker: Asker<'a>) -> Option<Box<dyn Ranged + 'a>> {
+    fn ranged<'a>(&self, _asker: Requester<'a>) -> Option<Box<dyn Ranged + 'a>> {
         None
     }
 
-    /// Lists a page of the asker's folder. A caller may forge `cursor`, so it must not lead out of the folder.
-    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page>;
+    /// Lists a page of the requester's folder. A caller may forge `cursor`, so it must not lead out of the folder.
+    fn list<'a>(
+        &'a self,
+        requester: &'a Requester<'a>,
+        cursor: Option<&'a str>,
+    ) -> SourceFuture<'a, Page>;
 }

@@ -16,7 +16,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_mins(10);
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// The result of something that a backend asks of its source.
-pub(crate) type Asked<'a, T> = BoxFuture<'a, Result<T, SourceFailure>>;
+pub(crate) type SourceFuture<'a, T> = BoxFuture<'a, Result<T, SourceFailure>>;
 
 pub(super) fn transient(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Transient { what: what.into() }

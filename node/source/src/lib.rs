@@ -91,7 +91,7 @@ use self::parts::Role;
 pub use self::ranged::Description;
 pub use self::redact::Redacted;
 pub use self::request::{ReadRequest, SourceRequest};
-use self::requester::Asker;
+use self::requester::Requester;
 pub use self::response::FirstResponse;
 pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::sign::RingCrypto;
@@ -201,8 +201,8 @@ impl Source {
         request: &ReadRequest,
         cursor: Option<&str>,
     ) -> Result<Page, SourceFailure> {
-        let asker = self.asker(request)?;
-        asker.backend.list(&asker, cursor).await
+        let requester = self.requester(request)?;
+        requester.backend.list(&requester, cursor).await
     }
 
     /// Resolves the host of `url`, if possible within `limit`.
@@ -228,8 +228,8 @@ impl Source {
         Parents::new(config, self.http.common_client(), me, metrics)
     }
 
-    fn asker<'a>(&'a self, request: &'a ReadRequest) -> Result<Asker<'a>, SourceFailure> {
-        Ok(Asker {
+    fn requester<'a>(&'a self, request: &'a ReadRequest) -> Result<Requester<'a>, SourceFailure> {
+        Ok(Requester {
             http: &self.http,
             repositories: &self.repositories,
             lookups: &self.lookups,
@@ -262,8 +262,8 @@ impl Source {
             return ranged::reader::read(supply.ranged(), request, sink).await;
         }
         let endpoint = endpoint_of(&request.what.url)?;
-        let asker = self.asker(request)?;
-        if let Some(ranged) = asker.backend.ranged(asker) {
+        let requester = self.requester(request)?;
+        if let Some(ranged) = requester.backend.ranged(requester) {
             return ranged::reader::read(&*ranged, request, sink).await;
         }
         match parts::Plan::of(self, request).filter(|_| !is_part) {

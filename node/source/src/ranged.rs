@@ -13,7 +13,7 @@ use bytes::Bytes;
 use dfnode_tracker::VersionId;
 use url::Url;
 
-use super::failure::Asked;
+use super::failure::SourceFuture;
 use super::http::PROBE_BYTES;
 use super::listing::{Entry, version_of_tag};
 
@@ -64,10 +64,10 @@ impl Description {
 /// A file at such a source.
 pub(crate) trait Ranged: Send + Sync {
     /// Describes the file as it is now.
-    fn describe(&self) -> Asked<'_, Description>;
+    fn describe(&self) -> SourceFuture<'_, Description>;
 
     /// Reads a range of the file as it is now. This checks the right to read, which describing need not.
-    fn read(&self, range: Range<u64>) -> Asked<'_, Bytes>;
+    fn read(&self, range: Range<u64>) -> SourceFuture<'_, Bytes>;
 
     /// The length of the longest range to read.
     fn chunk_bytes(&self) -> u64 {

@@ -37,7 +37,7 @@ pub(crate) struct Document {
 
 /// Sends requests with the headers, credential and certificates of a caller.
 #[derive(Clone, Copy)]
-pub(crate) struct Asker<'a> {
+pub(crate) struct Requester<'a> {
     pub(crate) http: &'a HttpReader,
     pub(crate) repositories: &'a Repositories,
     pub(crate) lookups: &'a Lookups,
@@ -45,7 +45,7 @@ pub(crate) struct Asker<'a> {
     pub(crate) backend: &'static dyn Backend,
 }
 
-impl<'a> Asker<'a> {
+impl<'a> Requester<'a> {
     /// The URL that the caller asks for.
     pub(crate) const fn url(&self) -> &'a Url {
         &self.request.what.url

@@ -76,7 +76,7 @@ enum Role {
 
 /// This node's identity and keys.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Me<'a> {
+pub(crate) struct LocalPeer<'a> {
     pub(crate) peer: PeerId,
     pub(crate) start: StartId,
     pub(crate) keys: &'a ClusterKeys,
@@ -84,7 +84,7 @@ pub(crate) struct Me<'a> {
 
 /// Runs admission as the dialler.
 pub(crate) async fn dial(
-    me: Me<'_>,
+    me: LocalPeer<'_>,
     connection: Connection,
     peer: PeerId,
 ) -> Result<Admitted, AdmissionError> {
@@ -103,7 +103,7 @@ pub(crate) async fn dial(
 
 /// Runs admission as the acceptor.
 pub(crate) async fn accept(
-    me: Me<'_>,
+    me: LocalPeer<'_>,
     connection: Connection,
     peer: PeerId,
 ) -> Result<Admitted, AdmissionError> {
@@ -190,7 +190,7 @@ fn ended(connection: &Connection) -> AdmissionError {
         })
 }
 
-pub(super) fn hello(me: Me<'_>, session: &[u8; 32], peer: PeerId) -> [u8; HELLO_BYTES] {
+pub(super) fn hello(me: LocalPeer<'_>, session: &[u8; 32], peer: PeerId) -> [u8; HELLO_BYTES] {
     let mut bytes = [0; HELLO_BYTES];
     bytes[0] = VERSION;
     bytes[1..9].copy_from_slice(&me.start);
@@ -202,7 +202,7 @@ pub(super) fn hello(me: Me<'_>, session: &[u8; 32], peer: PeerId) -> [u8; HELLO_
 }
 
 pub(super) fn check_hello(
-    me: Me<'_>,
+    me: LocalPeer<'_>,
     session: &[u8; 32],
     peer: PeerId,
     hello: &[u8; HELLO_BYTES],
@@ -222,7 +222,7 @@ pub(super) fn check_hello(
 }
 
 pub(super) fn check_answer(
-    me: Me<'_>,
+    me: LocalPeer<'_>,
     session: &[u8; 32],
     peer: PeerId,
     answer: &[u8; ANSWER_BYTES],
@@ -287,8 +287,8 @@ mod tests {
             .unwrap()
     }
 
-    fn side(name: u8, keys: &ClusterKeys) -> Me<'_> {
-        Me {
+    fn side(name: u8, keys: &ClusterKeys) -> LocalPeer<'_> {
+        LocalPeer {
             peer: PeerId::from_bytes([name; 32]),
             start: [name; 8],
             keys,

@@ -12,13 +12,13 @@ const HASH_STRIDE: usize = 64 * 1024;
 
 /// What a sender says before a block's payload.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Announced {
+pub(super) struct BlockAnnouncement {
     pub(super) header: BlockHeader,
     /// The payload's length, if the block is compressed.
     pub(super) compressed: Option<u32>,
 }
 
-impl Announced {
+impl BlockAnnouncement {
     pub(super) const fn plain(header: BlockHeader) -> Self {
         Self {
             header,

@@ -8,7 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_testkit::input::Input;
 use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES, TaskId, VersionId};
 
-use super::admission::{ANSWER_BYTES, HELLO_BYTES, Me, check_answer, check_hello, hello};
+use super::admission::{ANSWER_BYTES, HELLO_BYTES, LocalPeer, check_answer, check_hello, hello};
 use super::block_body::Body;
 use super::block_header::{BlockHeader, HEADER_BYTES};
 use super::cluster_key::{ClusterKeys, Token};
@@ -203,7 +203,7 @@ pub fn admission(bytes: &[u8]) {
     } else {
         (&other, &one)
     };
-    let side = |name: u8, keys| Me {
+    let side = |name: u8, keys| LocalPeer {
         peer: PeerId::from_bytes([name; 32]),
         start: [name; 8],
         keys,

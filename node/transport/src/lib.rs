@@ -58,7 +58,7 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use quinn::{Endpoint, Runtime, TokioRuntime};
 use tokio_util::sync::CancellationToken;
 
-use self::admission::{Me, StartId};
+use self::admission::{LocalPeer, StartId};
 use self::arrival::Arrivals;
 pub use self::arrival::{Arrival, BlockPermit, Incoming};
 pub use self::block_header::BlockHeader;
@@ -434,8 +434,8 @@ fn check_private(listen: SocketAddr, advertise: &[SocketAddr]) -> Result<(), Bin
 }
 
 impl Shared {
-    fn admission(&self) -> Me<'_> {
-        Me {
+    fn admission(&self) -> LocalPeer<'_> {
+        LocalPeer {
             peer: self.me,
             start: self.start,
             keys: &self.keys,

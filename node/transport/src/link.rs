@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::{Admitted, StartId};
-use super::block_body::Announced;
+use super::block_body::BlockAnnouncement;
 use super::block_header::BlockHeader;
 use super::block_stream::{self, Outbox, SendBlockError};
 use super::close::Close;
@@ -151,7 +151,7 @@ impl Link {
         if body.len() != header.length as usize {
             return Err(SendBlockError::WrongLength);
         }
-        let over_lane = self.0.lanes.send(Announced::plain(header), &body);
+        let over_lane = self.0.lanes.send(BlockAnnouncement::plain(header), &body);
         match self.with_keepalives(over_lane).await {
             Some(outcome) => outcome,
             None => block_stream::send(&self.0.connection, &self.0.outbox, header, body).await,
@@ -178,8 +178,12 @@ impl Link {
         frame: &Bytes,
     ) -> Option<Result<(), SendBlockError>> {
         let compressed = Some(u32::try_from(frame.len()).ok()?);
-        self.with_keepalives(self.0.lanes.send(Announced { header, compressed }, frame))
-            .await
+        self.with_keepalives(
+            self.0
+                .lanes
+                .send(BlockAnnouncement { header, compressed }, frame),
+        )
+        .await
     }
 
     /// Awaits a lane transfer and sends keep-alives while the link is quiet. Lane traffic causes no QUIC

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::arrival::{Arrival, Arrivals, Share};
-use super::block_body::{Announced, Body, BodyError, ChunkSource};
+use super::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use super::block_header::BlockHeader;
 use super::close::Close;
 use super::link::Link;
@@ -28,7 +28,7 @@ pub(super) const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn receive(
     chunks: &mut (impl ChunkSource + Send),
     link: &Link,
-    block: Announced,
+    block: BlockAnnouncement,
     arrivals: &Arrivals,
 ) -> Result<bool, Close> {
     let entry = link.receiving().enter(&block.header);
@@ -51,7 +51,7 @@ pub(super) async fn receive(
 async fn read_body(
     chunks: &mut impl ChunkSource,
     link: &Link,
-    block: Announced,
+    block: BlockAnnouncement,
     arrivals: &Arrivals,
     incomplete: &mut Option<Body>,
 ) -> Result<(), BodyError> {

@@ -16,7 +16,7 @@ use crate::wire::{MAX_ASKED_RUNS, MAX_BATCHES};
 
 /// Digests that this node has asked for.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct DigestRequests {
     blocks: BlockSet,
     /// When to retry.
     again: Option<Now>,
@@ -100,7 +100,7 @@ impl Session {
         if self.asked.again.is_none_or(|at| cx.now < at) {
             return;
         }
-        self.asked = Asked::default();
+        self.asked = DigestRequests::default();
         let holders: Vec<(u64, PeerId)> = self
             .peers
             .iter()

@@ -106,7 +106,7 @@ pub(crate) struct Session {
     urgent: Vec<BlockIndex>,
     counts: Counts,
     /// Digests that neighbours were asked for.
-    asked: digests::Asked,
+    asked: digests::DigestRequests,
     /// Blocks in order of arrival, starting at the first one not yet advertised to every neighbour.
     have_queue: Vec<BlockIndex>,
     flush_at: Option<Now>,
@@ -149,7 +149,7 @@ impl Session {
             front: (BlockIndex(0), now),
             urgent: Vec::new(),
             counts: Counts::default(),
-            asked: digests::Asked::default(),
+            asked: digests::DigestRequests::default(),
             have_queue: Vec::new(),
             flush_at: None,
             tick_at: None,
@@ -351,7 +351,7 @@ impl Session {
         self.awaited = BlockSet::new();
         self.ledger = Ledger::default();
         self.counts = Counts::default();
-        self.asked = digests::Asked::default();
+        self.asked = digests::DigestRequests::default();
         self.have_queue.clear();
         self.sent = Tally::default();
         self.forget_across();

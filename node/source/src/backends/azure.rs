@@ -8,9 +8,9 @@ use url::Url;
 use super::object::Object;
 use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::failure::{Asked, final_};
+use crate::failure::{SourceFuture, final_};
 use crate::listing::{Page, bounded};
-use crate::requester::Asker;
+use crate::requester::Requester;
 use crate::sign::{self, HttpRules, Signer};
 use crate::url_parts::with_query;
 use crate::xml::{self, Fields};
@@ -21,7 +21,7 @@ const API_VERSION: &str = "2020-10-02";
 pub(super) struct Azure;
 
 impl HttpRules for Azure {
-    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(async move {
             let version = HeaderValue::from_static(API_VERSION);
             request.headers.insert("x-ms-version", version);
@@ -47,9 +47,13 @@ impl Backend for Azure {
         object.served(&object.in_path(), "versionid")
     }
 
-    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+    fn list<'a>(
+        &'a self,
+        requester: &'a Requester<'a>,
+        cursor: Option<&'a str>,
+    ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
-            let folder = Object::of(asker.url())?;
+            let folder = Object::of(requester.url())?;
             let query = [
                 ("restype", Some("container")),
                 ("comp", Some("list")),
@@ -57,9 +61,9 @@ impl Backend for Azure {
                 ("marker", cursor),
             ];
             let url = with_query(&folder.in_path(), &query).map_err(final_)?;
-            let listing = xml::parse(&asker.get(url).await?.text, &["Blob"]);
+            let listing = xml::parse(&requester.get(url).await?.text, &["Blob"]);
             let listing = listing.filter(|listing| listing.rest.has("EnumerationResults"));
-            let listing = listing.ok_or_else(|| asker.malformed())?;
+            let listing = listing.ok_or_else(|| requester.malformed())?;
             let blobs = listing.records.iter();
             let files = blobs.filter(|it| it.get("ResourceType") != Some("directory"));
             let entry = |it: &Fields| {

@@ -8,9 +8,9 @@ use url::Url;
 
 use super::object::Object;
 use crate::backend::Backend;
-use crate::failure::{Asked, final_};
+use crate::failure::{SourceFuture, final_};
 use crate::listing::{Page, bounded};
-use crate::requester::Asker;
+use crate::requester::Requester;
 use crate::sign::HttpRules;
 use crate::url_parts::with_query;
 
@@ -49,13 +49,17 @@ impl Backend for Gcs {
         object.served(&object.in_path(), "generation")
     }
 
-    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+    fn list<'a>(
+        &'a self,
+        requester: &'a Requester<'a>,
+        cursor: Option<&'a str>,
+    ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
-            let folder = Object::of(asker.url())?;
+            let folder = Object::of(requester.url())?;
             let url = format!("{}/storage/v1/b/{}/o", folder.endpoint, folder.bucket);
             let query = [("prefix", Some(&*folder.key)), ("pageToken", cursor)];
             let url = with_query(&url, &query).map_err(final_)?;
-            let listing: Listing = asker.json(url).await?;
+            let listing: Listing = requester.json(url).await?;
             let entry = |item: &Item| {
                 let md5 = item
                     .md5_hash

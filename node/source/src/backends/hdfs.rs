@@ -10,10 +10,10 @@ use serde::Deserialize;
 use url::Url;
 
 use crate::backend::Backend;
-use crate::failure::{Asked, final_};
+use crate::failure::{SourceFuture, final_};
 use crate::listing::{Entry, Page, bounded};
 use crate::ranged::{Description, Ranged};
-use crate::requester::Asker;
+use crate::requester::Requester;
 use crate::sign::HttpRules;
 use crate::url_parts::{self, Parts, below, encode_path, with_query};
 
@@ -64,9 +64,12 @@ impl Status {
     }
 }
 
-/// The URL of an operation on the asker's path.
-fn operation(asker: &Asker<'_>, query: &[(&str, Option<&str>)]) -> Result<Url, SourceFailure> {
-    with_query(asker.backend.resolve(asker.url())?.as_str(), query).map_err(final_)
+/// The URL of an operation on the requester's path.
+fn operation(
+    requester: &Requester<'_>,
+    query: &[(&str, Option<&str>)],
+) -> Result<Url, SourceFailure> {
+    with_query(requester.backend.resolve(requester.url())?.as_str(), query).map_err(final_)
 }
 
 impl HttpRules for Hdfs {}
@@ -99,23 +102,27 @@ impl Backend for Hdfs {
         with_query(&url, &[]).map_err(final_)
     }
 
-    fn ranged<'a>(&self, asker: Asker<'a>) -> Option<Box<dyn Ranged + 'a>> {
-        Some(Box::new(File(asker)))
+    fn ranged<'a>(&self, requester: Requester<'a>) -> Option<Box<dyn Ranged + 'a>> {
+        Some(Box::new(File(requester)))
     }
 
-    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+    fn list<'a>(
+        &'a self,
+        requester: &'a Requester<'a>,
+        cursor: Option<&'a str>,
+    ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
             let query = [("op", Some("LISTSTATUS_BATCH")), ("startAfter", cursor)];
-            let listing: Listing = asker.json(operation(asker, &query)?).await?;
+            let listing: Listing = requester.json(operation(requester, &query)?).await?;
             let batch = listing.directory_listing;
             let all = batch.partial_listing.file_statuses.file_status;
             let entry = |status: &Status| {
                 let name = &status.path_suffix;
                 let Some(description) = status.description() else {
                     let name = format!("{name}/");
-                    return Entry::new(&name, below(asker.url(), &name));
+                    return Entry::new(&name, below(requester.url(), &name));
                 };
-                description.entry(name, below(asker.url(), name))
+                description.entry(name, below(requester.url(), name))
             };
             // A file lists itself, without a name.
             let children = all.iter().filter(|it| !it.path_suffix.is_empty());
@@ -126,10 +133,10 @@ impl Backend for Hdfs {
     }
 }
 
-struct File<'a>(Asker<'a>);
+struct File<'a>(Requester<'a>);
 
 impl Ranged for File<'_> {
-    fn describe(&self) -> Asked<'_, Description> {
+    fn describe(&self) -> SourceFuture<'_, Description> {
         Box::pin(async {
             let url = operation(&self.0, &[("op", Some("GETFILESTATUS"))])?;
             let found: One<Status> = self.0.json(url).await?;
@@ -138,7 +145,7 @@ impl Ranged for File<'_> {
         })
     }
 
-    fn read(&self, range: Range<u64>) -> Asked<'_, Bytes> {
+    fn read(&self, range: Range<u64>) -> SourceFuture<'_, Bytes> {
         Box::pin(async move {
             let length = range.end - range.start;
             let [offset, count] = [range.start, length].map(|number| number.to_string());

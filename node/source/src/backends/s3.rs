@@ -8,10 +8,10 @@ use url::{Host, Url};
 use super::object::{Object, is_region};
 use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::failure::{Asked, final_};
+use crate::failure::{SourceFuture, final_};
 use crate::head::text;
 use crate::listing::{Page, bounded};
-use crate::requester::{Asker, read_text};
+use crate::requester::{Requester, read_text};
 use crate::response::Response;
 use crate::sign::{self, HttpRules, Key, Signer};
 use crate::url_parts::{decode, with_query};
@@ -123,8 +123,12 @@ impl S3 {
         }
     }
 
-    async fn page(&self, asker: &Asker<'_>, cursor: Option<&str>) -> Result<Page, SourceFailure> {
-        let folder = Object::of(asker.url())?;
+    async fn page(
+        &self,
+        requester: &Requester<'_>,
+        cursor: Option<&str>,
+    ) -> Result<Page, SourceFailure> {
+        let folder = Object::of(requester.url())?;
         // Only the first version of the listing is common to the other vendors.
         let (version, position) = match self.0 {
             Dialect::Aws => (Some("2"), "continuation-token"),
@@ -137,9 +141,9 @@ impl S3 {
             (position, cursor),
         ];
         let url = with_query(&format!("{}/", self.bucket(&folder)), &query).map_err(final_)?;
-        let listing = xml::parse(&asker.get(url).await?.text, &["Contents"]);
+        let listing = xml::parse(&requester.get(url).await?.text, &["Contents"]);
         let listing = listing.filter(|listing| listing.rest.has("ListBucketResult"));
-        let listing = listing.ok_or_else(|| asker.malformed())?;
+        let listing = listing.ok_or_else(|| requester.malformed())?;
         let is_encoded = listing.rest.get("EncodingType") == Some("url");
         let key = |fields: &Fields| {
             let key = fields.get("Key")?;
@@ -156,7 +160,7 @@ impl S3 {
         };
         let is_truncated = listing.rest.get("IsTruncated") == Some("true");
         if is_truncated && next.is_none() {
-            return Err(asker.malformed());
+            return Err(requester.malformed());
         }
         let entries = bounded(listing.records.iter().filter_map(entry))?;
         Ok(Page::new(entries, next.filter(|_| is_truncated)))
@@ -201,11 +205,11 @@ async fn inspect(mut response: Response) -> Result<Response, SourceFailure> {
 }
 
 impl HttpRules for S3 {
-    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(self.sign_with(signer, request))
     }
 
-    fn inspect(&self, response: Response) -> Asked<'_, Response> {
+    fn inspect(&self, response: Response) -> SourceFuture<'_, Response> {
         Box::pin(inspect(response))
     }
 }
@@ -229,7 +233,11 @@ impl Backend for S3 {
         object.served(&self.bucket(&object), "versionId")
     }
 
-    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
-        Box::pin(self.page(asker, cursor))
+    fn list<'a>(
+        &'a self,
+        requester: &'a Requester<'a>,
+        cursor: Option<&'a str>,
+    ) -> SourceFuture<'a, Page> {
+        Box::pin(self.page(requester, cursor))
     }
 }

@@ -17,8 +17,8 @@ impl Source {
     #[doc(hidden)]
     pub async fn reach(&self, request: &ReadRequest) -> Result<Option<VersionId>, SourceFailure> {
         let endpoint = endpoint_of(&request.what.url)?;
-        let asker = self.asker(request)?;
-        if asker.backend.ranged(asker).is_some() {
+        let requester = self.requester(request)?;
+        if requester.backend.ranged(requester).is_some() {
             // Such a store describes a file itself, and redirects only the reads.
             let mut read = self.fetch(request.clone());
             loop {

@@ -12,7 +12,7 @@ use super::{DigestKind, FileHasher, MAX_GIT_BYTES, Place, SHA1_DIGITS};
 use crate::failure::final_;
 use crate::head::{number, text};
 use crate::listing::{Page, bounded};
-use crate::requester::Asker;
+use crate::requester::Requester;
 use crate::response::Response;
 use crate::url_parts::{encode, encode_path, with_query};
 
@@ -70,16 +70,16 @@ pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
 
 /// Asks for the head of a file, which the hub gives only to those who may read it.
 pub(super) async fn describe(
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     place: &Place,
     listed: Option<File>,
     wants_details: bool,
 ) -> Result<File, SourceFailure> {
     let (url, none) = (file_url(place)?, HeaderMap::new());
-    let answer = asker.send(Method::HEAD, url.clone(), &none).await?;
+    let answer = requester.send(Method::HEAD, url.clone(), &none).await?;
     let headers = answer.response.headers();
     let commit = text(headers, COMMIT).filter(|commit| is_hash(commit));
-    let commit = commit.ok_or_else(|| asker.malformed())?;
+    let commit = commit.ok_or_else(|| requester.malformed())?;
     let target = text(headers, LOCATION).and_then(|target| url.join(target).ok());
     let leaves_hub = target
         .as_ref()
@@ -97,12 +97,12 @@ pub(super) async fn describe(
     } else if wants_details {
         // For a small file the hub redirects to a cache of its own, which alone names the length.
         if let Some(target) = target.filter(|_| !leaves_hub && file.length.is_none()) {
-            let cached = asker.send(Method::HEAD, target, &none).await;
+            let cached = requester.send(Method::HEAD, target, &none).await;
             file.length = cached.ok().and_then(|it| length_of(&it.response));
         }
-        let (lookups, place) = (asker.lookups, place.at(commit, &place.path));
+        let (lookups, place) = (requester.lookups, place.at(commit, &place.path));
         if is_in_doubt(&file, has_linked_size)
-            && let Some(listed) = lookups.find(asker, &place).await
+            && let Some(listed) = lookups.find(requester, &place).await
         {
             file = File {
                 length: listed.length.or(file.length),
@@ -154,7 +154,7 @@ fn length_of(response: &Response) -> Option<u64> {
 
 /// A cursor is `COMMIT?QUERY`.
 pub(super) async fn list(
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     folder: &Place,
     cursor: Option<&str>,
 ) -> Result<Page, SourceFailure> {
@@ -164,19 +164,19 @@ pub(super) async fn list(
         None if is_hash(&folder.revision) => (folder.revision.clone(), FIRST_QUERY),
         None => {
             let url = url(&format!("{api}/revision/{}", encode(&folder.revision)))?;
-            (asker.json::<Revision>(url).await?.sha, FIRST_QUERY)
+            (requester.json::<Revision>(url).await?.sha, FIRST_QUERY)
         }
     };
     if !is_hash(&commit) {
-        return Err(asker.malformed());
+        return Err(requester.malformed());
     }
     let folder = &folder.at(&commit, &folder.path);
-    let (items, next) = tree(asker, folder, query).await?;
+    let (items, next) = tree(requester, folder, query).await?;
     let files = || items.iter().map(|item| item.file(folder));
     let entries = bounded(files().filter_map(|file| entry(folder, file)))?;
-    asker
+    requester
         .repositories
-        .keep_listing(asker.request, folder, files());
+        .keep_listing(requester.request, folder, files());
     let mut page = Page::new(entries, next.map(|query| format!("{commit}?{query}")));
     page.commit = Some(commit);
     Ok(page)
@@ -184,7 +184,7 @@ pub(super) async fn list(
 
 /// Returns the files on one page of the listing of `folder`, which names a commit, and the query of the next page.
 pub(super) async fn tree(
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     folder: &Place,
     query: &str,
 ) -> Result<(Vec<Item>, Option<String>), SourceFailure> {
@@ -192,9 +192,9 @@ pub(super) async fn tree(
     let tree = format!("{}/api/{name}/tree/{commit}/{path}", folder.endpoint);
     let mut tree = url(tree.trim_end_matches('/'))?;
     tree.set_query(Some(query));
-    let listing = asker.get(tree).await?;
+    let listing = requester.get(tree).await?;
     let mut items: Vec<Item> =
-        serde_json::from_str(&listing.text).map_err(|_| asker.malformed())?;
+        serde_json::from_str(&listing.text).map_err(|_| requester.malformed())?;
     items.retain(|item| item.r#type == "file");
     // Only the query of the link is used, so the token goes nowhere else.
     let mut links = text(&listing.headers, LINK).unwrap_or_default().split('<');

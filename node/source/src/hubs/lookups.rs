@@ -13,7 +13,7 @@ use tracing::debug;
 use super::file::File;
 use super::repositories::{file_key, key_of};
 use super::{Place, hugging_face};
-use crate::requester::Asker;
+use crate::requester::Requester;
 
 /// The limit on remembered folders. The oldest is listed again when it is needed.
 const MAX_FOLDERS: usize = 16;
@@ -33,11 +33,11 @@ pub(crate) struct Lookups(Mutex<VecDeque<Folder>>);
 
 impl Lookups {
     /// Returns `None` if no listing names a digest for the file, because many mirrors have none. `place` names a commit.
-    pub(super) async fn find(&self, asker: &Asker<'_>, place: &Place) -> Option<File> {
+    pub(super) async fn find(&self, requester: &Requester<'_>, place: &Place) -> Option<File> {
         let end = place.path.rfind('/').map_or(0, |at| at + 1);
         let folder = place.at(&place.revision, &place.path[..end]);
-        let cell = self.cell([key_of(asker.request, &folder), file_key(&folder)]);
-        let listing = Box::pin(cell.get_or_try_init(|| list(asker, &folder)));
+        let cell = self.cell([key_of(requester.request, &folder), file_key(&folder)]);
+        let listing = Box::pin(cell.get_or_try_init(|| list(requester, &folder)));
         let files = timeout(LOOKUP_TIMEOUT, listing).await.ok()?;
         let files =
             files.inspect_err(|error| debug!(%error, "the hub does not list a file's folder"));
@@ -56,10 +56,10 @@ impl Lookups {
     }
 }
 
-async fn list(asker: &Asker<'_>, folder: &Place) -> Result<Files, SourceFailure> {
+async fn list(requester: &Requester<'_>, folder: &Place) -> Result<Files, SourceFailure> {
     let (mut files, mut query) = (Files::new(), "recursive=false&expand=false".to_owned());
     for _ in 0..MAX_PAGES {
-        let (items, next) = hugging_face::tree(asker, folder, &query).await?;
+        let (items, next) = hugging_face::tree(requester, folder, &query).await?;
         let listed = items.iter().map(|item| item.file(folder));
         let named = listed.filter(|(_, file)| file.digest.is_some());
         let kept = named.take(MAX_FILES - files.len());

@@ -30,9 +30,9 @@ pub(crate) use self::repositories::Repositories;
 pub use self::repositories::may_be_on_display;
 use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::failure::{Asked, final_};
+use crate::failure::{SourceFuture, final_};
 use crate::listing::{Page, version_of_tag};
-use crate::requester::Asker;
+use crate::requester::Requester;
 use crate::sign::{self, HttpRules, Signer};
 use crate::{ContentName, ReadRequest, Source};
 
@@ -61,7 +61,7 @@ pub struct Pinned {
 }
 
 impl HttpRules for Hub {
-    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(async move {
             if let (Self::ModelScope, Some(Auth::Bearer { token })) = (self, signer.auth) {
                 sign::set(request, "cookie", &format!("m_session_id={token}"))?;
@@ -88,12 +88,16 @@ impl Backend for Hub {
         Place::of_request(*self, url)?.served_at()
     }
 
-    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+    fn list<'a>(
+        &'a self,
+        requester: &'a Requester<'a>,
+        cursor: Option<&'a str>,
+    ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
-            let folder = Place::of_request(*self, asker.url())?;
+            let folder = Place::of_request(*self, requester.url())?;
             match self {
-                Self::HuggingFace => hugging_face::list(asker, &folder, cursor).await,
-                Self::ModelScope => modelscope::list(asker, &folder, cursor).await,
+                Self::HuggingFace => hugging_face::list(requester, &folder, cursor).await,
+                Self::ModelScope => modelscope::list(requester, &folder, cursor).await,
             }
         })
     }
@@ -111,16 +115,16 @@ impl Source {
         place: &Place,
         question: Question,
     ) -> Result<File, SourceFailure> {
-        let asker = &self.asker(request)?;
+        let requester = &self.requester(request)?;
         if place.path.is_empty() || place.path.ends_with('/') {
             return Err(final_("the URL names a folder; download it with -r"));
         }
         let ask = |listed| async move {
             match place.hub {
                 Hub::HuggingFace => {
-                    hugging_face::describe(asker, place, listed, question.wants_details).await
+                    hugging_face::describe(requester, place, listed, question.wants_details).await
                 }
-                Hub::ModelScope => modelscope::describe(asker, place, listed).await,
+                Hub::ModelScope => modelscope::describe(requester, place, listed).await,
             }
         };
         let repositories = &self.repositories;
@@ -157,8 +161,11 @@ impl Source {
         let listed = async {
             let url = &request.what.url;
             let hub = Hub::of(url).filter(|hub| may_ask && *hub == Hub::HuggingFace)?;
-            let (asker, place) = (self.asker(request).ok()?, Place::of_request(hub, url).ok()?);
-            self.lookups.find(&asker, &place).await?.digest
+            let (requester, place) = (
+                self.requester(request).ok()?,
+                Place::of_request(hub, url).ok()?,
+            );
+            self.lookups.find(&requester, &place).await?.digest
         };
         let listed = listed.await.filter(|listed| listed.len() == digest.len());
         listed.map_or(Ok(()), |listed| hasher.check(&listed))

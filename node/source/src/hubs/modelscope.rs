@@ -11,7 +11,7 @@ use super::file::{File, entry};
 use crate::failure::final_;
 use crate::http::range_header;
 use crate::listing::{Page, bounded};
-use crate::requester::Asker;
+use crate::requester::Requester;
 use crate::url_parts::with_query;
 
 /// The hub silently cuts a model's listing at this length.
@@ -67,7 +67,7 @@ fn is_paged(place: &Place) -> bool {
 }
 
 async fn items(
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     folder: &Place,
     is_deep: bool,
     page: usize,
@@ -87,19 +87,19 @@ async fn items(
     } else {
         "repo/files"
     };
-    let listing: Listing = asker.json(api(folder, end, &query)?).await?;
+    let listing: Listing = requester.json(api(folder, end, &query)?).await?;
     let items = listing.data.files.unwrap_or_default();
     // These files need no listing of their own.
     let files = items.iter().map(|item| item.file(folder));
-    asker
+    requester
         .repositories
-        .keep_listing(asker.request, folder, files);
+        .keep_listing(requester.request, folder, files);
     Ok(items)
 }
 
 /// Finds the digest of a file unless it is `listed`, and reads its first byte, because a listing proves no right.
 pub(super) async fn describe(
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     place: &Place,
     listed: Option<File>,
 ) -> Result<File, SourceFailure> {
@@ -116,7 +116,7 @@ pub(super) async fn describe(
     while file.is_none()
         && let Some(page) = pages.next()
     {
-        let items = items(asker, &folder, false, page).await?;
+        let items = items(requester, &folder, false, page).await?;
         let is_last = items.len() < PAGE_ENTRIES;
         let item = items.iter().find(|item| item.path == place.path);
         file = item.map(|item| item.file(&folder).1);
@@ -124,13 +124,13 @@ pub(super) async fn describe(
             break;
         }
     }
-    let answer = asker
+    let answer = requester
         .ask(Method::GET, file_url(place)?, &range_header(&(0..1)))
         .await?;
     let is_from_node = Via::has_any_node(answer.response.headers());
     // An empty file has no first byte.
     if answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE {
-        dfnode_http::drain(asker.accept(&Method::GET, answer)?.response).await;
+        dfnode_http::drain(requester.accept(&Method::GET, answer)?.response).await;
     }
     let file = file.unwrap_or_else(|| File::new(&place.revision, None, None));
     Ok(File {
@@ -141,15 +141,15 @@ pub(super) async fn describe(
 
 /// A cursor is the number of a page.
 pub(super) async fn list(
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     folder: &Place,
     cursor: Option<&str>,
 ) -> Result<Page, SourceFailure> {
     let page = cursor.and_then(|page| page.parse().ok()).unwrap_or(1_usize);
-    let mut all = items(asker, folder, true, page).await?;
+    let mut all = items(requester, folder, true, page).await?;
     let is_cut = all.len() >= MAX_LISTED;
     if is_cut {
-        all = items(asker, folder, false, page).await?;
+        all = items(requester, folder, false, page).await?;
     }
     if all.len() >= MAX_LISTED {
         return Err(final_(format!(

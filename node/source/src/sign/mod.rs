@@ -21,7 +21,7 @@ use url::Url;
 pub use self::crypto::RingCrypto;
 pub(crate) use self::vendors::{cos, obs, oss};
 use super::auth::Auth;
-use super::failure::{Asked, final_};
+use super::failure::{SourceFuture, final_};
 use super::response::Response;
 
 static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(RingCrypto));
@@ -29,12 +29,12 @@ static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(
 /// How the requests and responses of a kind of source differ from plain HTTP.
 pub(crate) trait HttpRules: Sync {
     /// Signs a request that is otherwise complete. It is called for each request and hop, until one leaves the origin.
-    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> Asked<'a, ()> {
+    fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(ready(plainly(signer.auth, request)))
     }
 
     /// Passes a response on, unless it shows a failure that its status does not explain.
-    fn inspect(&self, response: Response) -> Asked<'_, Response> {
+    fn inspect(&self, response: Response) -> SourceFuture<'_, Response> {
         Box::pin(ready(Ok(response)))
     }
 

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::{Sharing, TRUSTED_THREADS, UNTRUSTED_THREADS, blocking};
-use crate::failure::{Asked, final_, transient};
+use crate::failure::{SourceFuture, final_, transient};
 use crate::ranged::{Description, Ranged};
 
 /// Describing a file is cheap, so chunks are short.
@@ -143,7 +143,7 @@ fn check_path(path: &Path, passed: &Metadata) -> Result<(), String> {
 }
 
 impl Ranged for OpenFile {
-    fn describe(&self) -> Asked<'_, Description> {
+    fn describe(&self) -> SourceFuture<'_, Description> {
         Box::pin(async {
             let found = Description::of_file(&metadata(&self.descriptor, self.threads).await?);
             // The path may name another file by now. A refusal concerns only this caller, which opens it again.
@@ -154,7 +154,7 @@ impl Ranged for OpenFile {
         })
     }
 
-    fn read(&self, range: Range<u64>) -> Asked<'_, Bytes> {
+    fn read(&self, range: Range<u64>) -> SourceFuture<'_, Bytes> {
         let descriptor = Arc::clone(&self.descriptor);
         Box::pin(async move {
             let read = blocking(self.threads, move || {

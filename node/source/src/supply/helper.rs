@@ -20,7 +20,7 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::failure::{Asked, final_, transient};
+use crate::failure::{SourceFuture, final_, transient};
 use crate::ranged::{Description, MAX_CHUNK_BYTES, Ranged};
 
 /// How long a helper may take for one question.
@@ -176,7 +176,7 @@ async fn receive(socket: &UnixStream, mut bytes: &mut [u8]) -> io::Result<()> {
 }
 
 impl Ranged for HelperLink {
-    fn describe(&self) -> Asked<'_, Description> {
+    fn describe(&self) -> SourceFuture<'_, Description> {
         Box::pin(async {
             let text = self.ask(DESCRIBE, 0).await?;
             let what = "the helper must answer `describe` with one line: LENGTH VERSION";
@@ -184,7 +184,7 @@ impl Ranged for HelperLink {
         })
     }
 
-    fn read(&self, range: Range<u64>) -> Asked<'_, Bytes> {
+    fn read(&self, range: Range<u64>) -> SourceFuture<'_, Bytes> {
         Box::pin(async move { Ok(self.ask(range.start, range.end - range.start).await?.into()) })
     }
 }

@@ -125,7 +125,7 @@ impl State {
 }
 
 /// The result of [`Entry::put`].
-pub(super) struct Taken {
+pub(super) struct PutOutcome {
     /// The file is open: hand the block to a writer.
     pub(super) ready: bool,
     /// Bytes added to the pending total. `freed` counts those of a replaced block.
@@ -355,7 +355,7 @@ impl Entry {
         block: BlockIndex,
         bytes: Bytes,
         digest: Option<BlockDigest>,
-    ) -> Result<Taken, PutError> {
+    ) -> Result<PutOutcome, PutError> {
         let mut state = self.lock();
         if state.stage == Stage::Removed || self.progress.borrow().failure.is_some() {
             return Err(PutError::NotReserved);
@@ -380,7 +380,7 @@ impl Entry {
             // The whole-file check covered the replaced bytes.
             state.complete = false;
         }
-        Ok(Taken {
+        Ok(PutOutcome {
             ready: state.stage == Stage::Ready,
             added: given,
             freed: replaced.map_or(0, |old| old.len() as u64),

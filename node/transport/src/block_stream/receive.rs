@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 
 use super::{CODE_GIVEN_UP, CODE_UNKNOWN_KIND, CODE_UNWANTED};
 use crate::arrival::Arrivals;
-use crate::block_body::{Announced, Body, BodyError, ChunkSource};
+use crate::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::close::Close;
 use crate::endpoint::MAX_BLOCK_STREAMS;
@@ -45,7 +45,14 @@ async fn take(link: Link, mut stream: RecvStream, arrivals: Arrivals) -> Result<
     let Some(header) = read_header(&mut stream).await? else {
         return Ok(());
     };
-    if receive(&mut stream, &link, Announced::plain(header), &arrivals).await? {
+    if receive(
+        &mut stream,
+        &link,
+        BlockAnnouncement::plain(header),
+        &arrivals,
+    )
+    .await?
+    {
         return expect_end(&mut stream).await;
     }
     // This fails only if the stream has already ended.

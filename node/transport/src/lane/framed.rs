@@ -11,9 +11,9 @@
 use std::io;
 
 use super::cipher::{Cipher, Kind, Secret, Suite};
-use super::protocol::{AnswerReader, BlockReader, BlockWriter, Parcel, Stream};
+use super::protocol::{AnswerReader, BlockReader, BlockWriter, OutgoingBlock, Stream};
 use super::records::{RecordReader, RecordWriter};
-use crate::block_body::{Announced, Body, BodyError, ChunkSource};
+use crate::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::close::Close;
 
@@ -56,14 +56,14 @@ pub(super) async fn start(
 impl BlockWriter for RecordWriter {
     const CARRIES_COMPRESSED: bool = true;
 
-    async fn write_block(&mut self, parcel: &Parcel) -> io::Result<()> {
-        let header = encode_header(parcel.block);
-        let mut rest = &parcel.payload[..];
+    async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()> {
+        let header = encode_header(outgoing.block);
+        let mut rest = &outgoing.payload[..];
         let first = self.next_content(&mut rest);
         self.write(&[(Kind::Header, &header), (Kind::Payload, first)])
             .await?;
         while !rest.is_empty() {
-            if parcel.unwanted.is_cancelled() {
+            if outgoing.unwanted.is_cancelled() {
                 return self.write(&[(Kind::Payload, &[])]).await;
             }
             let content = self.next_content(&mut rest);
@@ -117,7 +117,7 @@ impl Reader {
 }
 
 impl BlockReader for Reader {
-    async fn header(&mut self) -> Result<Option<Announced>, Close> {
+    async fn header(&mut self) -> Result<Option<BlockAnnouncement>, Close> {
         let mut buffer = [0; HEADER_BYTES + size_of::<u32>()];
         let Ok(record) = self.blocks.read(Kind::Header, &mut buffer).await else {
             return Ok(None);
@@ -157,13 +157,13 @@ impl ChunkSource for Reader {
     }
 }
 
-pub(super) fn encode_header(block: Announced) -> Vec<u8> {
+pub(super) fn encode_header(block: BlockAnnouncement) -> Vec<u8> {
     let mut header = block.header.encode().to_vec();
     header.extend(block.compressed.into_iter().flat_map(u32::to_le_bytes));
     header
 }
 
-pub(super) fn decode_header(record: &[u8]) -> Result<Option<Announced>, Close> {
+pub(super) fn decode_header(record: &[u8]) -> Result<Option<BlockAnnouncement>, Close> {
     let (header, rest) = record.split_first_chunk().ok_or(Close::Violation)?;
     let Some(header) = BlockHeader::decode_known(header)? else {
         return Ok(None);
@@ -173,5 +173,5 @@ pub(super) fn decode_header(record: &[u8]) -> Result<Option<Announced>, Close> {
         Err(_) if rest.is_empty() => None,
         Ok(_) | Err(_) => return Err(Close::Violation),
     };
-    Ok(Some(Announced { header, compressed }))
+    Ok(Some(BlockAnnouncement { header, compressed }))
 }

@@ -17,7 +17,7 @@ use super::framed::{Reader, decode_header, encode_header};
 use super::protocol::{BlockReader as _, NOT_TAKEN};
 use super::receive::skip;
 use super::records::{MAX_RECORD_BYTES, PREFIX_BYTES, RecordReader, RecordWriter, seal};
-use crate::block_body::{Announced, Body, ChunkSource as _};
+use crate::block_body::{BlockAnnouncement, Body, ChunkSource as _};
 use crate::block_header::BlockHeader;
 use crate::compression::{compress, decompress};
 
@@ -132,7 +132,7 @@ fn script(input: &mut Input<'_>) -> Vec<Record> {
         let compressed = is_compressed.then(|| number(payload.len()));
         records.push((
             Kind::Header,
-            encode_header(Announced { header, compressed }),
+            encode_header(BlockAnnouncement { header, compressed }),
         ));
         let parts = payload.chunks(payload.len() / usize::from(parts % 4 + 1) + 1);
         records.extend(parts.map(|part| (Kind::Payload, part.to_vec())));

@@ -7,7 +7,7 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::block_body::{Announced, BodyError, ChunkSource};
+use crate::block_body::{BlockAnnouncement, BodyError, ChunkSource};
 use crate::close::Close;
 
 pub(crate) type Stream = tokio_rustls::TlsStream<BufReader<TcpStream>>;
@@ -18,8 +18,8 @@ pub(super) const NOT_TAKEN: u8 = 2;
 
 /// What a [`BlockWriter`] needs of a job.
 #[derive(Debug)]
-pub(super) struct Parcel {
-    pub(super) block: Announced,
+pub(super) struct OutgoingBlock {
+    pub(super) block: BlockAnnouncement,
     pub(super) payload: Bytes,
     pub(super) unwanted: CancellationToken,
 }
@@ -29,7 +29,7 @@ pub(super) trait BlockWriter {
     const CARRIES_COMPRESSED: bool;
 
     /// Writes a block, or its beginning if it becomes unwanted.
-    async fn write_block(&mut self, parcel: &Parcel) -> io::Result<()>;
+    async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()>;
 }
 
 /// Reads the receiver's answers in a lane protocol.
@@ -41,7 +41,7 @@ pub(super) trait AnswerReader {
 pub(super) trait BlockReader: ChunkSource + Send {
     /// Reads the next header, or returns `None` to end the lane. An unknown kind ends it too, because data of unknown
     /// length cannot be skipped.
-    async fn header(&mut self) -> Result<Option<Announced>, Close>;
+    async fn header(&mut self) -> Result<Option<BlockAnnouncement>, Close>;
 
     async fn answer(&mut self, answer: u8) -> io::Result<()>;
 

@@ -5,8 +5,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::connection::Lane;
-use super::protocol::Parcel;
-use crate::block_body::Announced;
+use super::protocol::OutgoingBlock;
+use crate::block_body::BlockAnnouncement;
 use crate::block_stream::SendBlockError;
 
 /// The state of the outgoing lane.
@@ -43,7 +43,7 @@ impl Lanes {
     /// then use the link, because the receiver expects every requested block while the link is up.
     pub(crate) async fn send(
         &self,
-        block: Announced,
+        block: BlockAnnouncement,
         payload: &Bytes,
     ) -> Option<Result<(), SendBlockError>> {
         let jobs = self.jobs().await?;
@@ -109,7 +109,7 @@ pub(super) struct Jobs {
 /// A block that is to be sent.
 #[derive(Debug)]
 pub(super) struct Job {
-    pub(super) parcel: Parcel,
+    pub(super) outgoing: OutgoingBlock,
     pub(super) answer: Answer,
 }
 
@@ -125,7 +125,7 @@ impl Job {
     /// Returns a job and a future for its outcome, which is `None` if the lane breaks first. Dropping the future
     /// cancels the block.
     pub(super) fn new(
-        block: Announced,
+        block: BlockAnnouncement,
         payload: Bytes,
     ) -> (
         Self,
@@ -135,7 +135,7 @@ impl Job {
         let unwanted = CancellationToken::new();
         let taken_back: DropGuard = unwanted.clone().drop_guard();
         let job = Self {
-            parcel: Parcel {
+            outgoing: OutgoingBlock {
                 block,
                 payload,
                 unwanted: unwanted.clone(),

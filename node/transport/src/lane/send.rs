@@ -91,14 +91,14 @@ async fn write_blocks(
     mut jobs: mpsc::Receiver<Job>,
     asked: mpsc::Sender<Answer>,
 ) -> io::Result<()> {
-    while let Some(Job { parcel, answer }) = jobs.recv().await {
-        if parcel.unwanted.is_cancelled() {
+    while let Some(Job { outgoing, answer }) = jobs.recv().await {
+        if outgoing.unwanted.is_cancelled() {
             continue;
         }
         if asked.send(answer).await.is_err() {
             break;
         }
-        writer.write_block(&parcel).await?;
+        writer.write_block(&outgoing).await?;
     }
     Ok(())
 }

@@ -11,8 +11,8 @@ use std::io;
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
-use super::protocol::{AnswerReader, BlockReader, BlockWriter, Parcel, Stream};
-use crate::block_body::{Announced, Body, BodyError, ChunkSource};
+use super::protocol::{AnswerReader, BlockReader, BlockWriter, OutgoingBlock, Stream};
+use crate::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::close::Close;
 
@@ -24,10 +24,10 @@ const CANCELLED: u8 = 0;
 impl BlockWriter for WriteHalf<Stream> {
     const CARRIES_COMPRESSED: bool = false;
 
-    async fn write_block(&mut self, parcel: &Parcel) -> io::Result<()> {
-        let mut start = Bytes::copy_from_slice(&parcel.block.header.encode());
-        for part in parcel.payload.chunks(PART_BYTES) {
-            if parcel.unwanted.is_cancelled() {
+    async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()> {
+        let mut start = Bytes::copy_from_slice(&outgoing.block.header.encode());
+        for part in outgoing.payload.chunks(PART_BYTES) {
+            if outgoing.unwanted.is_cancelled() {
                 let mut bytes = start.chain(&[CANCELLED][..]);
                 self.write_all_buf(&mut bytes).await?;
                 break;
@@ -55,12 +55,12 @@ pub(super) struct Reader {
 }
 
 impl BlockReader for Reader {
-    async fn header(&mut self) -> Result<Option<Announced>, Close> {
+    async fn header(&mut self) -> Result<Option<BlockAnnouncement>, Close> {
         let mut bytes = [0; HEADER_BYTES];
         if self.stream.read_exact(&mut bytes).await.is_err() {
             return Ok(None);
         }
-        let block = BlockHeader::decode_known(&bytes)?.map(Announced::plain);
+        let block = BlockHeader::decode_known(&bytes)?.map(BlockAnnouncement::plain);
         (self.block, self.part) = (block.map_or(0, |block| block.payload_bytes()), 0);
         Ok(block)
     }

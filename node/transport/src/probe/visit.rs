@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::visitors::is_visit;
 use super::{PathProbe, Prober, Target};
-use crate::admission::{self, AdmissionError, Admitted, Me};
+use crate::admission::{self, AdmissionError, Admitted, LocalPeer};
 use crate::{Close, Shared, Transport, exchange};
 
 /// The limit on nodes that a visitor can have probed.
@@ -102,7 +102,7 @@ impl Prober {
             // Waiting for a failed probe can use up the time for admission.
             connection = self.by_udp(visit.path.addr).await.ok()?;
         }
-        let me = Me {
+        let me = LocalPeer {
             peer: self.me,
             ..self.transport.0.admission()
         };

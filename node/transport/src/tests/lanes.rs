@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 use super::blocks::block;
 use super::*;
-use crate::block_body::Announced;
+use crate::block_body::BlockAnnouncement;
 
 impl Node {
     async fn next_but_flow(&mut self) -> Arrival {
@@ -95,10 +95,11 @@ async fn cancel_blocks(mut pair: Pair) {
         let (bob, alice) = (pair.bob.transport.clone(), pair.alice.me());
         let link = pair.link.clone();
         let sending = body.clone();
-        let mut sent =
-            tokio::spawn(
-                async move { link.lanes().send(Announced::plain(header), &sending).await },
-            );
+        let mut sent = tokio::spawn(async move {
+            link.lanes()
+                .send(BlockAnnouncement::plain(header), &sending)
+                .await
+        });
         pair.hears_of(header, false).await;
         if number % 2 == 0 {
             bob.stop_receive(&alice, &header.task, header.block);
@@ -115,7 +116,7 @@ async fn cancel_blocks(mut pair: Pair) {
     let (header, body) = block(9, 1000);
     let link = pair.link.clone();
     let (sent, ()) = tokio::join!(
-        link.lanes().send(Announced::plain(header), &body),
+        link.lanes().send(BlockAnnouncement::plain(header), &body),
         pair.hears_of(header, true)
     );
     assert_eq!(sent, Some(Ok(())));

@@ -9,9 +9,9 @@ use hyper::{Method, StatusCode};
 use url::Url;
 
 use crate::backend::Backend;
-use crate::failure::Asked;
+use crate::failure::SourceFuture;
 use crate::listing::{Entry, Page};
-use crate::requester::Asker;
+use crate::requester::Requester;
 use crate::send::FinalResponse;
 use crate::sign::HttpRules;
 use crate::url_parts::decode;
@@ -38,20 +38,24 @@ impl Backend for Web {
         Ok(url.clone())
     }
 
-    fn list<'a>(&'a self, asker: &'a Asker<'a>, cursor: Option<&'a str>) -> Asked<'a, Page> {
+    fn list<'a>(
+        &'a self,
+        requester: &'a Requester<'a>,
+        cursor: Option<&'a str>,
+    ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
             let answer = match cursor {
-                Some(BY_WEBDAV) => Some(propfind(asker).await?),
+                Some(BY_WEBDAV) => Some(propfind(requester).await?),
                 Some(_) => None,
                 // Servers without WebDAV fail in every way.
-                None => propfind(asker).await.ok(),
+                None => propfind(requester).await.ok(),
             };
             let (entries, how) = if let Some(answer) = answer {
-                let listing = asker.document(answer, asker.url()).await?;
+                let listing = requester.document(answer, requester.url()).await?;
                 let entries = webdav::entries(&listing.url, &listing.text);
-                (entries.ok_or_else(|| asker.malformed())?, BY_WEBDAV)
+                (entries.ok_or_else(|| requester.malformed())?, BY_WEBDAV)
             } else {
-                let index = asker.get(asker.url().clone()).await?;
+                let index = requester.get(requester.url().clone()).await?;
                 (index_page::entries(&index.url, &index.text)?, BY_INDEX)
             };
             let mut page = Page::new(entries, None);
@@ -61,15 +65,17 @@ impl Backend for Web {
     }
 }
 
-async fn propfind(asker: &Asker<'_>) -> Result<FinalResponse, SourceFailure> {
+async fn propfind(requester: &Requester<'_>) -> Result<FinalResponse, SourceFailure> {
     let method = Method::from_bytes(b"PROPFIND").expect("the name is constant");
     let depth = (HeaderName::from_static("depth"), HeaderValue::from(1));
     let headers = HeaderMap::from_iter([depth]);
-    let answer = asker.send(method, asker.url().clone(), &headers).await?;
+    let answer = requester
+        .send(method, requester.url().clone(), &headers)
+        .await?;
     let is_listing = answer.response.status() == StatusCode::MULTI_STATUS;
     is_listing
         .then_some(answer)
-        .ok_or_else(|| asker.malformed())
+        .ok_or_else(|| requester.malformed())
 }
 
 /// The entry for `link`, if that leads to a direct child of `folder`.

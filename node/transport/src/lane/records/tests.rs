@@ -3,10 +3,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::block_body::Announced;
+use crate::block_body::BlockAnnouncement;
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::lane::cipher::{Secret, Suite};
-use crate::lane::protocol::{BlockWriter as _, Parcel};
+use crate::lane::protocol::{BlockWriter as _, OutgoingBlock};
 
 const SECRET: Secret = [7; 32];
 const KINDS: [Kind; 4] = [Kind::Ready, Kind::Header, Kind::Payload, Kind::Answer];
@@ -160,8 +160,8 @@ async fn records_are_short_after_a_slow_write() {
         block: BlockIndex(0),
         length: u32::try_from(2 * MAX_RECORD_BYTES).unwrap(),
     };
-    let parcel = Parcel {
-        block: Announced::plain(header),
+    let outgoing = OutgoingBlock {
+        block: BlockAnnouncement::plain(header),
         payload: vec![0; 2 * MAX_RECORD_BYTES].into(),
         unwanted: CancellationToken::new(),
     };
@@ -174,9 +174,9 @@ async fn records_are_short_after_a_slow_write() {
         }
         lengths
     });
-    writer.write_block(&parcel).await.unwrap();
+    writer.write_block(&outgoing).await.unwrap();
     tokio::time::sleep(SLOW_FOR).await;
-    writer.write_block(&parcel).await.unwrap();
+    writer.write_block(&outgoing).await.unwrap();
     drop(writer);
     let (long, short) = (MAX_RECORD_BYTES, SHORT_RECORD_BYTES);
     let slow = [HEADER_BYTES, long, short, short, short, short];
