@@ -15,7 +15,7 @@ use dfnode_credentials::Environment;
 use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::Source;
-use dfnode_source::parent::{ParentConfig, Parents};
+use dfnode_source::parent::ParentConfig;
 use dfnode_store::notes::book::Book;
 use dfnode_store::{Opened, Store, StoreEvent, StoredTasks, clear, remove_oldest_file};
 use dfnode_tracker::LocalTracker;

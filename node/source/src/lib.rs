@@ -5,7 +5,7 @@
 //! and helpers in `supply`. `auth` decides which parts of a request are secret. `parent` takes the bytes from another
 //! cluster.
 //!
-//! Each read runs as a tokio task and sends a [`SourceHead`], the bytes and the result through a bounded channel, so a
+//! Each read runs as a tokio task and sends a [`HeadAt`], the bytes and the result through a bounded channel, so a
 //! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.
 //!
 //! Credentials go only to the origin that they were given for. Errors and log lines never contain credentials, user

@@ -14,7 +14,6 @@ use dfnode_tracker::VersionId;
 use url::Url;
 
 use super::failure::SourceFuture;
-use super::http::PROBE_BYTES;
 use super::listing::{Entry, version_of_tag};
 
 /// The usual length of a chunk. Each costs two requests, and is held in memory.

@@ -145,6 +145,7 @@ impl Drop for Entry<'_> {
         // Tokens cannot be compared, so cancel this one and remove all cancelled tokens.
         self.token.cancel();
         self.receiving
+            .entries
             .lock()
             .retain(|(_, token)| !token.is_cancelled());
     }

@@ -34,11 +34,6 @@ const SILENT_SOURCE: Duration = Duration::from_secs(10);
 /// For this long, new registrants are told that the source limits its rate, instead of adding to its load.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
-#[derive(Debug, Clone)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "the flags are independent, not states of one machine"
-)]
 /// Limits on the load that a task puts on its source.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SourceLimits {
@@ -46,6 +41,11 @@ pub(crate) struct SourceLimits {
     pub(crate) readers: usize,
 }
 
+#[derive(Debug, Clone)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent, not states of one machine"
+)]
 pub(super) struct OpenLease {
     pub(super) holder: PeerId,
     pub(super) lease: Lease,

@@ -7,8 +7,9 @@ use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LINK, LOCATION};
 use serde::Deserialize;
 use url::Url;
 
+use super::expected::SHA1_DIGITS;
 use super::file::{File, entry, is_hash};
-use super::{DigestKind, FileHasher, MAX_GIT_BYTES, Place, SHA1_DIGITS};
+use super::{DigestKind, FileHasher, MAX_GIT_BYTES, Place};
 use crate::failure::final_;
 use crate::head::{number, text};
 use crate::listing::{Page, bounded};

@@ -1,7 +1,5 @@
 //! Reads an extent of a [`Ranged`] file, chunk by chunk.
 
-use std::os::unix::fs::MetadataExt as _;
-
 use dfnode_tracker::{Extent, Freshness, SourceFailure, SourceHead, Validators};
 
 use super::{Description, Ranged};

@@ -23,6 +23,8 @@ mod v1;
 pub(super) use self::cipher::has_fast_aegis;
 pub(super) use self::connection::{Lane, Opener};
 pub(super) use self::listen::listen;
+#[cfg(test)]
+pub(super) use self::protocol::Stream;
 pub(super) use self::queue::Lanes;
 pub(super) use self::receive::accept;
 pub(super) use self::send::open;
