@@ -18,72 +18,20 @@ use dfnode_gossip::{Member, PeerId};
 use dfnode_http::Body;
 use dfnode_source::share::Key;
 use dfnode_store::Store;
-use dfnode_tracker::{Digest, TaskId, VersionId};
+use dfnode_tracker::TaskId;
 use dfnode_transport::requests;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
-use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::time::Instant;
-use url::Url;
 
 use crate::driver::Command;
 pub use crate::journal::{Journal, Record, Request as RecordedRequest};
-use crate::names::Names;
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, HostReply, OpError, Operation, Principal, Removed};
+pub use crate::replica::{Replica, ReplicaName};
 use crate::{Handle, Warning};
-
-/// The limit on hints that wait for the program. Further ones are dropped, like any packet.
-const MAX_WAITING_HINTS: usize = 256;
-
-/// A file to copy from peers.
-#[derive(Debug, Clone)]
-pub struct Replica {
-    /// What names its task.
-    pub name: ReplicaName,
-    /// The version that another host has.
-    pub version: VersionId,
-    /// The URL to show, from [`url_for_replicas`]. It is never requested.
-    pub url: Url,
-    /// Whether this node has a version that may be outdated.
-    pub wants_newest: bool,
-    /// The task of its probable predecessor. If this node has all of that, peers send only the differences.
-    pub base: Option<TaskId>,
-}
-
-/// The name of a task.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReplicaName {
-    /// The id of a URL's task.
-    Task(TaskId),
-    /// The digest of content, which the copy must have.
-    Content(Digest),
-}
-
-impl ReplicaName {
-    /// The task.
-    pub fn task(&self) -> TaskId {
-        match self {
-            Self::Task(task) => *task,
-            Self::Content(digest) => TaskId::of_digest(digest),
-        }
-    }
-}
-
-impl Replica {
-    pub(crate) fn task(&self) -> TaskId {
-        self.name.task()
-    }
-
-    pub(crate) fn digest(&self) -> Option<Digest> {
-        match &self.name {
-            ReplicaName::Task(_) => None,
-            ReplicaName::Content(digest) => Some(digest.clone()),
-        }
-    }
-}
 
 /// Further routes of the node's HTTP server.
 pub trait Api: Send + Sync {
@@ -105,29 +53,6 @@ pub struct ApiClient {
     pub addr: SocketAddr,
     /// Whether the connection is encrypted.
     pub has_tls: bool,
-}
-
-/// Carries news between the driver's loop and the program.
-#[derive(Debug)]
-pub(crate) struct News {
-    pub(crate) members: Notify,
-    pub(crate) names: Names,
-    pub(crate) journal: Journal,
-    pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
-    waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
-}
-
-impl Default for News {
-    fn default() -> Self {
-        let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
-        Self {
-            members: Notify::new(),
-            names: Names::default(),
-            journal: Journal::default(),
-            hints,
-            waiting_hints: Mutex::new(waiting),
-        }
-    }
 }
 
 /// A connection to a member that runs, for one operation.

@@ -19,8 +19,10 @@ mod journal;
 pub mod json;
 mod listeners;
 mod names;
+mod news;
 mod node;
 pub mod ops;
+mod replica;
 mod settings;
 mod start_error;
 #[doc(hidden)]

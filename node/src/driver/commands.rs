@@ -18,7 +18,7 @@ use super::views::Views;
 use super::{DownloadJob, Driver, compat};
 use crate::Warning;
 use crate::checkup::ClusterView;
-use crate::hooks::Replica;
+use crate::replica::Replica;
 
 /// A request from a local caller to the loop.
 pub(crate) enum Command {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use dfnode_api::access::Access;
 use dfnode_api::get::Role;
+use dfnode_api::policy::Policy;
 use dfnode_base::limits::Limiter;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::{Now, PeerId};
@@ -30,7 +31,7 @@ use super::stats::{Bypass, Stats};
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
 use crate::here::HostLocal;
-use crate::hooks::{News, Policy};
+use crate::news::News;
 use crate::settings::Settings;
 use crate::traces::Traces;
 

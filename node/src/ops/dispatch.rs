@@ -19,7 +19,8 @@ use crate::Warning;
 use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
-use crate::hooks::{Api, News, Policy};
+use crate::hooks::{Api, Policy};
+use crate::news::News;
 use crate::settings::Settings;
 use crate::traces::Traces;
 

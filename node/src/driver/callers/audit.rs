@@ -11,7 +11,7 @@ use dfnode_store::ReadError;
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
-use super::{Context, Report};
+use super::report::{Context, Report};
 
 /// Bytes verified at a time. Slices are small and paced by the caller, so that it finds them in the page cache.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;

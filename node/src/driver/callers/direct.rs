@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::direct_sink::Sink;
 use super::job::DownloadJob;
-use super::{Context, Report};
+use super::report::{Context, Report};
 use crate::driver::context::DriverContext;
 use crate::driver::tasks::wanted;
 

@@ -1,4 +1,4 @@
-//! Local callers: finds the task of each, and tells it what it may have. `serve` runs one caller from start to end.
+//! The table of local callers. `route` finds the task of each, and `serve` runs one from start to end.
 
 mod admission;
 mod audit;
@@ -9,8 +9,11 @@ mod guests;
 mod hub_check;
 mod job;
 mod patience;
+mod register;
 mod replica;
+mod report;
 mod reported;
+mod route;
 mod runs;
 mod serve;
 mod session;
@@ -19,69 +22,25 @@ mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
-use dfnode_api::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
+use dfnode_api::access::{CallerId, Decision};
 use dfnode_api::claims::{ClaimRequest, OpenClaims};
-use dfnode_api::get::{
-    Claim, ContentName, Fetch, GetError, GetRequest, NO_VALIDATOR, SourcePolicy, WaitReasonCell,
-};
-use dfnode_base::ambient::Clock;
+use dfnode_api::get::{Fetch, WaitReasonCell};
 use dfnode_gossip::Now;
-use dfnode_source::Redacted;
-use dfnode_tracker::{BlockIndex, DownloadRequest, LocalTracker, Part, TaskId, VersionId};
-use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
-use tracing::debug;
+use dfnode_tracker::{LocalTracker, TaskId};
+use tokio::sync::watch;
 
-use self::audit::Audit;
 use self::bypassed::Bypassed;
-use self::hub_check::HubCheck;
 pub(crate) use self::job::DownloadJob;
 use self::patience::Patience;
-use self::reported::LastReported;
-use self::runs::clip;
-use self::serve::Stage;
-use self::session::{Admission, Session};
+use self::report::Context;
+pub(super) use self::report::Report;
+use self::session::Admission;
 use self::wait_reason::Stall;
-use super::compat;
 use super::context::Machines;
 use super::reads::Reads;
-use super::stats::Bypass;
-use super::tasks::{Tasks, part_of, wanted};
-use crate::hooks::Replica;
-
-type Context = super::context::Context<Report>;
-
-/// Maximum number of concurrent callers across all tasks.
-const MAX_CALLERS: usize = 4096;
-/// Maximum age at which [`GetRequest::seen`] counts as current.
-const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
-
-/// A message from a caller's background task.
-pub(super) enum Report {
-    /// The caller asks how to go on, perhaps because it was moved out of a task.
-    Route {
-        job: DownloadJob,
-        moved: Option<(TaskId, Destination)>,
-        stage: oneshot::Sender<Stage>,
-    },
-    /// The caller asks whether this node has no peers.
-    IsAlone(oneshot::Sender<bool>),
-    /// The caller has left its task.
-    Left(CallerId),
-    /// A direct download has delivered this version, which the source named at that time. The caller learns of its
-    /// success only after the reply, so that neither its next request nor a stop overtakes this.
-    Bypassed(TaskId, VersionId, Instant, oneshot::Sender<()>),
-    /// The caller has left a copy that is not the file that its hub names. The last such caller removes it.
-    WrongCopy(TaskId, oneshot::Sender<()>),
-    /// A granted claim was dropped, or its caller has joined the task.
-    ClaimEnded(TaskId),
-    /// The caller's download has ended.
-    Ended,
-    /// The store found a block damaged.
-    Damaged { task: TaskId, block: BlockIndex },
-}
+use super::tasks::Tasks;
+use crate::replica::Replica;
 
 /// All local callers.
 pub(super) struct Callers {
@@ -181,41 +140,6 @@ impl Callers {
         }
     }
 
-    /// Validates a caller's request and starts the download.
-    pub(super) fn handle_get(
-        &mut self,
-        now: Now,
-        machines: &mut Machines,
-        tasks: &mut Tasks,
-        job: DownloadJob,
-    ) {
-        if self.running >= MAX_CALLERS {
-            job.sender.fail(GetError::Internal {
-                what: "too many downloads at once on this node".to_owned(),
-            });
-            return;
-        }
-        // Another site's content would be cached under this URL for all callers.
-        if has_host(&job.request) {
-            let what = "`Host` is what the URL says; no header may say otherwise".to_owned();
-            job.sender.fail(GetError::Usage { what });
-            return;
-        }
-        if let Err(blocked) = self.context.policy.check_request(&job.request) {
-            return job.sender.fail(blocked.into());
-        }
-        self.context.stats.downloads.add(1);
-        self.context.activity.busy();
-        self.running += 1;
-        job.request.claim().into_iter().for_each(Claim::end);
-        let stage = match compat::inherited(tasks, &job.request) {
-            Some(inherited) => Stage::Inherit(Box::new(inherited)),
-            None => self.route(now, machines, tasks, job.clone(), None),
-        };
-        self.context
-            .spawn(serve::run(self.context.clone(), job, stage));
-    }
-
     /// `is_alone` says whether this node has no peers.
     pub(super) fn handle_report(
         &mut self,
@@ -257,224 +181,6 @@ impl Callers {
         }
     }
 
-    /// Finds the task that a caller belongs to, and lets it join unless it wants the source alone.
-    fn route(
-        &mut self,
-        now: Now,
-        machines: &mut Machines,
-        tasks: &mut Tasks,
-        mut job: DownloadJob,
-        moved: Option<(TaskId, Destination)>,
-    ) -> Stage {
-        if moved.is_none_or(|(_, to)| to == Destination::ThisHost)
-            && machines
-                .access
-                .is_redirected_here(task_of(&job.request, None))
-        {
-            if job.request.allowlist().is_some() {
-                let what = "it redirects to an address of this host, which pods may not reach";
-                let what = what.to_owned();
-                return Stage::Failed(GetError::Usage { what });
-            }
-            Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
-        }
-        let credential = Credential::of(&job.request, &self.context.credential_key);
-        let owner = machines.access.owner_of(&job.request, credential);
-        let (task, owner) = match moved {
-            None | Some((_, Destination::ThisHost)) => {
-                let task = task_of(&job.request, owner);
-                (guests::first_task(tasks, &job.request, task), owner)
-            }
-            Some((from, Destination::OwnAuthority(why))) => {
-                tasks.remove_remnant(now, machines, from);
-                (self.separate(&job.request, from, why), None)
-            }
-            Some((_, Destination::Private)) => {
-                let owner = owner.or_else(|| Some(credential.as_owner()));
-                (task_of(&job.request, owner), owner)
-            }
-            Some((from, Destination::Previous)) => match tasks.open_previous(from) {
-                Some(previous) => (previous, None),
-                None => return Stage::Failed(GetError::NoSource),
-            },
-        };
-        self.last_number += 1;
-        let caller = CallerId {
-            task,
-            number: self.last_number,
-        };
-        job.sender.set_task(task);
-        if job.request.source == SourcePolicy::Only {
-            return Stage::Direct {
-                caller,
-                why: Bypass::SourceOnly,
-                may_return: false,
-            };
-        }
-        let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
-        machines.access.enter(caller, applicant, owner);
-        let asked_for = match moved {
-            Some((from, Destination::Previous)) => from,
-            Some(_) | None => task,
-        };
-        let session = self.join(now, machines, tasks, (caller, asked_for), credential, job);
-        Stage::Cached(Box::new(session))
-    }
-
-    /// Adds a caller to its task.
-    fn join(
-        &mut self,
-        now: Now,
-        machines: &mut Machines,
-        tasks: &mut Tasks,
-        (caller, asked_for): (CallerId, TaskId),
-        credential: Credential,
-        job: DownloadJob,
-    ) -> Session {
-        let (task, request) = (caller.task, &job.request);
-        debug!(url = %Redacted(&request.url), task = %task.short(), "download begins");
-        let reader = self.context.store.reader(task);
-        let held = self.context.store.held(task).map(|held| held.byte_runs());
-        let progress = self.context.store.progress(task);
-        let had = progress
-            .map(|progress| progress.borrow().byte_runs())
-            .unwrap_or_default();
-        let audit = Audit::new(
-            self.context.clone(),
-            task,
-            &clip(&had, &wanted(request.range, None)),
-        );
-        let seen = just_seen(request);
-        if let Some((version, _)) = seen {
-            machines.access.authorize(now, caller, version);
-        }
-        let state = tasks.enter(now, machines, caller, Arc::clone(request));
-        let reported = LastReported::at(now, &state.borrow(), held.unwrap_or_default());
-        let asked = seen.map(|(_, asked)| asked);
-        let came = request.claim().map(Claim::began).or(asked);
-        let (decide, decision) = watch::channel(Decision::Pending);
-        let (admit, admission) = watch::channel(None);
-        let waiting = Waiting {
-            request: Arc::clone(request),
-            asked_for,
-            has_secrets: credential.is_secret(),
-            came: came.map_or(now, |came| Clock::at(came).min(now)),
-            admission: admit,
-            decision: decide,
-            wait_reason: job.sender.wait_reason(),
-            patience: guests::patience_of(now, request, task),
-        };
-        self.register(now, machines, tasks, task, &waiting, part_of(request));
-        tasks.report_limit(now, &mut machines.tracker, &task);
-        self.waiting.insert(caller, waiting);
-        self.active
-            .entry(task)
-            .or_insert_with(|| Stall::new(now, 0));
-        self.joined.push_back(task);
-        Session {
-            context: self.context.clone(),
-            caller,
-            request: job.request,
-            sender: job.sender,
-            state,
-            decision,
-            admission,
-            reported,
-            audit,
-            hub_check: HubCheck::default(),
-            reader,
-            has_waited: false,
-        }
-    }
-
-    /// Registers a caller with the tracker, for `part` of the file.
-    fn register(
-        &self,
-        now: Now,
-        machines: &mut Machines,
-        tasks: &Tasks,
-        task: TaskId,
-        waiting: &Waiting,
-        part: Option<Part>,
-    ) {
-        let (request, is_previous) = (&waiting.request, tasks.is_previous(task));
-        // A previous version is what it is, like content that is named by its digest.
-        let previous = tasks.meta(task).filter(|_| is_previous);
-        let named = request.content.as_ref().map(ContentName::version);
-        let download = DownloadRequest {
-            can_read: request.source != SourcePolicy::Never && !is_previous,
-            credentialed: waiting.has_secrets,
-            named: named.or_else(|| previous.map(|meta| meta.version)),
-            seen: just_seen(request).map(|(version, _)| version),
-            max_age: request
-                .max_age
-                .unwrap_or_else(|| self.context.settings.borrow().max_age()),
-            part,
-        };
-        machines
-            .tracker
-            .register_since(now, task, download, waiting.came);
-    }
-
-    /// Registers again the callers of a task that the tracker has forgotten.
-    pub(super) fn register_again(
-        &self,
-        now: Now,
-        machines: &mut Machines,
-        tasks: &Tasks,
-        task: TaskId,
-    ) {
-        self.register_replicas(now, &mut machines.tracker, task);
-        for (_, waiting) in self.callers_of(task) {
-            self.register(
-                now,
-                machines,
-                tasks,
-                task,
-                waiting,
-                part_of(&waiting.request),
-            );
-        }
-    }
-
-    /// Registers a caller of a range for the whole file.
-    pub(super) fn register_whole(
-        &self,
-        now: Now,
-        machines: &mut Machines,
-        tasks: &Tasks,
-        caller: CallerId,
-    ) {
-        let waiting = self.waiting.get(&caller);
-        if let Some(waiting) = waiting.filter(|waiting| waiting.request.range.is_some()) {
-            self.register(now, machines, tasks, caller.task, waiting, None);
-        }
-    }
-
-    /// Makes a caller accept only what the source names from now on.
-    pub(super) fn revalidate(
-        &mut self,
-        now: Now,
-        machines: &mut Machines,
-        tasks: &Tasks,
-        caller: CallerId,
-    ) {
-        if let Some(waiting) = self.waiting.get_mut(&caller) {
-            Arc::make_mut(&mut waiting.request).max_age = Some(Duration::ZERO);
-            waiting.came = now;
-        }
-        if let Some(waiting) = self.waiting.get(&caller) {
-            self.register(
-                now,
-                machines,
-                tasks,
-                caller.task,
-                waiting,
-                part_of(&waiting.request),
-            );
-        }
-    }
-
     /// Tells a caller's session whether it may read.
     pub(super) fn publish_decision(&self, caller: CallerId, decision: Decision) {
         if let Some(waiting) = self.waiting.get(&caller) {
@@ -486,16 +192,4 @@ impl Callers {
         let callers = self.waiting.range(CallerId::all_of(task));
         callers.map(|(caller, waiting)| (*caller, waiting))
     }
-}
-
-/// The version that the source has just named to the caller.
-fn just_seen(request: &GetRequest) -> Option<(VersionId, Instant)> {
-    request
-        .seen
-        .filter(|(version, asked)| *version != NO_VALIDATOR && asked.elapsed() < MAX_SEEN_AGE)
-}
-
-fn has_host(request: &GetRequest) -> bool {
-    let mut names = request.headers.iter().map(|(name, _)| name.trim());
-    names.any(|name| name.eq_ignore_ascii_case("host"))
 }

@@ -13,10 +13,11 @@ use dfnode_tracker::{LocalTracker, TaskId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
-use super::{Callers, Report};
+use super::Callers;
+use super::report::Report;
 use crate::driver::context::Machines;
 use crate::driver::tasks::{TaskState, Tasks};
-use crate::hooks::Replica;
+use crate::replica::Replica;
 
 /// How often the store is asked whether it has written the last blocks.
 const WRITE_POLL: Duration = Duration::from_millis(10);

@@ -3,42 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Destination};
+use dfnode_api::access::CallerId;
 use dfnode_api::get::GetError;
 use dfnode_store::Returns;
-use dfnode_tracker::{TaskId, WaitReason};
+use dfnode_tracker::WaitReason;
 use tokio::time::sleep;
 use tracing::{Instrument as _, debug, debug_span};
 
+use super::report::{Context, Report, Stage};
 use super::session::{Exit, Session};
-use super::{Context, DownloadJob, Report, direct, hub_check};
-use crate::driver::compat::Inherited;
-use crate::driver::stats::Bypass;
+use super::{DownloadJob, direct, hub_check};
 use crate::driver::tasks::{part_of, wanted};
 
 /// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
 /// pays because a direct download costs the source another full copy.
 const SPACE_WAIT_BYTES_PER_SEC: u64 = 100_000_000;
 const MAX_SPACE_WAIT: Duration = Duration::from_secs(5);
-
-/// What a caller does next.
-pub(in crate::driver) enum Stage {
-    /// Checks whether an entry of the first release holds its file.
-    Inherit(Box<Inherited>),
-    /// Asks the loop for its task. It may have been moved out of another.
-    Route(Option<(TaskId, Destination)>),
-    /// Reads a task in the cache.
-    Cached(Box<Session>),
-    /// Waits for free space for a file of this length.
-    WaitForSpace(u64),
-    /// Reads the source alone. If it `may_return`, only until the cache has free space.
-    Direct {
-        caller: CallerId,
-        why: Bypass,
-        may_return: bool,
-    },
-    Failed(GetError),
-}
 
 /// A caller and its history.
 struct Serving {

@@ -18,9 +18,9 @@ use dfnode_tracker::{Digest, Extent, MAX_SMALL_FILE_BYTES, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Context;
 use super::audit::{Audit, Audited};
 use super::hub_check::{HubCheck, Verdict};
+use super::report::Context;
 use super::reported::LastReported;
 use super::runs::{beyond, bytes_in, clip};
 use super::waits::{at, changed};

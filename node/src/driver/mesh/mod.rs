@@ -11,12 +11,15 @@ mod own_address;
 mod syncs;
 mod twins;
 
+use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
+
 use bytes::Bytes;
 use dfnode_gossip::{Event, EventKind, Gossip, Member, Now, Output, PeerId, PublishError, Subject};
 use dfnode_tracker::{LocalTracker, MemberChange};
 use dfnode_transport::discovery::{Candidate, Discovery};
 use dfnode_transport::{ConnectError, Link, PacketKind};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tracing::{debug, trace};
 
 use self::address_check::AddressChecks;
@@ -24,8 +27,6 @@ use self::departures::Departures;
 pub(crate) use self::joining::Joining;
 use self::links::Links;
 use self::own_address::OwnAddress;
-use self::syncs::Syncs;
-use self::twins::Rivals;
 use crate::Warning;
 use crate::checkup::ClusterView;
 
@@ -75,6 +76,24 @@ pub(super) struct Mesh {
     address_checks: AddressChecks,
     rivals: Rivals,
     departures: Departures,
+}
+
+/// The exchanges of state under way.
+#[derive(Default)]
+struct Syncs {
+    /// Members with which this node has begun a push/pull.
+    running: BTreeSet<PeerId>,
+    /// Members that were asked for their state hash.
+    hash_requests: BTreeSet<PeerId>,
+}
+
+/// What the loop knows about rival records.
+#[derive(Default)]
+struct Rivals {
+    /// The addresses to dial next.
+    to_dial: watch::Sender<Vec<SocketAddr>>,
+    /// The addresses of the records that have overtaken this node, newest first.
+    overtakings: VecDeque<Vec<SocketAddr>>,
 }
 
 impl Mesh {

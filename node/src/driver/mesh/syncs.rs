@@ -1,6 +1,5 @@
 //! Exchanges the gossip state with members: state hashes and push/pulls.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -24,15 +23,6 @@ const HASH_REQUEST: u8 = 0;
 const HASH_RESPONSE: u8 = 1;
 /// First byte of a packet that carries a [hint](crate::hooks::Hooks::send_hint) instead.
 const HINT: u8 = 2;
-
-/// The exchanges of state under way.
-#[derive(Default)]
-pub(super) struct Syncs {
-    /// Members with which this node has begun a push/pull.
-    running: BTreeSet<PeerId>,
-    /// Members that were asked for their state hash.
-    hash_requests: BTreeSet<PeerId>,
-}
 
 impl Mesh {
     /// Compares state hashes with a member, to connect only if they differ.

@@ -3,7 +3,6 @@
 //! A twin is another running node with the same key. It answers at the record's addresses, or keeps overtaking this
 //! node's generation. An earlier start does neither, whatever has become of the addresses and the data folder.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -24,15 +23,6 @@ const SYNC_DELAY: Duration = Duration::from_millis(500);
 const MAX_OVERTAKINGS: usize = 4;
 /// The limit on remembered overtakings.
 const MAX_REMEMBERED: usize = 64;
-
-/// What the loop knows about rival records.
-#[derive(Default)]
-pub(super) struct Rivals {
-    /// The addresses to dial next.
-    to_dial: watch::Sender<Vec<SocketAddr>>,
-    /// The addresses of the records that have overtaken this node, newest first.
-    overtakings: VecDeque<Vec<SocketAddr>>,
-}
 
 impl Mesh {
     /// Starts the background tasks that look for twins.

@@ -1,30 +1,22 @@
 //! Manages a task's file: reserves space and stores blocks.
 
-use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_api::get::GetError;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
-use dfnode_store::{About, Progress, ReserveError};
+use dfnode_store::{About, ReserveError};
 use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
 };
-use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::entry::{Completion, FileState};
 use super::previous::confirmed_unix_ms;
-use super::{Context, Ready, Report, Tasks, part_of, wanted};
+use super::{Context, Ready, Report, ReservedFile, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
 use crate::traces::Flow;
-
-/// An open file for which the store has reserved space.
-pub(in crate::driver) struct ReservedFile {
-    file: Arc<File>,
-    written: watch::Receiver<Progress>,
-}
 
 /// What the tracker's word on a version has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

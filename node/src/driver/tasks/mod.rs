@@ -13,6 +13,7 @@ mod superseded;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(super) use dfnode_api::wanted::{part_of, same_kind, wanted};
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
-use dfnode_store::ReserveError;
+use dfnode_store::{Progress, ReserveError};
 use dfnode_tracker::packed::PackedMap;
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, Tracker as _, VersionId};
 use tokio::sync::watch;
@@ -31,13 +32,14 @@ use tokio::sync::watch;
 use self::bases::HubFiles;
 use self::entry::{Entry, FileState};
 pub(super) use self::files::News;
-use self::files::ReservedFile;
 pub(super) use self::state::{Ready, TaskState};
 use self::superseded::Superseded;
 use super::context::Machines;
 
 type Context = super::context::Context<Report>;
 
+/// Idle entries are packed whenever this many were opened.
+const PACK_PERIOD: usize = 256;
 /// Minimum interval between uses reported to the store. Each one adds a record to its index.
 const USE_NOTED_EVERY_MS: u64 = 10_000;
 
@@ -57,6 +59,12 @@ pub(super) enum Report {
     },
     /// The store found a block damaged.
     Damaged { task: TaskId, block: BlockIndex },
+}
+
+/// An open file for which the store has reserved space.
+pub(super) struct ReservedFile {
+    file: Arc<File>,
+    written: watch::Receiver<Progress>,
 }
 
 /// Every task that this node holds or wants.
@@ -185,7 +193,7 @@ impl Tasks {
     }
 
     fn entry(&mut self, task: TaskId) -> &mut Entry {
-        if self.entries.is_sweep_due(packed::PACK_PERIOD) {
+        if self.entries.is_sweep_due(PACK_PERIOD) {
             self.pack();
         }
         let new = || Entry::new(TaskUrl::default(), self.context.limits.task.rate());

@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::entry::{Completion, Entry, FileState};
 use super::{Context, Tasks};
 
-/// Idle entries are packed whenever this many were opened.
-pub(super) const PACK_PERIOD: usize = 256;
-
 #[derive(Serialize, Deserialize)]
 pub(super) struct PackedEntry {
     pub(super) last_used_unix_ms: u64,

@@ -1,0 +1,114 @@
+//! Tells the tracker what each caller wants.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_api::access::CallerId;
+use dfnode_api::get::{ContentName, GetRequest, NO_VALIDATOR, SourcePolicy};
+use dfnode_gossip::Now;
+use dfnode_tracker::{DownloadRequest, Part, TaskId, VersionId};
+use tokio::time::Instant;
+
+use super::{Callers, Waiting};
+use crate::driver::context::Machines;
+use crate::driver::tasks::{Tasks, part_of};
+
+/// Maximum age at which [`GetRequest::seen`] counts as current.
+const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
+
+impl Callers {
+    /// Registers a caller with the tracker, for `part` of the file.
+    pub(super) fn register(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        task: TaskId,
+        waiting: &Waiting,
+        part: Option<Part>,
+    ) {
+        let (request, is_previous) = (&waiting.request, tasks.is_previous(task));
+        // A previous version is what it is, like content that is named by its digest.
+        let previous = tasks.meta(task).filter(|_| is_previous);
+        let named = request.content.as_ref().map(ContentName::version);
+        let download = DownloadRequest {
+            can_read: request.source != SourcePolicy::Never && !is_previous,
+            credentialed: waiting.has_secrets,
+            named: named.or_else(|| previous.map(|meta| meta.version)),
+            seen: just_seen(request).map(|(version, _)| version),
+            max_age: request
+                .max_age
+                .unwrap_or_else(|| self.context.settings.borrow().max_age()),
+            part,
+        };
+        machines
+            .tracker
+            .register_since(now, task, download, waiting.came);
+    }
+
+    /// Registers again the callers of a task that the tracker has forgotten.
+    pub(in crate::driver) fn register_again(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        task: TaskId,
+    ) {
+        self.register_replicas(now, &mut machines.tracker, task);
+        for (_, waiting) in self.callers_of(task) {
+            self.register(
+                now,
+                machines,
+                tasks,
+                task,
+                waiting,
+                part_of(&waiting.request),
+            );
+        }
+    }
+
+    /// Registers a caller of a range for the whole file.
+    pub(in crate::driver) fn register_whole(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        caller: CallerId,
+    ) {
+        let waiting = self.waiting.get(&caller);
+        if let Some(waiting) = waiting.filter(|waiting| waiting.request.range.is_some()) {
+            self.register(now, machines, tasks, caller.task, waiting, None);
+        }
+    }
+
+    /// Makes a caller accept only what the source names from now on.
+    pub(in crate::driver) fn revalidate(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        caller: CallerId,
+    ) {
+        if let Some(waiting) = self.waiting.get_mut(&caller) {
+            Arc::make_mut(&mut waiting.request).max_age = Some(Duration::ZERO);
+            waiting.came = now;
+        }
+        if let Some(waiting) = self.waiting.get(&caller) {
+            self.register(
+                now,
+                machines,
+                tasks,
+                caller.task,
+                waiting,
+                part_of(&waiting.request),
+            );
+        }
+    }
+}
+
+/// The version that the source has just named to the caller.
+pub(super) fn just_seen(request: &GetRequest) -> Option<(VersionId, Instant)> {
+    request
+        .seen
+        .filter(|(version, asked)| *version != NO_VALIDATOR && asked.elapsed() < MAX_SEEN_AGE)
+}

@@ -1,0 +1,58 @@
+//! What a caller's background task tells the loop, and the stage with which the loop answers.
+
+use dfnode_api::access::{CallerId, Destination};
+use dfnode_api::get::GetError;
+use dfnode_tracker::{BlockIndex, TaskId, VersionId};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::job::DownloadJob;
+use super::session::Session;
+use crate::driver::compat::Inherited;
+use crate::driver::stats::Bypass;
+
+pub(super) type Context = crate::driver::context::Context<Report>;
+
+/// A message from a caller's background task.
+pub(in crate::driver) enum Report {
+    /// The caller asks how to go on, perhaps because it was moved out of a task.
+    Route {
+        job: DownloadJob,
+        moved: Option<(TaskId, Destination)>,
+        stage: oneshot::Sender<Stage>,
+    },
+    /// The caller asks whether this node has no peers.
+    IsAlone(oneshot::Sender<bool>),
+    /// The caller has left its task.
+    Left(CallerId),
+    /// A direct download has delivered this version, which the source named at that time. The caller learns of its
+    /// success only after the reply, so that neither its next request nor a stop overtakes this.
+    Bypassed(TaskId, VersionId, Instant, oneshot::Sender<()>),
+    /// The caller has left a copy that is not the file that its hub names. The last such caller removes it.
+    WrongCopy(TaskId, oneshot::Sender<()>),
+    /// A granted claim was dropped, or its caller has joined the task.
+    ClaimEnded(TaskId),
+    /// The caller's download has ended.
+    Ended,
+    /// The store found a block damaged.
+    Damaged { task: TaskId, block: BlockIndex },
+}
+
+/// What a caller does next.
+pub(in crate::driver) enum Stage {
+    /// Checks whether an entry of the first release holds its file.
+    Inherit(Box<Inherited>),
+    /// Asks the loop for its task. It may have been moved out of another.
+    Route(Option<(TaskId, Destination)>),
+    /// Reads a task in the cache.
+    Cached(Box<Session>),
+    /// Waits for free space for a file of this length.
+    WaitForSpace(u64),
+    /// Reads the source alone. If it `may_return`, only until the cache has free space.
+    Direct {
+        caller: CallerId,
+        why: Bypass,
+        may_return: bool,
+    },
+    Failed(GetError),
+}

@@ -1,0 +1,202 @@
+//! Accepts a caller's request, finds its task and adds the caller to that.
+
+use std::sync::Arc;
+
+use dfnode_api::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
+use dfnode_api::get::{Claim, GetError, GetRequest, SourcePolicy};
+use dfnode_base::ambient::Clock;
+use dfnode_gossip::Now;
+use dfnode_source::Redacted;
+use dfnode_tracker::TaskId;
+use tokio::sync::watch;
+use tracing::debug;
+
+use super::audit::Audit;
+use super::hub_check::HubCheck;
+use super::job::DownloadJob;
+use super::register::just_seen;
+use super::report::Stage;
+use super::reported::LastReported;
+use super::runs::clip;
+use super::session::Session;
+use super::wait_reason::Stall;
+use super::{Callers, Waiting, guests, serve};
+use crate::driver::compat;
+use crate::driver::context::Machines;
+use crate::driver::stats::Bypass;
+use crate::driver::tasks::{Tasks, part_of, wanted};
+
+/// Maximum number of concurrent callers across all tasks.
+const MAX_CALLERS: usize = 4096;
+
+impl Callers {
+    /// Validates a caller's request and starts the download.
+    pub(in crate::driver) fn handle_get(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        job: DownloadJob,
+    ) {
+        if self.running >= MAX_CALLERS {
+            job.sender.fail(GetError::Internal {
+                what: "too many downloads at once on this node".to_owned(),
+            });
+            return;
+        }
+        // Another site's content would be cached under this URL for all callers.
+        if has_host(&job.request) {
+            let what = "`Host` is what the URL says; no header may say otherwise".to_owned();
+            job.sender.fail(GetError::Usage { what });
+            return;
+        }
+        if let Err(blocked) = self.context.policy.check_request(&job.request) {
+            return job.sender.fail(blocked.into());
+        }
+        self.context.stats.downloads.add(1);
+        self.context.activity.busy();
+        self.running += 1;
+        job.request.claim().into_iter().for_each(Claim::end);
+        let stage = match compat::inherited(tasks, &job.request) {
+            Some(inherited) => Stage::Inherit(Box::new(inherited)),
+            None => self.route(now, machines, tasks, job.clone(), None),
+        };
+        self.context
+            .spawn(serve::run(self.context.clone(), job, stage));
+    }
+
+    /// Finds the task that a caller belongs to, and lets it join unless it wants the source alone.
+    pub(super) fn route(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        mut job: DownloadJob,
+        moved: Option<(TaskId, Destination)>,
+    ) -> Stage {
+        if moved.is_none_or(|(_, to)| to == Destination::ThisHost)
+            && machines
+                .access
+                .is_redirected_here(task_of(&job.request, None))
+        {
+            if job.request.allowlist().is_some() {
+                let what = "it redirects to an address of this host, which pods may not reach";
+                let what = what.to_owned();
+                return Stage::Failed(GetError::Usage { what });
+            }
+            Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
+        }
+        let credential = Credential::of(&job.request, &self.context.credential_key);
+        let owner = machines.access.owner_of(&job.request, credential);
+        let (task, owner) = match moved {
+            None | Some((_, Destination::ThisHost)) => {
+                let task = task_of(&job.request, owner);
+                (guests::first_task(tasks, &job.request, task), owner)
+            }
+            Some((from, Destination::OwnAuthority(why))) => {
+                tasks.remove_remnant(now, machines, from);
+                (self.separate(&job.request, from, why), None)
+            }
+            Some((_, Destination::Private)) => {
+                let owner = owner.or_else(|| Some(credential.as_owner()));
+                (task_of(&job.request, owner), owner)
+            }
+            Some((from, Destination::Previous)) => match tasks.open_previous(from) {
+                Some(previous) => (previous, None),
+                None => return Stage::Failed(GetError::NoSource),
+            },
+        };
+        self.last_number += 1;
+        let caller = CallerId {
+            task,
+            number: self.last_number,
+        };
+        job.sender.set_task(task);
+        if job.request.source == SourcePolicy::Only {
+            return Stage::Direct {
+                caller,
+                why: Bypass::SourceOnly,
+                may_return: false,
+            };
+        }
+        let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
+        machines.access.enter(caller, applicant, owner);
+        let asked_for = match moved {
+            Some((from, Destination::Previous)) => from,
+            Some(_) | None => task,
+        };
+        let session = self.join(now, machines, tasks, (caller, asked_for), credential, job);
+        Stage::Cached(Box::new(session))
+    }
+
+    /// Adds a caller to its task.
+    fn join(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        (caller, asked_for): (CallerId, TaskId),
+        credential: Credential,
+        job: DownloadJob,
+    ) -> Session {
+        let (task, request) = (caller.task, &job.request);
+        debug!(url = %Redacted(&request.url), task = %task.short(), "download begins");
+        let reader = self.context.store.reader(task);
+        let held = self.context.store.held(task).map(|held| held.byte_runs());
+        let progress = self.context.store.progress(task);
+        let had = progress
+            .map(|progress| progress.borrow().byte_runs())
+            .unwrap_or_default();
+        let audit = Audit::new(
+            self.context.clone(),
+            task,
+            &clip(&had, &wanted(request.range, None)),
+        );
+        let seen = just_seen(request);
+        if let Some((version, _)) = seen {
+            machines.access.authorize(now, caller, version);
+        }
+        let state = tasks.enter(now, machines, caller, Arc::clone(request));
+        let reported = LastReported::at(now, &state.borrow(), held.unwrap_or_default());
+        let asked = seen.map(|(_, asked)| asked);
+        let came = request.claim().map(Claim::began).or(asked);
+        let (decide, decision) = watch::channel(Decision::Pending);
+        let (admit, admission) = watch::channel(None);
+        let waiting = Waiting {
+            request: Arc::clone(request),
+            asked_for,
+            has_secrets: credential.is_secret(),
+            came: came.map_or(now, |came| Clock::at(came).min(now)),
+            admission: admit,
+            decision: decide,
+            wait_reason: job.sender.wait_reason(),
+            patience: guests::patience_of(now, request, task),
+        };
+        self.register(now, machines, tasks, task, &waiting, part_of(request));
+        tasks.report_limit(now, &mut machines.tracker, &task);
+        self.waiting.insert(caller, waiting);
+        self.active
+            .entry(task)
+            .or_insert_with(|| Stall::new(now, 0));
+        self.joined.push_back(task);
+        Session {
+            context: self.context.clone(),
+            caller,
+            request: job.request,
+            sender: job.sender,
+            state,
+            decision,
+            admission,
+            reported,
+            audit,
+            hub_check: HubCheck::default(),
+            reader,
+            has_waited: false,
+        }
+    }
+}
+
+fn has_host(request: &GetRequest) -> bool {
+    let mut names = request.headers.iter().map(|(name, _)| name.trim());
+    names.any(|name| name.eq_ignore_ascii_case("host"))
+}

@@ -1,0 +1,34 @@
+//! What the driver's loop tells the rest of the program.
+
+use bytes::Bytes;
+use dfnode_gossip::PeerId;
+use tokio::sync::{Mutex, Notify, mpsc};
+
+use crate::journal::Journal;
+use crate::names::Names;
+
+/// The limit on hints that wait for the program. Further ones are dropped, like any packet.
+const MAX_WAITING_HINTS: usize = 256;
+
+/// Carries news between the driver's loop and the program.
+#[derive(Debug)]
+pub(crate) struct News {
+    pub(crate) members: Notify,
+    pub(crate) names: Names,
+    pub(crate) journal: Journal,
+    pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
+    pub(crate) waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
+}
+
+impl Default for News {
+    fn default() -> Self {
+        let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
+        Self {
+            members: Notify::new(),
+            names: Names::default(),
+            journal: Journal::default(),
+            hints,
+            waiting_hints: Mutex::new(waiting),
+        }
+    }
+}
