@@ -1,10 +1,9 @@
 //! Tracks how long the node has been idle, so that an embedded node knows when to exit.
 
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
+use parking_lot::Mutex;
 
 /// The time at which the node became idle, or `None` while it is busy.
 #[derive(Debug)]
@@ -18,12 +17,12 @@ impl Activity {
 
     /// Marks the node as busy.
     pub(crate) fn busy(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lock() = None;
     }
 
     /// Marks the node as busy or idle.
     pub(crate) fn set(&self, now: Now, is_busy: bool) {
-        let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.0.lock();
         if is_busy {
             *since = None;
         } else {
@@ -33,9 +32,6 @@ impl Activity {
 
     /// How long the node has been idle; `None` while it is busy.
     pub(crate) fn idle_for(&self, now: Now) -> Option<Duration> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .map(|since| now - since)
+        self.0.lock().map(|since| now - since)
     }
 }

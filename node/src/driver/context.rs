@@ -24,7 +24,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument as _, Span};
 
 use super::activity::Activity;
 use super::stats::{Bypass, Stats};
@@ -123,25 +122,17 @@ impl DriverContext {
     }
 
     /// Runs `work` in the background until it ends or the node stops.
-    pub(crate) fn spawn<F>(&self, work: F) -> AbortHandle
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.spawn_in(Span::none(), work)
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        self.spawn_boxed(Box::pin(work))
     }
 
-    /// Like [`Self::spawn`], within a tracing span.
-    pub(crate) fn spawn_in<F>(&self, span: Span, work: F) -> AbortHandle
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    /// The box lets all futures share one copy of the runtime's task code.
+    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> AbortHandle {
         let stop = self.stop.clone();
-        // Unboxed, each wrapper would hold a copy of the future.
-        let work = Box::pin(work);
         let work = async move {
             let _ = stop.run_until_cancelled(work).await;
         };
-        self.tasks.spawn(work.instrument(span)).abort_handle()
+        self.tasks.spawn(work).abort_handle()
     }
 }
 
