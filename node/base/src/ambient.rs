@@ -9,6 +9,8 @@ use dfnode_gossip::Now;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::time::Instant;
 
+use crate::simulated;
+
 /// The process's monotonic clock; all parts share its origin.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock;
@@ -61,6 +63,7 @@ pub fn unix_millis() -> u64 {
         .map_or(0, |passed| {
             u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
         })
+        .saturating_add_signed(simulated::host().map_or(0, |host| host.clock_offset_millis()))
 }
 
 /// Returns cryptographically secure random bytes.

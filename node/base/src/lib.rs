@@ -15,6 +15,7 @@ pub mod lookup;
 pub mod metrics;
 pub mod private_file;
 pub mod service_user;
+pub mod simulated;
 pub mod text;
 pub mod trusted_path;
 mod warning;

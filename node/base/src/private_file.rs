@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::{ambient, text, trusted_path};
+use crate::{ambient, simulated, text, trusted_path};
 
 /// Reads a file. More than `limit` bytes is an error, because dfnode cannot have written such a file.
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
@@ -75,6 +75,7 @@ pub fn write_in_place(file: &File, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn write_draft(path: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
+    simulated::check_write(bytes.len())?;
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{:016x}", ambient::seed()));
     let draft = path.with_file_name(name);

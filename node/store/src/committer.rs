@@ -8,6 +8,7 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
@@ -160,6 +161,7 @@ pub(super) fn run(inner: &Inner) {
 }
 
 fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
+    simulated::check_write(0).map_err(drop)?;
     let mut taken = Vec::new();
     for entry in work.dirty.values() {
         let is_pinned = inner.catalog().is_pinned(entry.task);

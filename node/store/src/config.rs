@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use dfnode_base::simulated;
 use serde::{Deserialize, Serialize};
 
 /// By default the cache may use the disk size divided by this.
@@ -64,6 +65,9 @@ impl StoreConfig {
 /// # Errors
 /// If the folder is missing or `statvfs` fails.
 pub fn disk_bytes(folder: &Path) -> io::Result<(u64, u64)> {
+    if let Some(bytes) = simulated::host().and_then(|host| host.disk_bytes()) {
+        return Ok(bytes);
+    }
     let disk = rustix::fs::statvfs(folder)?;
     Ok((
         disk.f_blocks.saturating_mul(disk.f_frsize),

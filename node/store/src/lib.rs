@@ -52,6 +52,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
+use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -218,10 +219,11 @@ fn summary(catalog: &Catalog, entry: &Entry) -> TaskSummary {
 }
 
 fn spawn(inner: &Arc<Inner>, name: String, run: fn(&Inner)) -> io::Result<JoinHandle<()>> {
-    let inner = Arc::clone(inner);
-    std::thread::Builder::new()
-        .name(name)
-        .spawn(move || run(&inner))
+    let (inner, host) = (Arc::clone(inner), simulated::host());
+    std::thread::Builder::new().name(name).spawn(move || {
+        simulated::set_host(host);
+        run(&inner);
+    })
 }
 
 impl Drop for Threads {

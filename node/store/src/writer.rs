@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use dfnode_base::disk::is_full;
+use dfnode_base::simulated;
 use dfnode_tracker::BlockIndex;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{oneshot, watch};
@@ -185,6 +186,7 @@ fn write(inner: &Inner, job: &Job) {
     }
     while let Some((bytes, offset)) = job.entry.begin_write(job.block) {
         let outcome = job.entry.file().and_then(|file| {
+            simulated::check_write(bytes.len())?;
             file.write_all_at(&bytes, offset)?;
             Stamp::of(&file)
         });

@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use dfnode_base::simulated;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
@@ -57,7 +58,7 @@ impl Demux {
     /// # Errors
     /// If there is no route to the address. quinn's socket would only log this.
     pub(crate) fn send_packet(&self, packet: &[u8], to: SocketAddr) -> io::Result<()> {
-        if self.is_blocked(to) {
+        if self.is_blocked(to) || simulated::is_cut_from(to) {
             return Ok(());
         }
         match self.packets.send_to(packet, self.native(to)) {
@@ -130,7 +131,7 @@ impl AsyncUdpSocket for Demux {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        if self.is_blocked(transmit.destination) {
+        if self.is_blocked(transmit.destination) || simulated::is_cut_from(transmit.destination) {
             return Ok(());
         }
         self.inner.try_send(transmit)

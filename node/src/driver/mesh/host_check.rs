@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dfnode_base::simulated;
 use dfnode_gossip::PeerId;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -24,6 +25,7 @@ impl Mesh {
         }
         let linked = self.links.get(&peer).map(dfnode_transport::Link::remote);
         let addrs = self.addrs_of(&peer, linked).into_iter().take(MAX_ADDRS);
+        let addrs = addrs.filter(|addr| !simulated::is_cut_from(*addr));
         let dials: FuturesUnordered<_> = addrs.map(TcpStream::connect).collect();
         let context = self.context.clone();
         self.context.spawn(async move {
