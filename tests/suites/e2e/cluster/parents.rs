@@ -41,9 +41,7 @@ fn expect_one_crossing(lab: &Lab, before: Counters, length: u64, what: &str) {
     let crossed = lab.trunk().unwrap().since(before).received_bytes;
     let copies = as_float(crossed) / as_float(length);
     eprintln!("{what}: {copies:.3} copies over the link");
-    // Small runs are made on a loaded machine, on which a part of a range can cross twice.
-    let limit = if full() { 1.1 } else { 1.3 };
-    assert!(copies < limit, "{crossed} bytes crossed for {length}");
+    assert!(copies < 1.1, "{crossed} bytes crossed for {length}");
 }
 
 /// The most bytes that one response of the source gave to a host of `site`.

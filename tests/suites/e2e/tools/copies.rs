@@ -22,8 +22,8 @@ use super::{Digests, digests, options};
 const HOSTS: usize = 3;
 /// On unshaped links the source sends megabytes before a node can end a range that another host has taken over.
 const LINKS: Shape = Shape::Mbit(200);
-/// The goal is 1.02, which a range that is ended late can exceed by chance. Each test prints its figure.
-const MAX_COPIES: f64 = 1.3;
+/// The promise is 1.02. The margin is for one range that is ended late. Each test prints its figure.
+const MAX_COPIES: f64 = 1.05;
 const MIB: usize = 1 << 20;
 
 macro_rules! tools {
@@ -110,7 +110,7 @@ impl Form {
     fn is_selected(self) -> bool {
         match self {
             Short => return true,
-            Long if !full() => skip("a long form; another tool of this kind runs instead"),
+            Long if !full() => skip("needs DFNODE_FULL=1"),
             Long if stores::tool("runai.done").exists() => return true,
             Long => skip_unless_ci("needs the clients that DFNODE_FULL=1 .ci/store-tools installs"),
         }

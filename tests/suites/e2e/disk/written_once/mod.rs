@@ -11,7 +11,7 @@ use dfnode_tests::checks::{ONE_COPY, expect_copies, expect_right, output};
 use dfnode_tests::cluster::{Cluster, Node, summary};
 use dfnode_tests::disks::one_disk::{NAME, OneDisk, PROGRAMS};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn};
+use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 
@@ -64,45 +64,49 @@ fn begin(scene: &OneDisk<'_>, name: &str) -> Process {
 
 #[test]
 fn the_disk_grows_by_one_length() {
-    on_one_disk(|scene| {
-        let used = || {
-            let disk = rustix::fs::statvfs(scene.disk.path()).unwrap();
-            usize::try_from((disk.f_blocks - disk.f_bfree) * disk.f_frsize).unwrap()
-        };
-        // A script, because a file that is open for writing cannot be executed.
-        let mut content = b"#!/bin/sh\nexit 0\n".to_vec();
-        content.extend(&scene.content);
-        scene.origin.publish("script", &content);
-        let (before, out, url) = (used(), scene.path("out"), scene.origin.url("script"));
-        let args = [
-            "--local-limit=12M",
-            &format!("--digest=sha256:{}", sha256(&content)),
-        ];
-        scene
-            .node
-            .get_with(&url, &out, &args)
-            .run()
-            .expect_success("get");
-        fs::set_permissions(&out, fs::Permissions::from_mode(0o700)).unwrap();
-        assert!(Command::new(&out).status().unwrap().success());
-        scene.disk.write_back();
-        let grown = used() - before;
-        // Blocks that arrive before the draft is offered go to the cache.
-        assert!(grown < content.len() * 3 / 2, "{grown} bytes");
-        assert!(fs::read(&out).unwrap() == content);
-        expect_outcome(&scene.node, "written-once");
+    let Some(_turn) = take_turn(PROGRAMS) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let mut scene = OneDisk::start(&lab);
+    let used = || {
+        let disk = rustix::fs::statvfs(scene.disk.path()).unwrap();
+        usize::try_from((disk.f_blocks - disk.f_bfree) * disk.f_frsize).unwrap()
+    };
+    // A script, because a file that is open for writing cannot be executed.
+    let mut content = b"#!/bin/sh\nexit 0\n".to_vec();
+    content.extend(&scene.content);
+    scene.origin.publish("script", &content);
+    let (before, out, url) = (used(), scene.path("out"), scene.origin.url("script"));
+    let args = [
+        "--local-limit=60M",
+        &format!("--digest=sha256:{}", sha256(&content)),
+    ];
+    scene
+        .node
+        .get_with(&url, &out, &args)
+        .run()
+        .expect_success("get");
+    fs::set_permissions(&out, fs::Permissions::from_mode(0o700)).unwrap();
+    assert!(Command::new(&out).status().unwrap().success());
+    scene.disk.write_back();
+    let grown = used() - before;
+    eprintln!("the disk has grown by {grown} bytes for {}", content.len());
+    // Blocks that arrive before the draft is offered go to the cache.
+    assert!(grown < content.len() * 11 / 10, "{grown} bytes");
+    assert!(fs::read(&out).unwrap() == content);
+    expect_outcome(&scene.node, "written-once");
 
-        // `gzip` deletes its input, which the cache then takes over.
-        let zipped = Command::new("gzip").arg("-1").arg(&out).status();
-        assert!(zipped.unwrap().success());
-        let outputs = scene.path("");
-        wait_until("the release", || {
-            !holds_a_file_in(&mut scene.node, &outputs)
-        });
-        let again = scene.node.get(&url, &out).run();
-        assert_eq!(summary(&again)["from_cache"], content.len());
-        assert!(fs::read(&out).unwrap() == content);
+    // `gzip` deletes its input, which the cache then takes over.
+    let zipped = Command::new("gzip").arg("-1").arg(&out).status();
+    assert!(zipped.unwrap().success());
+    let outputs = scene.path("");
+    wait_until("the release", || {
+        !holds_a_file_in(&mut scene.node, &outputs)
     });
+    let again = scene.node.get(&url, &out).run();
+    assert_eq!(summary(&again)["from_cache"], content.len());
+    assert!(fs::read(&out).unwrap() == content);
 }
 
 #[test]

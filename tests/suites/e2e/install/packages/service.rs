@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dfnode_tests::engines::{Client, Engines, Way};
-use dfnode_tests::lab::{Process, share_turn};
+use dfnode_tests::lab::{Process, share_turn, take_turn};
 use dfnode_tests::sizes::full;
 
 use super::systemd::Systemd;
@@ -46,7 +46,7 @@ fn the_deb_serves_from_installation_to_removal() {
 
 #[test]
 fn the_service_writes_another_users_output_once() {
-    let Some(_turn) = share_turn(&Scene::programs(&["dpkg-deb"])) else {
+    let Some(_turn) = take_turn(&Scene::programs(&["dpkg-deb"])) else {
         return;
     };
     let scene = Scene::with_packages(&["deb"]);
@@ -61,8 +61,8 @@ fn the_service_writes_another_users_output_once() {
     let host = Systemd::boot(&scene);
     host.sh(INSTALL_DEB);
     host.sh(&format!(
-        "cd /home/user; umask 77; {AS_NOBODY} dfnode {GET} --local-limit 20M
-         test $(df -m --output=used /disk | tail -1) -lt 115
+        "cd /home/user; umask 77; {AS_NOBODY} dfnode {GET} --local-limit 60M
+         test $(df -m --output=used /disk | tail -1) -lt 75
          test $(stat -c %u:%h:%a greeting) = 65534:1:600
          cmp greeting <(curl -s https://site.test/greeting)
          cd /root; dfnode {GET} --no-source; cmp greeting /home/user/greeting"
