@@ -41,12 +41,13 @@ pub mod registries;
 pub mod releases;
 pub mod servers;
 pub mod shared_host;
-pub mod sizes;
 pub mod stores;
 pub mod terminal;
 pub mod tools;
 pub mod two_clusters;
 pub mod wait;
+
+pub use dfnode_testkit::sizes;
 
 /// Runs the [helper process](helper_process) that the environment asks for, or returns at once.
 pub fn run_helper_if_requested() {

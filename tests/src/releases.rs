@@ -8,6 +8,8 @@ use std::process::Command;
 
 use dfnode_testkit::skip::skip;
 
+use crate::lab::has_programs;
+
 /// The commit of the first release.
 pub const FIRST: &str = "1520573";
 /// The commit of the second release.
@@ -17,7 +19,7 @@ pub const THIRD: &str = "2059bc71";
 
 /// The environment variable with the folder of `COMMIT/dfnode` or `COMMIT/dfnode.xz`.
 const FOLDER: &str = "DFNODE_RELEASES";
-/// Its default, which `.ci/run` also knows. It is relative to the repository, like the variable.
+/// Its default. It is relative to the repository, like the variable.
 const USUAL_FOLDER: &str = "../shared/released";
 /// The environment variable with the program of the first release. It takes precedence.
 const FIRST_PROGRAM: &str = "DFNODE_RELEASED";
@@ -42,7 +44,7 @@ impl Released {
     /// Finds the program of `commit`, or reports the test as skipped. A clean clone has none, so CI allows that.
     pub fn find(commit: &str) -> Option<Self> {
         let Some(found) = locate(commit) else {
-            skip(&format!("needs dfnode {commit}: set {FOLDER}=FOLDER"));
+            skip(&format!("needs release {commit} in {FOLDER}"));
             return None;
         };
         // A failed test shows this line.
@@ -50,6 +52,9 @@ impl Released {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join(format!("dfnode-{commit}"));
         if found.extension().is_some_and(|extension| extension == "xz") {
+            if !has_programs(&["xz"]) {
+                return None;
+            }
             let mut unpack = Command::new("xz");
             unpack.arg("-dc").arg(&found);
             let unpacked = unpack.stdout(File::create(&program).unwrap()).status();

@@ -20,7 +20,7 @@ pub fn again(tests: &str, answer: &str, file: Option<&Path>) -> Command {
 /// Runs the tests, and panics if one fails or none matches. Without strace it skips them, or fails with `CI=true`.
 pub fn expect_success(mut tests: Command) {
     let Ok(ran) = tests.output() else {
-        crate::skip::skip_unless_ci("needs strace");
+        crate::skip::skip_unless_ci("needs `strace`");
         return;
     };
     // Shows errors of strace itself if the test fails.

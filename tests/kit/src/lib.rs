@@ -11,5 +11,7 @@
 pub mod corpus;
 pub mod forced;
 pub mod input;
+mod notes;
 pub mod released;
+pub mod sizes;
 pub mod skip;

@@ -39,12 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Like [`share_turn`], for a test that needs Kubernetes and the registries.
 pub fn turn() -> Option<Turn> {
-    if let Some(missing) = TOOLS.iter().find(|tool| !tools().join(tool).exists()) {
-        let missing = tools().join(missing);
-        skip_unless_ci(&format!(
-            "needs {}, which .ci/chart-tools installs with micromamba",
-            missing.display()
-        ));
+    if TOOLS.iter().any(|tool| !tools().join(tool).exists()) {
+        skip_unless_ci("needs the tools that .ci/chart-tools installs");
         return None;
     }
     share_turn(&[&PROGRAMS[..], &registries::PROGRAMS].concat())

@@ -37,7 +37,7 @@ use self::machine::Machine;
 use self::netns::Netns;
 pub use self::netns::owner;
 pub use self::process::{Finished, Job, Process, Usage, cpu_time, run_all};
-pub use self::ready::{Turn, program, share_turn, take_turn};
+pub use self::ready::{Turn, has_programs, program, share_turn, take_turn};
 
 /// The name under which every host finds the source.
 pub const SOURCE_NAME: &str = "source.test";

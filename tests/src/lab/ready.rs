@@ -4,13 +4,12 @@ use std::env;
 use std::path::PathBuf;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use dfnode_testkit::skip::skip_unless_ci;
+use dfnode_testkit::skip::{postpone_until_alone, skip_unless_ci};
 
 use crate::sizes::full;
 
-const LABS: &str = "DFNODE_LABS";
-
-/// Labs share the processors, so concurrent labs would distort each other's measurements.
+/// Labs share the processors, so concurrent labs would distort each other's measurements. The runner keeps them apart,
+/// and this lock does so in a suite that is started by hand.
 static TURN: RwLock<()> = RwLock::new(());
 
 /// A guard that permits a test to run a lab.
@@ -24,9 +23,11 @@ pub enum Turn {
 /// Needs root, iproute2 and `programs`. If one is missing, reports the test as skipped and returns `None`, or panics
 /// with `CI=true`.
 pub fn take_turn(programs: &[&str]) -> Option<Turn> {
-    // A lock poisoned by a failed test does not affect the next test.
-    (is_selected("alone") && can_run(programs))
-        .then(|| Turn::Alone(TURN.write().unwrap_or_else(PoisonError::into_inner)))
+    can_run(programs).then(|| {
+        postpone_until_alone();
+        // A lock poisoned by a failed test does not affect the next test.
+        Turn::Alone(TURN.write().unwrap_or_else(PoisonError::into_inner))
+    })
 }
 
 /// Like [`take_turn`], for functional tests. At the small size they run concurrently, because they mostly wait.
@@ -34,40 +35,25 @@ pub fn share_turn(programs: &[&str]) -> Option<Turn> {
     if full() {
         return take_turn(programs);
     }
-    (is_selected("beside") && can_run(programs))
-        .then(|| Turn::Beside(TURN.read().unwrap_or_else(PoisonError::into_inner)))
-}
-
-/// Whether this run takes the labs of one kind. `.ci/run` makes one for each, because a lab that runs alone first waits
-/// for the longest of the others.
-fn is_selected(kind: &str) -> bool {
-    let Ok(selected) = env::var(LABS) else {
-        return true;
-    };
-    assert!(
-        ["alone", "beside"].contains(&&*selected),
-        "{LABS} is `alone` or `beside`"
-    );
-    selected == kind
+    can_run(programs).then(|| Turn::Beside(TURN.read().unwrap_or_else(PoisonError::into_inner)))
 }
 
 fn can_run(programs: &[&str]) -> bool {
-    if let Some(missing) = missing(programs) {
-        skip_unless_ci(&format!("needs {missing}"));
-        return false;
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        skip_unless_ci("needs root");
     }
-    true
+    has_programs(&[&["ip", "tc"], programs].concat()) && is_root
 }
 
-fn missing(programs: &[&str]) -> Option<String> {
-    if !rustix::process::geteuid().is_root() {
-        return Some("root (for network namespaces)".to_owned());
+/// Whether all `programs` are installed. Otherwise reports the test as skipped, or panics with `CI=true`.
+pub fn has_programs(programs: &[&str]) -> bool {
+    let mut has_all = true;
+    for name in programs.iter().filter(|name| program(name).is_none()) {
+        skip_unless_ci(&format!("needs `{name}`"));
+        has_all = false;
     }
-    ["ip", "tc"]
-        .iter()
-        .chain(programs)
-        .find(|name| program(name).is_none())
-        .map(|name| format!("the program `{name}`"))
+    has_all
 }
 
 /// Where `name` is installed. The sbin folders are searched even when PATH lacks them.

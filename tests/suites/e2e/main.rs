@@ -1,6 +1,6 @@
 //! End-to-end tests: real processes, real links, real web servers.
 //!
-//! Each test builds a lab of network namespaces, so they need root (`sudo`) and report when they are skipped. They
+//! Each test builds a lab of network namespaces, so they need root (`sudo`) and count as ignored without it. They
 //! run in small sizes; `DFNODE_FULL=1` runs the sizes that the README promises.
 #![expect(
     clippy::unwrap_used,

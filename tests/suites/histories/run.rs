@@ -63,6 +63,7 @@ pub(crate) trait Checker: Send + Sync + 'static {
 pub(crate) fn check<C: Checker>(name: &str) {
     // Runs take turns, because a busy machine makes the judges lenient. A failed run poisons the lock, which still locks.
     static TURN: Mutex<()> = Mutex::new(());
+    dfnode_testkit::skip::postpone_until_alone();
     let _turn = TURN.lock();
     let mut causes = vec![Cause::Paused, Cause::Restarted, Cause::Killed];
     if namespace::is_inside() {
@@ -71,7 +72,7 @@ pub(crate) fn check<C: Checker>(name: &str) {
         return namespace::run_inside(name);
     } else {
         dfnode_testkit::skip::skip_unless_ci(
-            "only cutting nodes off, which needs root, iproute2 and iptables",
+            "needs root with `ip` and `iptables` to cut nodes off",
         );
     }
     let mut open_files = getrlimit(Resource::Nofile);

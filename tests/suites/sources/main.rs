@@ -31,6 +31,8 @@ mod ways;
 
 use std::env;
 
+use dfnode_tests::lab::has_programs;
+
 use self::cluster::Cluster;
 use self::table::Table;
 
@@ -39,6 +41,9 @@ const ROWS: &str = "DFNODE_SOURCES";
 
 #[test]
 fn every_server_gives_users_what_they_expect() {
+    if !has_programs(&["curl", "openssl"]) {
+        return;
+    }
     let chosen = env::var(ROWS).unwrap_or_default();
     let chosen: Vec<&str> = chosen.split(',').filter(|name| !name.is_empty()).collect();
     for name in &chosen {

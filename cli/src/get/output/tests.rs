@@ -161,7 +161,7 @@ fn a_dangling_symlink_gets_its_target_created() {
 fn a_replaced_file_keeps_its_owner() {
     use std::os::unix::fs::{MetadataExt as _, chown};
     if !rustix::process::geteuid().is_root() {
-        skip_unless_ci("needs root (for chown)");
+        skip_unless_ci("needs root");
         return;
     }
     let folder = TempDir::new().unwrap();
@@ -181,7 +181,7 @@ fn a_replaced_file_keeps_its_owner() {
 fn a_file_that_another_user_makes_meanwhile_gets_nothing() {
     use std::os::unix::fs::{MetadataExt as _, chown};
     if !rustix::process::geteuid().is_root() {
-        skip_unless_ci("needs root (for chown)");
+        skip_unless_ci("needs root");
         return;
     }
     let folder = TempDir::new().unwrap();
@@ -211,7 +211,7 @@ fn a_file_that_another_user_makes_meanwhile_gets_nothing() {
 #[test]
 fn planted_symlinks_in_shared_folders_are_refused() {
     if !rustix::process::geteuid().is_root() {
-        return skip_unless_ci("needs root (for chown)");
+        return skip_unless_ci("needs root");
     }
     let (shared, own) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     fs::set_permissions(shared.path(), fs::Permissions::from_mode(0o1777)).unwrap();

@@ -83,7 +83,7 @@ fn kernel_supports(kind: &str) -> bool {
     let known = fs::read_to_string("/proc/filesystems").unwrap();
     let is_known = known.lines().any(|line| line.trim() == kind);
     if !is_known {
-        skip(&format!("the {kind} case needs a kernel with {kind}"));
+        skip(&format!("needs a kernel with {kind}"));
     }
     is_known
 }

@@ -23,7 +23,7 @@ const CASES: &str = concat!(
 #[test]
 fn every_alert_passes_its_rule_test() {
     let Some(promtool) = program("promtool") else {
-        return skip_unless_ci("needs the program `promtool`");
+        return skip_unless_ci("needs `promtool`");
     };
     let cases = fs::read_to_string(CASES).unwrap();
     assert_eq!(alert_names().count(), ALERTS.matches("alert:").count());

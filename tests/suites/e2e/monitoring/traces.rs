@@ -24,7 +24,7 @@ fn one_trace_has_spans_from_three_nodes() {
     };
     let lab = Lab::new(3, Shape::Unshaped, Shape::Unshaped);
     let Some(mut collector) = start_collector(lab.source()) else {
-        return skip_unless_ci("needs the collector that .ci/chart-tools installs");
+        return skip_unless_ci("needs the tools that .ci/chart-tools installs");
     };
     let (origin, content) = (Origin::start(lab.source()), noise(5, 16 << 20));
     origin.publish("big.iso", &content);

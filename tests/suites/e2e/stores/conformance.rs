@@ -52,7 +52,8 @@ conformance! {
 
 fn conforms(kind: Kind) {
     if kind == Kind::FakeGcs && !full() {
-        return skip("a long form, because the server takes minutes to build");
+        // The server takes minutes to build.
+        return skip("needs DFNODE_FULL=1");
     }
     let Some((lab, _turn)) = super::lab(4) else {
         return;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dfnode_tests::binary::dfnode_path;
 use dfnode_tests::engines;
-use dfnode_tests::lab::{Job, Lab, Shape};
+use dfnode_tests::lab::{Job, Lab, Shape, has_programs};
 use dfnode_tests::registries::{self, Image, Registries};
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -112,6 +112,9 @@ fn run_script(env: Command, script: &str) -> String {
 
 #[test]
 fn the_build_command_explains_bad_arguments() {
+    if !has_programs(&["bash", "python3", "cargo"]) {
+        return;
+    }
     let cases: [(&[&str], &str); 6] = [
         (&[], "name the packages"),
         (&["snap"], "unknown argument 'snap'"),

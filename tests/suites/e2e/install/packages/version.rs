@@ -4,8 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use dfnode_testkit::skip::skip_unless_ci;
-use dfnode_tests::lab::{Job, program};
+use dfnode_tests::lab::{Job, has_programs};
 
 use super::{REPOSITORY, run_script};
 
@@ -28,8 +27,8 @@ fn stamp(scratch: &Path, folder: &str) -> (String, Vec<String>) {
 
 #[test]
 fn the_version_names_the_commit() {
-    if program("git").is_none() || program("rustc").is_none() {
-        return skip_unless_ci("needs git and rustc");
+    if !has_programs(&["git", "rustc"]) {
+        return;
     }
     let folder = tempfile::tempdir().unwrap();
     let scratch = folder.path();

@@ -2,7 +2,7 @@
 
 use std::env;
 
-use dfnode_testkit::skip::skip;
+use crate::skip::skip;
 
 /// Returns whether `DFNODE_FULL=1` selects the README's sizes and times, which need an idle machine. Otherwise tests
 /// use small sizes and check results, not times.
