@@ -1,5 +1,7 @@
 //! Fault-free flash crowds: the source sends one copy and all hosts finish quickly.
 
+use dfnode_testkit::sizes::skips_long_form;
+
 use crate::trial::{cases, holds};
 
 cases! {
@@ -29,6 +31,9 @@ cases! {
 
 #[test]
 fn a_thousand_nodes_come_near_the_bound() {
+    if skips_long_form() {
+        return;
+    }
     let report = holds("crowd-1000");
     assert!(
         report.control_percent <= 1.0,

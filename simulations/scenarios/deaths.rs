@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use dfnode_simulations::{Fault, Scenario, When, crowd};
+use dfnode_testkit::sizes::skips_long_form;
 
-use crate::trial::{Trial, cases, seed};
+use crate::trial::{Trial, cases, holds, seed};
 
 const FILE: u64 = 20_000_000;
 
@@ -29,9 +30,16 @@ cases! {
     a_third_is_cut_off_and_nobody_notices => "cut-off-unnoticed",
     ten_of_a_hundred_die_halfway => "crash-10-of-100",
     half_of_a_hundred_die_at_half_time => "crash-50-of-100",
-    half_of_a_thousand_die_at_half_time => "crash-50",
     a_hundred_hosts_lose_the_source_after_replication => "source-gone-of-100",
     ten_of_a_hundred_die_during_source_reads => "crash-while-read-of-100",
+}
+
+#[test]
+fn half_of_a_thousand_die_at_half_time() {
+    if skips_long_form() {
+        return;
+    }
+    holds("crash-50");
 }
 
 #[test]

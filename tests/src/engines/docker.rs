@@ -32,6 +32,8 @@ impl<'lab> Docker<'lab> {
             "bridge": "none",
             "iptables": false,
             "ip6tables": false,
+            // Five attempts at a corrupt layer would wait for over a minute.
+            "max-download-attempts": 2,
             // Allow plain HTTP for one name, as on an intranet. Loopback is always allowed.
             "insecure-registries": ["registry.test:80"],
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_tests::checks::{as_float, expect_copies, expect_right, output, readers};
 use dfnode_tests::cluster::{Cluster, Options};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Host, Lab, Process, Shape, run_all, take_turn};
+use dfnode_tests::lab::{Host, Lab, Process, Shape, run_all, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::sizes::{full, skips_long_form};
 use dfnode_tests::wait::wait_until;
@@ -181,7 +181,7 @@ fn a_killed_node_keeps_most_verified_blocks() {
 
 #[test]
 fn neighbours_learn_again_what_a_restarted_node_holds() {
-    let Some(_turn) = take_turn(&["nginx"]) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(3, Shape::Mbit(100), Shape::Mbit(100));

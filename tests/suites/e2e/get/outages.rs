@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_tests::checks::{ONE_COPY, expect_copies, expect_right, output};
 use dfnode_tests::cluster::{Cluster, Options, dfnode};
 use dfnode_tests::files::{noise, sha256, sha256_of};
-use dfnode_tests::lab::{Host, Job, Lab, Shape, run_all, take_turn};
+use dfnode_tests::lab::{Host, Job, Lab, Shape, run_all, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
 
 /// Longer than every session timeout, but shorter than the failure detector's.
@@ -43,7 +43,7 @@ fn everybody_finishes_despite(
 
 #[test]
 fn downloads_survive_a_short_link_outage() {
-    let Some(_turn) = take_turn(&["nginx"]) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(4, LINK, LINK);
@@ -95,7 +95,7 @@ fn a_host_that_loses_ipv6_uses_ipv4() {
 
 #[test]
 fn downloads_survive_a_short_source_outage() {
-    let Some(_turn) = take_turn(&["nginx"]) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(4, LINK, LINK);
@@ -122,7 +122,7 @@ fn lone_get(host: &Host, url: &str, arguments: &[&str]) -> Job {
 
 #[test]
 fn a_get_without_a_daemon_downloads_by_itself() {
-    let Some(_turn) = take_turn(&["nginx"]) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(1, Shape::Mbit(100), Shape::Mbit(100));
@@ -139,7 +139,7 @@ fn a_get_without_a_daemon_downloads_by_itself() {
 
 #[test]
 fn get_without_a_daemon_joins_the_given_cluster() {
-    let Some(_turn) = take_turn(&["nginx"]) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(2, Shape::Mbit(100), Shape::Mbit(100));

@@ -7,9 +7,14 @@ use dfnode_tests::images::{REFUSED, TestImages, expected};
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
 use dfnode_tests::registries::{self, Registries};
 use dfnode_tests::servers::fault_source::{FaultSource, REGISTRY_PORT};
+use dfnode_tests::sizes::skips_long_form;
 
 #[test]
 fn every_engine_pulls_from_every_registry_by_itself() {
+    // `containers::pulls` makes the same pulls through a node.
+    if skips_long_form() {
+        return;
+    }
     let programs = [&engines::PROGRAMS[..], &registries::PROGRAMS].concat();
     let Some(_turn) = share_turn(&programs) else {
         return;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_tests::files::{noise, sha256, sha256_of};
-use dfnode_tests::lab::{Host, Job, Lab, Layout, Shape, run_all, take_turn};
+use dfnode_tests::lab::{Host, Job, Lab, Layout, Shape, run_all, share_turn, take_turn};
 use dfnode_tests::servers::fault_source::{FaultSource, content};
 use dfnode_tests::servers::origin::{Copies, Origin};
 
@@ -126,7 +126,7 @@ fn traffic_between_zones_crosses_the_shaped_trunk() {
 
 #[test]
 fn the_source_serves_trusted_and_untrusted_certificates() {
-    let Some(_turn) = take_turn(&["nginx", "curl"]) else {
+    let Some(_turn) = share_turn(&["nginx", "curl"]) else {
         return;
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
@@ -147,7 +147,7 @@ fn the_source_serves_trusted_and_untrusted_certificates() {
 
 #[test]
 fn a_stopped_source_can_be_restarted() {
-    let Some(_turn) = take_turn(&["nginx", "curl"]) else {
+    let Some(_turn) = share_turn(&["nginx", "curl"]) else {
         return;
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
@@ -162,7 +162,7 @@ fn a_stopped_source_can_be_restarted() {
 
 #[test]
 fn each_path_injects_its_fault() {
-    let Some(_turn) = take_turn(&["curl"]) else {
+    let Some(_turn) = share_turn(&["curl"]) else {
         return;
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
