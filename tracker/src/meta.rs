@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Digest, VersionId};
+use crate::ids::{Digest, TaskId, VersionId};
 use crate::layout::Layout;
 
 /// The longest validator kept; a longer one counts as none.
@@ -177,6 +177,13 @@ impl Meta {
     pub fn has_no_source(&self) -> bool {
         let is_it = |digest| VersionId::of_content(digest, NO_AUTHORITY) == self.version;
         self.digest.as_ref().is_some_and(is_it)
+    }
+
+    /// Whether `task`, of which this is a version, is content named by its digest.
+    pub(crate) fn is_content(&self, task: &TaskId) -> bool {
+        let digest = self.digest.as_ref();
+        digest.is_some_and(|digest| TaskId::of_digest(digest) == *task)
+            || TaskId::of_authority(self.version) == *task
     }
 
     /// Whether both describe the same bytes. A version that a digest names keeps its id if the source changes the length.

@@ -259,3 +259,17 @@ async fn a_source_can_correct_its_length() {
     }))
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_lied_once_isolates_nobody() {
+    let scene = Scene::start().await;
+    let (origin, url) = (&scene.honest, scene.honest.url("/blob"));
+    let mut front = scene.request(url.clone());
+    front.range = Some((0, Some(999)));
+    origin.put("/blob", withheld(&altered(), &CancellationToken::new()));
+    get(&scene.cluster.node(0), front).await.unwrap();
+    origin.put("/blob", Resource::file(&scene.real));
+    assert!(collect(scene.begin(1, url).await).await.unwrap().bytes == scene.real);
+    let peers = scene.cluster.node(1).peers().await;
+    assert!(peers.iter().all(|peer| !peer.isolated));
+}

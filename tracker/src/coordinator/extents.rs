@@ -15,7 +15,7 @@ use super::leases::{Leases, OpenLease};
 use super::registrants::Registrant;
 use super::table::Table;
 use crate::blocks::BlockSet;
-use crate::ids::{BlockIndex, PieceIndex, TaskId};
+use crate::ids::{BlockIndex, PieceIndex};
 use crate::meta::Meta;
 
 /// With several readers, a lease is an equal share of the unread pieces divided by this, so that all readers finish
@@ -95,7 +95,7 @@ impl Table {
         let unread = self.leases.unread.len();
         let unread = unread.div_ceil(meta.layout.blocks_per_piece());
         let all = (unread + self.leases.pieces_out(meta)) / count(readers.len());
-        if is_content(&self.task, meta) && all >= LARGE_SHARE {
+        if meta.is_content(&self.task) && all >= LARGE_SHARE {
             let waiting = readers.iter().filter(|peer| !self.leases.has_share(peer));
             return unread.div_ceil(count(waiting.count()));
         }
@@ -110,13 +110,6 @@ impl Table {
         }
         (unread / (SHARE_DIVISOR * count(readers.len()))).max(1)
     }
-}
-
-/// Whether the task is content named by its digest.
-fn is_content(task: &TaskId, meta: &Meta) -> bool {
-    let digest = meta.digest.as_ref();
-    digest.is_some_and(|digest| TaskId::of_digest(digest) == *task)
-        || TaskId::of_authority(meta.version) == *task
 }
 
 impl Leases {
@@ -290,7 +283,7 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Digest;
+    use crate::ids::{Digest, TaskId};
     use crate::message::{Extent, Lease};
     use crate::meta::SourceHead;
 

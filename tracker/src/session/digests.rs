@@ -53,7 +53,7 @@ impl Session {
                         });
                     }
                 }
-                Err(BadBatch::Contradiction) => cx.blame(signer, BlameReason::FalseDigest),
+                Err(BadBatch::Contradiction) => self.handle_false_digest(cx, signer),
                 Err(bad @ (BadBatch::Misplaced | BadBatch::Signature)) => return Err(bad),
             }
         }
@@ -61,6 +61,24 @@ impl Session {
             self.request_offers(cx);
         }
         Ok(())
+    }
+
+    /// Whether the task is content named by its digest.
+    pub(crate) fn is_content(&self) -> bool {
+        let meta = self.meta.as_ref();
+        meta.is_some_and(|meta| meta.is_content(&self.task))
+    }
+
+    /// Handles a signer whose digest of a block the source, or the signer itself, has contradicted.
+    ///
+    /// The source may have sent both. Where the digest in the name protects the callers, nobody is isolated for that.
+    pub(crate) fn handle_false_digest(&mut self, cx: &mut Context<'_>, signer: PeerId) {
+        if self.is_content() {
+            self.ledger
+                .distrust(&signer, |block| self.have.contains(block));
+        } else {
+            cx.blame(signer, BlameReason::FalseDigest);
+        }
     }
 
     /// Asks a neighbour for the digests of blocks that it holds, unless they are known or asked for already.

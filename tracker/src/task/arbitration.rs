@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::message::{Extent, Lease};
 use crate::meta::{Meta, SourceFailure};
-use crate::output::{BlameReason, TaskFailure, Verdict};
+use crate::output::{TaskFailure, Verdict};
 use crate::reads::{Purpose, Unsigned};
 
 /// Maximum number of signers sampled.
@@ -196,7 +196,7 @@ impl Task {
             .signer(block)
             .filter(|signer| *signer != cx.view.me())
         {
-            cx.blame(signer, BlameReason::FalseDigest);
+            self.session.handle_false_digest(cx, signer);
         }
         self.session.ledger.correct(block);
         if !self.session.have.contains(block) {

@@ -257,7 +257,9 @@ impl Task {
         if is_false {
             read.note_done(block);
             self.session.reading.remove(block);
-            if self.source_is_stable() {
+            // The signer may have dropped its wrong content, and then nobody has the block.
+            let is_missing = self.session.is_content() && !self.session.have.contains(block);
+            if self.source_is_stable() || is_missing {
                 return self.overrule(cx, lease, block, digest, version);
             }
             return (Verdict::Useless, None);
