@@ -151,3 +151,23 @@ async fn a_relayed_blob_is_checked_too() {
         assert!(got.is_err(), "{name}: {:?}", got.map(|got| got.status));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_end_is_read_again() {
+    let (world, real) = (World::start(1).await, content(72, LENGTH));
+    let registry = world
+        .registry(Kind {
+            stalls: Some(LENGTH / 2),
+            ..Kind::default()
+        })
+        .await;
+    let mut altered = real.to_vec();
+    altered[LENGTH - 1] ^= 1;
+    registry.put_as("a", &digest_of(&real), &altered.into());
+    let url = registry.blob_url("a", &digest_of(&real));
+    let mut answer = world.host(0).client().get(url).send().await.unwrap();
+    let front = answer.chunk().await.unwrap().unwrap();
+    registry.put("a", &real);
+    registry.resume();
+    assert!([front, answer.bytes().await.unwrap()].concat() == real);
+}

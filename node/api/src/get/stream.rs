@@ -67,6 +67,8 @@ pub struct ByteStream {
     /// All readable ranges.
     runs: Vec<Range<u64>>,
     delivered: Delivered,
+    /// What was delivered before the last chunk, once that has been read.
+    front: Option<Delivered>,
     /// Whether the download restarted, so that the delivered bytes must be compared with the new file.
     in_doubt: bool,
     seen: GetProgress,
@@ -102,6 +104,7 @@ impl ByteStream {
             readable: first,
             runs: Vec::new(),
             delivered: Delivered::default(),
+            front: None,
             in_doubt: false,
             seen: GetProgress::default(),
             stall_timeout,
@@ -213,6 +216,9 @@ impl ByteStream {
                 let readable = end.map_or(self.readable, |end| self.readable.min(end));
                 if let Some(file) = self.file.as_ref().filter(|_| readable > self.at) {
                     let bytes = read_chunk(Arc::clone(file), self.at..readable).await?;
+                    if end == Some(self.at + bytes.len() as u64) {
+                        self.front = Some(self.delivered.clone());
+                    }
                     self.delivered.add(file, self.at, &bytes);
                     self.at += bytes.len() as u64;
                     return Ok(Some(bytes));
@@ -276,6 +282,13 @@ impl ByteStream {
     pub fn replay(&self, hasher: Hasher) -> JoinHandle<Option<Hasher>> {
         let delivered = self.delivered.clone();
         spawn_blocking(move || delivered.replay(hasher))
+    }
+
+    /// Like [`Self::replay`] for a stream that has ended, without its last chunk.
+    #[doc(hidden)]
+    pub fn replay_front(&mut self, hasher: Hasher) -> JoinHandle<Option<Hasher>> {
+        let front = self.front.take();
+        spawn_blocking(move || front?.replay(hasher))
     }
 
     /// Whether all delivered ranges are readable again.

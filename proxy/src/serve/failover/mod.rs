@@ -103,6 +103,14 @@ pub(crate) struct Source {
     pub(crate) origins: Arc<Origins>,
 }
 
+impl Source {
+    fn forbid_resumption(&self) {
+        if let Some(content) = &self.get.content {
+            self.shared.spoilt.insert(content.version(), ());
+        }
+    }
+}
+
 impl FailoverBody {
     pub(crate) fn new(source: Source, mut node: Box<ByteStream>, range: Range<u64>) -> Self {
         node.expect(source.version, source.length);
@@ -164,9 +172,10 @@ impl FailoverBody {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
             if let Some(whole) = &mut self.whole {
-                let released = whole.release().await;
-                if let Some(bytes) = released.map_err(|error| self.abort(&error))? {
-                    return Ok(Some(bytes));
+                match whole.release().await {
+                    Ok(Some(bytes)) => return Ok(Some(bytes)),
+                    Ok(None) => {}
+                    Err(error) => self.read_end_again().ok_or_else(|| self.abort(&error))?,
                 }
             }
             match (self.next_unchecked().await?, &mut self.whole) {
@@ -178,12 +187,20 @@ impl FailoverBody {
         }
     }
 
+    /// Asks the upstream for the held end of a file that has not matched, unless that cannot help.
+    fn read_end_again(&mut self) -> Option<()> {
+        let has_upstream = self.source.get.source != SourcePolicy::Never;
+        self.at -= self.whole.as_mut().filter(|_| has_upstream)?.take_back()?;
+        self.source.forbid_resumption();
+        self.source.shared.stats.fallbacks.add(1);
+        self.upstream = Some(Upstream::new(self.at..self.end, self.end));
+        Some(())
+    }
+
     /// Ends a response whose client must not keep what it has got.
     fn abort(&self, error: &impl Display) -> BodyError {
         warn!(host = %self.source.origin.authority, at = self.at, %error, "aborting a response: the bytes already sent are corrupt or outdated");
-        if let Some(content) = &self.source.get.content {
-            self.source.shared.spoilt.insert(content.version(), ());
-        }
+        self.source.forbid_resumption();
         error.to_string().into()
     }
 

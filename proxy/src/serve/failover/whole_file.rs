@@ -1,7 +1,8 @@
 //! Holds back the end of a whole file until it has matched its digest, because many clients check nothing themselves.
 //!
 //! The node hashes the file anyway, so its result counts as long as every byte of the response came from it. After a
-//! failover the proxy hashes the response itself.
+//! failover the proxy hashes the response itself. If the node's bytes do not match, the held ones may be the only wrong
+//! ones, and are read once more from the upstream.
 
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub(super) struct WholeFile {
     length: u64,
     state: State,
     held: Bytes,
+    /// Whether the client has got a part of the held chunk.
+    has_dripped: bool,
     /// The work for which the held bytes wait.
     pending: Option<BoxFuture<'static, Result<State, Mismatch>>>,
 }
@@ -41,6 +44,8 @@ enum State {
     Node,
     /// The proxy is hashing the bytes that came from the node.
     CatchingUp(JoinHandle<Option<Hasher>>),
+    /// Like [`Self::CatchingUp`], without the held bytes, which may be wrong.
+    Doubting(JoinHandle<Option<Hasher>>),
     Proxy(Hasher),
     /// There is nothing more to check.
     Ended,
@@ -53,6 +58,7 @@ impl WholeFile {
             length,
             state: State::Node,
             held: Bytes::new(),
+            has_dripped: false,
             pending: None,
         }
     }
@@ -90,13 +96,25 @@ impl WholeFile {
                 Ok(state) => {
                     self.pending = None;
                     self.state = state?;
+                    if matches!(self.state, State::Doubting(_)) {
+                        return Err(Mismatch);
+                    }
                     return Ok(Some(std::mem::take(&mut self.held)));
                 }
-                Err(_) if self.held.len() > 1 => return Ok(Some(self.held.split_to(1))),
+                Err(_) if self.held.len() > 1 => {
+                    self.has_dripped = true;
+                    return Ok(Some(self.held.split_to(1)));
+                }
                 Err(_) => {}
             }
         }
         Ok(None)
+    }
+
+    /// Drops the held bytes after a mismatch, if others could still make the file right. Returns their number.
+    pub(super) fn take_back(&mut self) -> Option<u64> {
+        let can_be_mended = matches!(self.state, State::Doubting(_)) && !self.has_dripped;
+        can_be_mended.then(|| std::mem::take(&mut self.held).len() as u64)
     }
 }
 
@@ -110,7 +128,9 @@ fn catch_up(named: Option<&Digest>, node: &ByteStream) -> State {
 async fn hash(state: State, chunk: Bytes, expected: Option<Digest>) -> Result<State, Mismatch> {
     let mut hasher = match state {
         State::Node | State::Ended => return Ok(state),
-        State::CatchingUp(work) => work.await.ok().flatten().ok_or(Mismatch)?,
+        State::CatchingUp(work) | State::Doubting(work) => {
+            work.await.ok().flatten().ok_or(Mismatch)?
+        }
         State::Proxy(hasher) => hasher,
     };
     hasher.update(&chunk);
@@ -132,7 +152,8 @@ async fn ask_node(
     match node.checked(limit).await {
         Ok(found) if found == named => Ok(State::Ended),
         Err(StreamError::Untrue | StreamError::Get(GetError::DigestMismatch { .. })) => {
-            Err(Mismatch)
+            let hasher = Hasher::new(&[Algorithm::of(&named.ok_or(Mismatch)?)]);
+            Ok(State::Doubting(node.replay_front(hasher)))
         }
         Ok(_) | Err(_) => hash(catch_up(named.as_ref(), &node), Bytes::new(), named).await,
     }
