@@ -31,7 +31,6 @@ use crate::run::{self, Checker};
 const AUTHORITIES: [Authority; 2] = [Authority::First, Authority::Second];
 
 #[test]
-#[ignore = "finds faults that are not mended, with a source that lies about the length: see tests/README.md"]
 fn nobody_changes_or_breaks_anothers_download() {
     run::check::<Digests>("digests::nobody_changes_or_breaks_anothers_download");
 }
