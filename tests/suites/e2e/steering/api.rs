@@ -6,7 +6,6 @@ use dfnode_tests::registries::{self, ALICE, BOB, Registries, SITE, User, curl};
 use dfnode_tests::wait::wait_until;
 use serde_json::{Value, json};
 
-use super::roles::new_key;
 use super::{has, is_at, ok, prepare, start};
 
 /// A program on `from` with a token.
@@ -72,6 +71,20 @@ impl Program<'_> {
         });
         job
     }
+}
+
+/// Makes a key. Returns its file and its public key.
+fn new_key(lab: &Lab, name: &str) -> (String, String) {
+    let file = lab.dir().join(name).display().to_string();
+    let mut command = dfnode_tests::cluster::dfnode(&lab.hosts()[0]);
+    command.args(["access", "new-key", &file]);
+    let public = Job::new(command)
+        .run()
+        .expect_success("new-key")
+        .stdout
+        .trim()
+        .to_owned();
+    (file, public)
 }
 
 /// The header with which Harbor lets a preheat pull.

@@ -1,72 +1,17 @@
-//! `dfnode block`.
+//! `dfnode block` with a real registry.
 
-use dfnode_tests::checks::output;
 use dfnode_tests::cluster::Node;
-use dfnode_tests::files::noise;
-use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn};
+use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
 use dfnode_tests::registries::{self, Registries, curl};
-use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 
-use super::{REFUSED, has, json, ok, prepare, run, start};
-
-fn tasks(node: &Node<'_>) -> usize {
-    json(node, &["tasks"]).as_array().unwrap().len()
-}
+use super::{REFUSED, has, ok, prepare, run, start};
 
 /// The status and body of a response of a node's proxy.
 fn through_proxy(node: &Node<'_>, args: &[&str]) -> String {
     let mut command = curl(node.host());
     command.args(["-w", " %{http_code}", "-H", "Accept: application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"]).args(args);
     Job::new(command).run().stdout
-}
-
-#[test]
-fn a_block_removes_interrupts_and_refuses() {
-    let Some(_turn) = share_turn(&["nginx", "curl"]) else {
-        return;
-    };
-    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
-    let origin = Origin::start_limited(lab.source(), Some(100_000));
-    origin.publish("leak", b"secret");
-    origin.publish("slow", &noise(1, 30_000_000));
-    let mut cluster = prepare(&lab, |_| String::new());
-    start(&mut cluster, 2);
-    let ([first, second], leak) = (cluster.nodes(), origin.url("leak")) else {
-        unreachable!()
-    };
-    ok(first, &["pin", &leak, "--hosts", "all", "--wait"]);
-    ok(first, &["block", &leak, "--reason", "it holds a password"]);
-    wait_until("the removal, in spite of the pin", || {
-        tasks(first) + tasks(second) == 0
-    });
-    let refused = second.get(&format!("{leak}?again"), &output(second)).run();
-    assert!(
-        refused.code == REFUSED && refused.stderr.contains("it holds a password"),
-        "{refused:#?}"
-    );
-    let answer = through_proxy(second, &["--proxy", "http://127.0.0.1:65001", &leak]);
-    assert!(answer.ends_with("it holds a password\n 403"), "{answer}");
-    second.wait_until_printed(&["jobs", &leak], "refuses it");
-    ok(second, &["unblock", &leak]);
-    second
-        .get(&leak, &output(second))
-        .run()
-        .expect_success("get");
-
-    let log = lab.dir().join("slow.log");
-    let mut slow = Process::start(
-        &mut second.get_command(&origin.url("slow"), &output(second)),
-        &log,
-    );
-    wait_until("the slow download", || {
-        second.status().unwrap()["downloads"] == 1 && tasks(second) == 2
-    });
-    ok(first, &["block", "source.test"]);
-    assert_eq!(slow.wait().code(), REFUSED, "{}", slow.log());
-    wait_until("the removal of the source's files", || {
-        tasks(first) + tasks(second) == 0
-    });
 }
 
 #[test]

@@ -1,15 +1,12 @@
-//! Steering the cluster from any node: preheats, pins, shares, blocks, settings and roles.
+//! The tests of steering that need real links, registries, users or releases. The suite `daemons` has the others.
 
 mod api;
 mod blocks;
 mod full_tables;
-mod pins;
 mod preheat;
 mod private_names;
-mod roles;
 mod settings;
 mod shares;
-mod view;
 
 use std::fs;
 use std::path::PathBuf;

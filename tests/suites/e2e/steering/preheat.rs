@@ -1,4 +1,4 @@
-//! `dfnode preheat`.
+//! `dfnode preheat` with real registries and engines.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -6,16 +6,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 use std::time::Instant;
 
-use dfnode_tests::checks::{as_float, expect_right, output};
-use dfnode_tests::cluster::summary;
+use dfnode_tests::checks::as_float;
 use dfnode_tests::engines::{self, Client, Engines, Way};
-use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::images::expected;
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
 use dfnode_tests::registries::{self, ALICE, BIG, BOB, Registries, SMALL_BIG, curl};
-use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::sizes::full;
-use dfnode_tests::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::{has, hosts_of, is_at, json, ok, prepare, run, start};
@@ -227,111 +223,4 @@ fn a_private_image_stays_private() {
                     .all(|secret| !all.contains(secret))
         );
     }
-}
-
-#[test]
-fn files_and_folders_are_preheated_in_their_new_version() {
-    let Some(_turn) = share_turn(&["nginx"]) else {
-        return;
-    };
-    let lab = Lab::new(3, Shape::Unshaped, Shape::Unshaped);
-    let origin = Origin::start(lab.source());
-    let mut cluster = prepare(&lab, |index| {
-        if index == 1 {
-            "label = ['gpu=h100']".to_owned()
-        } else {
-            String::new()
-        }
-    });
-    start(&mut cluster, 3);
-    let [asking, chosen, other] = cluster.nodes() else {
-        unreachable!()
-    };
-    let (url, new) = (origin.url("model"), noise(2, 3_000_001));
-    origin.publish("model", &noise(1, 3_000_000));
-    chosen
-        .get(&url, &output(chosen))
-        .run()
-        .expect_success("the old version");
-    origin.publish("model", &new);
-    fs::create_dir(origin.file("set")).unwrap();
-    let links = (0..40).map(|number| {
-        origin.publish(
-            &format!("set/{number}"),
-            &noise(number, usize::try_from(number).unwrap() * 1000),
-        );
-        format!("<a href=\"{number}\">{number}</a>")
-    });
-    origin.publish("set/index.html", links.collect::<String>().as_bytes());
-    origin.forget();
-
-    ok(asking, &["preheat", &url, "--label", "gpu=h100", "--wait"]);
-    ok(
-        asking,
-        &[
-            "preheat",
-            "-r",
-            &origin.url("set"),
-            "--exclude",
-            "39",
-            "--label",
-            "gpu=h100",
-            "--wait",
-        ],
-    );
-    assert!(
-        origin
-            .requests()
-            .iter()
-            .all(|request| is_at(asking, &request.from))
-    );
-    let names = ["model", "set/", "set/0", "set/38", "set/39"].map(|name| origin.url(name));
-    assert_eq!(
-        names.clone().map(|name| has(chosen, &name)),
-        [true, true, true, true, false]
-    );
-    assert_eq!(names.map(|name| has(other, &name)), [false; 5]);
-    let got = chosen.get(&url, &output(chosen)).run();
-    expect_right(chosen, &got, &sha256(&new));
-    assert_eq!(summary(&got)["from_cache"], new.len());
-
-    assert_eq!(run(asking, &["preheat", &origin.url("none")]).code, Some(4));
-    assert_eq!(
-        run(asking, &["preheat", &url, "--hosts", "nobody"]).code,
-        Some(2)
-    );
-    wait_until("the ends on another node", || {
-        ok(other, &["jobs"]).matches(" ready ").count() == 2
-    });
-}
-
-#[test]
-fn any_node_cancels_and_reports_a_dead_feeder() {
-    let Some(_turn) = share_turn(&["nginx"]) else {
-        return;
-    };
-    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
-    let origin = Origin::start_limited(lab.source(), Some(100_000));
-    origin.publish("slow", &noise(1, 30_000_000));
-    let mut cluster = prepare(&lab, |_| String::new());
-    start(&mut cluster, 2);
-    let begin = |node| json(node, &["preheat", &origin.url("slow")])["id"].to_string();
-    let [asking, other] = cluster.nodes() else {
-        unreachable!()
-    };
-    let id = begin(asking);
-    ok(other, &["jobs", &id, "--cancel"]);
-    wait_until("the end of the read", || {
-        asking.status().unwrap()["downloads"] == 0
-    });
-    assert_eq!(json(asking, &["jobs", &id])["state"], "cancelled");
-
-    let id = begin(asking);
-    assert_eq!(json(other, &["jobs", &id])["state"], "running");
-    super::stop(cluster.node_mut(0));
-    let failed = run(&cluster.nodes()[1], &["jobs", &id, "--wait"]);
-    assert!(
-        failed.code == Some(1) && failed.stderr.contains("the asking host went away"),
-        "{failed:#?}"
-    );
 }

@@ -1,0 +1,16 @@
+//! Several whole daemons in one process: preheats, pins, shares, blocks, roles, settings and the view of the cluster.
+//!
+//! These tests need no root, and no program but `dfnode`, whose commands they run as a user does.
+#![expect(
+    clippy::unwrap_used,
+    reason = "the fixture fails a test as the test itself does"
+)]
+
+mod blocks;
+mod fixture;
+mod pins;
+mod preheat;
+mod roles;
+mod settings;
+mod shares;
+mod view;

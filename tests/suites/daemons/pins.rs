@@ -1,0 +1,124 @@
+//! `dfnode pin`.
+
+use dfnode_tests::files::noise;
+use dfnode_tests::sizes::full;
+use dfnode_tests::wait::wait_until;
+
+use crate::fixture::Cluster;
+
+const LENGTH: usize = 2_000_000;
+
+/// The numbers of the hosts that the job for `url` calls ready.
+fn holders(cluster: &Cluster, url: &str) -> Vec<usize> {
+    let job = cluster.nodes[0].json(&["jobs", url]);
+    let hosts = job["hosts"].as_array().unwrap().iter();
+    let ready = hosts.filter(|host| host["ready"] == true);
+    ready
+        .map(|host| {
+            cluster
+                .nodes
+                .iter()
+                .position(|node| host["name"] == node.name())
+                .unwrap()
+        })
+        .collect()
+}
+
+#[test]
+fn pins_follow_deaths_and_joins_but_not_restarts() {
+    let deaths = if full() { 3 } else { 1 };
+    let count = 5 + deaths;
+    let mut settings = vec!["zone = 'pool'"; count + 1];
+    [settings[0], settings[count]] = ["label = ['gpu=h100']"; 2];
+    let cluster = Cluster::prepare(&settings);
+    cluster.start_first(count);
+    let [base, model] = [(1, "base"), (2, "model")]
+        .map(|(seed, name)| cluster.source.publish(name, &noise(seed, LENGTH)));
+    cluster.nodes[0].ok(&["pin", &base, "--hosts", "3", "--zone", "pool", "--wait"]);
+    cluster.nodes[0].ok(&["pin", &model, "--label", "gpu=h100", "--wait"]);
+    cluster.source.stop();
+    let mut expected = holders(&cluster, &base);
+    assert_eq!(expected.len(), 3);
+
+    for index in 0..count {
+        cluster.nodes[index].stop();
+        cluster.nodes[index].start();
+        cluster.nodes[index].wait_for_hosts(count);
+    }
+    cluster.nodes[count].start();
+    wait_until("the model on the new host", || {
+        cluster.nodes[count].has(&model)
+    });
+    let mut dead = Vec::new();
+    for _ in 0..deaths {
+        dead.push(holders(&cluster, &base)[0]);
+        cluster.nodes[dead[dead.len() - 1]].kill();
+        cluster.nodes[0].wait_for_line(&["jobs", &base], &["2 of 3 hosts"]);
+        cluster.nodes[0].wait_for_line(&["jobs", &base], &["3 of 3 hosts ready"]);
+    }
+    // The counters began with the restart, and the grace has passed since.
+    let now = holders(&cluster, &base);
+    expected = now
+        .iter()
+        .copied()
+        .filter(|index| !expected.contains(index))
+        .collect();
+    for index in (0..count).filter(|index| !dead.contains(index)) {
+        let bytes = if expected.contains(&index) {
+            LENGTH as u64
+        } else {
+            0
+        };
+        assert_eq!(
+            cluster.nodes[index].figure("from_peers"),
+            bytes,
+            "host {index}; {now:?} hold it"
+        );
+    }
+}
+
+#[test]
+fn a_pin_outlasts_eviction_and_names_its_troubles() {
+    let cluster = Cluster::start(&["", "cache-size = '5M'\nlabel = ['a=b']"]);
+    let [kept, large, other] = ["kept", "large", "other"].map(|name| {
+        cluster
+            .source
+            .publish(name, &noise(name.len() as u64, LENGTH))
+    });
+    let [asking, small] = cluster.each();
+    for _ in 0..2 {
+        asking.ok(&["pin", &kept, "--label", "a=b", "--wait"]);
+    }
+    assert_eq!(
+        asking.json(&["jobs"]).as_array().unwrap().len(),
+        1,
+        "the second pin replaces the first"
+    );
+    asking.ok(&["preheat", &kept, "--wait"]);
+    asking.run(&["jobs", &kept, "--cancel"]);
+    assert_eq!(
+        asking.json(&["jobs"])[0]["pin"],
+        true,
+        "only the newest job is meant"
+    );
+    let short = asking.run(&["pin", &large, "--label", "a=b", "--wait"]);
+    assert!(
+        short.code == Some(1) && short.stderr.contains("pins may take half of its cache"),
+        "{short:#?}"
+    );
+    small.wait_for_line(&["status", "--json"], &["has no room"]);
+    small.ok(&["unpin", &large]);
+    for url in [&large, &other, &format!("{other}?again")] {
+        small.get(url);
+    }
+    assert!(small.has(&kept) && !small.has(&large));
+    assert!(small.run(&["rm", &kept]).stderr.contains("pinned"));
+
+    // The only chosen host loses its disk after the asking host has let go.
+    asking.stop();
+    small.stop();
+    std::fs::remove_dir_all(small.data().join("cache")).unwrap();
+    small.start();
+    small.wait_for_line(&["jobs"], &["no live host has all of it any more"]);
+    small.wait_for_line(&["status", "--json"], &["finds no host that has it"]);
+}

@@ -1,0 +1,164 @@
+//! Who may steer a cluster that has an admin key.
+
+use std::fs;
+
+use dfnode_tests::wait::wait_until;
+use serde_json::json;
+
+use crate::fixture::{Cluster, Node, REFUSED};
+
+/// Makes a key. Returns its file and its public key.
+fn new_key(node: &Node, name: &str) -> (String, String) {
+    let file = node.path(name);
+    let public = node.ok(&["access", "new-key", &file]).trim().to_owned();
+    (file, public)
+}
+
+fn with_key(node: &Node, key: &str, args: &[&str]) -> String {
+    node.ok(&[args, &["--access-key", key]].concat())
+}
+
+fn blocked(node: &Node) -> Vec<String> {
+    let blocks = node.json(&["block"]);
+    blocks
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|block| block["rule"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn a_member_without_a_role_changes_nothing() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [guarded, rogue] = cluster.each();
+    let [cached, other] = ["cached", "other"].map(|name| cluster.source.publish(name, b"content"));
+    let (admin, public) = new_key(guarded, "admin");
+    // The second host's root has taken the key out of its file, so its own node lets him do everything.
+    guarded.configure(&format!("admin-key = ['{public}']"));
+    cluster.start_first(2);
+    guarded.get(&cached);
+    let attempts: [&[&str]; 6] = [
+        &["rm", "--cluster", &cached],
+        &["preheat", &other],
+        &["pin", &other],
+        &["config", "set", "--cluster", "total-limit=1K"],
+        &["access", "grant", "me", "--role", "operator"],
+        &["block", &cached],
+    ];
+    for attempt in attempts {
+        rogue.ok(attempt);
+    }
+    guarded.wait_for_line(
+        &["audit"],
+        &[&format!("REFUSED blocked {cached}: the key lacks the role")],
+    );
+    for attempt in attempts {
+        let refused = guarded.run(attempt);
+        assert!(
+            refused.code != Some(0) && refused.stderr.contains("--access-key"),
+            "{refused:#?}"
+        );
+    }
+    assert!(guarded.has(&cached) && !guarded.has(&other));
+    for list in [&["jobs"][..], &["block"], &["config", "list"]] {
+        assert_eq!(guarded.json(list), json!([]));
+    }
+    assert_eq!(
+        guarded.json(&["access", "list"]).as_array().unwrap().len(),
+        1
+    );
+
+    wait_until("the signed removal", || {
+        with_key(guarded, &admin, &["rm", "--cluster", &cached]).contains("removed on 2 of 2")
+    });
+    assert!(!guarded.has(&cached));
+}
+
+#[test]
+fn old_and_revoked_signatures_do_nothing() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [first, second] = cluster.each();
+    let [(admin, anchored), (alice, public), (next_admin, next)] =
+        ["admin", "alice", "next"].map(|name| new_key(first, name));
+    for node in &cluster.nodes {
+        node.configure(&format!("admin-key = ['{anchored}']"));
+    }
+    cluster.start_first(2);
+    with_key(
+        first,
+        &admin,
+        &[
+            "access",
+            "grant",
+            "alice",
+            "--role",
+            "operator",
+            "--public-key",
+            &public,
+        ],
+    );
+    let token = with_key(
+        first,
+        &admin,
+        &["access", "grant", "board", "--role", "viewer"],
+    );
+    assert_eq!(
+        first
+            .run(&["block", "a.test", "--access-key", token.trim()])
+            .code,
+        REFUSED
+    );
+    assert_eq!(
+        first
+            .run(&["access", "revoke", "board", "--access-key", &alice])
+            .code,
+        REFUSED
+    );
+    let renamed =
+        format!("access grant bob --role viewer --public-key {public} --access-key {admin}");
+    let renamed = first.run(&renamed.split(' ').collect::<Vec<_>>());
+    assert!(renamed.stderr.contains("belongs to alice"), "{renamed:#?}");
+    with_key(first, &alice, &["block", "kept.test"]);
+    with_key(first, &alice, &["block", "ended.test"]);
+    wait_until("the blocks", || blocked(second).len() == 2);
+
+    // The second host misses the end of a block and the revocation, and signs once more.
+    second.stop();
+    with_key(first, &alice, &["unblock", "ended.test"]);
+    with_key(first, &admin, &["access", "revoke", "alice"]);
+    first.stop();
+    second.start();
+    second.wait_for_line(&["block"], &["ended.test"]);
+    with_key(second, &alice, &["block", "late.test"]);
+    first.start();
+    wait_until("one record", || blocked(second) == ["kept.test"]);
+    assert_eq!(blocked(first), ["kept.test"]);
+    let refused = second.run(&["block", "late.test", "--access-key", &alice]);
+    assert!(
+        refused.code == REFUSED && refused.stderr.contains("is revoked"),
+        "{refused:#?}"
+    );
+    let audit = second.ok(&["audit"]);
+    assert!(
+        audit.contains("revoked the key of alice") && !audit.contains(token.trim()),
+        "{audit}"
+    );
+
+    // The admin's key is lost.
+    fs::remove_file(&admin).unwrap();
+    for node in &cluster.nodes {
+        node.configure(&format!("admin-key = ['{next}']"));
+        let reloaded = node.run(&["reload"]);
+        assert!(reloaded.stderr.contains("access adopt"), "{reloaded:#?}");
+    }
+    assert!(blocked(second).is_empty() && second.ok(&["status"]).contains("dfnode access adopt"));
+    with_key(first, &next_admin, &["access", "adopt"]);
+    wait_until("the adopted block", || blocked(second) == ["kept.test"]);
+    assert!(
+        second
+            .run(&["block", "late.test", "--access-key", &alice])
+            .stderr
+            .contains("is revoked")
+    );
+}

@@ -1,0 +1,197 @@
+//! `dfnode share`, and `get` of what it has shared.
+
+use std::fs;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
+use std::path::Path;
+
+use dfnode_tests::files::{noise, tree};
+use dfnode_tests::wait::wait_until;
+
+use crate::fixture::{Cluster, Node, REFUSED};
+
+const NAME: &str = "dfnode://team/model";
+/// Long enough for a part of its own.
+const LARGE: usize = 9_000_000;
+const NOT_FOUND: Option<i32> = Some(4);
+const NO_COPY: Option<i32> = Some(10);
+
+fn share(node: &Node, args: &[&str]) -> String {
+    let done = node.run(&[&["share"], args].concat());
+    let printed = &done.expect_success("share").stdout;
+    assert!(!done.stderr.contains("warning"), "{done:#?}");
+    let [address] = printed.lines().collect::<Vec<_>>()[..] else {
+        panic!("{printed}")
+    };
+    address.to_owned()
+}
+
+fn write_folder(root: &Path) {
+    fs::create_dir_all(root.join("bin/empty")).unwrap();
+    fs::write(root.join("weights"), noise(1, LARGE)).unwrap();
+    for number in 0..200 {
+        let bytes = noise(number, 20 * usize::try_from(number).unwrap());
+        fs::write(root.join(format!("bin/a \"{number}\"\n")), bytes).unwrap();
+    }
+    fs::write(root.join("step"), "1").unwrap();
+    fs::set_permissions(root.join("weights"), fs::Permissions::from_mode(0o500)).unwrap();
+    symlink("../weights", root.join("bin/link")).unwrap();
+}
+
+#[test]
+fn replicas_outlast_the_sharer() {
+    let cluster = Cluster::prepare(&[""; 4]);
+    let [_, sharer, _, new] = cluster.each();
+    cluster.start_first(3);
+    let [folder, file, empty] = ["folder", "file", "empty"].map(|name| sharer.path(name));
+    write_folder(Path::new(&folder));
+    fs::write(&file, noise(2, 1_000_000)).unwrap();
+    fs::write(&empty, "").unwrap();
+    let kept = ["--replicas", "2", "--wait"];
+    let addresses = [
+        share(
+            sharer,
+            &[&[&folder, "--name", "team/model"], &kept[..]].concat(),
+        ),
+        share(sharer, &[&[&file, "--secret"], &kept[..]].concat()),
+        share(sharer, &[&[empty.as_str()], &kept[..]].concat()),
+    ];
+    assert!(
+        sharer.figure("cache_bytes") < 1_000_000,
+        "only small files are copied"
+    );
+    let short = sharer.run(&["share", &empty, "--name", "e", "--replicas", "3", "--wait"]);
+    assert!(short.stderr.contains("only 3 of 4 hosts"), "{short:#?}");
+    assert_eq!(short.code, Some(1));
+
+    sharer.kill();
+    new.start();
+    new.wait_for_line(&["shares", "--json"], &["team/model"]);
+    let output = new.path("output");
+    new.ok(&["get", NAME, "-o", &output]);
+    assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));
+    assert_eq!(
+        new.json(&["get", addresses[0].trim_end_matches('/'), "-o", &output])["unchanged"],
+        true
+    );
+    for (address, original) in addresses[1..].iter().zip([file, empty]) {
+        let output = new.path("one");
+        new.ok(&["get", address, "-o", &output]);
+        assert!(fs::read(output).unwrap() == fs::read(original).unwrap());
+    }
+}
+
+#[test]
+fn a_watcher_gets_each_version_whole() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [sharer, watcher] = cluster.each();
+    let (folder, output, seen) = (sharer.path("in"), watcher.path("out"), watcher.path("seen"));
+    let script = format!("echo $DFNODE_ADDRESS $(cat $DFNODE_OUTPUT/step) >> {seen}");
+    let watching = watcher.spawn(&["get", NAME, "-o", &output, "--watch", "--exec", &script]);
+    write_folder(Path::new(&folder));
+    let (mut expected, mut addresses) = (Vec::new(), Vec::new());
+    for step in 1..=4 {
+        fs::write(format!("{folder}/step"), step.to_string()).unwrap();
+        let before = watcher.figure("from_peers");
+        addresses.push(share(sharer, &[&folder, "--name", "team/model"]));
+        expected.push(format!("{} {step}", addresses[step - 1]));
+        wait_until("the next version", || {
+            fs::read_to_string(&seen).is_ok_and(|text| text.lines().eq(&expected))
+        });
+        assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));
+        let received = watcher.figure("from_peers") - before;
+        assert!(
+            step == 1 || received < 50_000,
+            "{received}; {}",
+            watching.log()
+        );
+    }
+    let versions = watcher.json(&["shares", "team/model"]);
+    let listed = versions.as_array().unwrap().iter();
+    assert!(
+        listed
+            .map(|it| &it["address"])
+            .eq(addresses[1..].iter().rev())
+    );
+
+    sharer.ok(&["unshare", "team/model"]);
+    for node in [sharer, watcher] {
+        wait_until("the removal", || {
+            node.json(&["tasks"]) == serde_json::json!([])
+        });
+        assert_eq!(node.run(&["shares", "team/model"]).code, NOT_FOUND);
+    }
+    assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));
+}
+
+#[test]
+fn a_share_lasts_as_long_as_it_says() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [sharer, other] = cluster.each();
+    let content = |number| noise(number, 600_000);
+    let flags: [&[&str]; 5] = [&["--ttl", "1"], &[], &[], &["--copy"], &[]];
+    let [brief, kept, deleted, copied, spoilt] = [0, 1, 2, 3, 4].map(|number| {
+        let file = sharer.path(&number.to_string());
+        fs::write(&file, content(number)).unwrap();
+        let flags = flags[usize::try_from(number).unwrap()];
+        share(sharer, &[&[file.as_str()], flags].concat())
+    });
+    assert_eq!(share(sharer, &[&sharer.path("1"), "--ttl", "1"]), kept);
+    fs::rename(sharer.path("1"), sharer.path("renamed")).unwrap();
+    fs::remove_file(sharer.path("2")).unwrap();
+    for name in ["3", "4"] {
+        let file = fs::File::options().write(true).open(sharer.path(name));
+        file.unwrap().write_all_at(b"changed", 300_000).unwrap();
+    }
+    wait_until("the end of the brief one", || !sharer.has(&brief));
+    sharer.run(&["rm", "--all"]);
+    sharer.stop();
+    sharer.start();
+    sharer.wait_for_hosts(2);
+    sharer.ok(&["preheat", &kept, "--wait"]);
+    assert!(other.has(&kept));
+    let output = other.path("output");
+    for (address, number) in [(kept, 1), (deleted, 2), (copied, 3)] {
+        other.ok(&["get", &address, "-o", &output]);
+        assert!(fs::read(&output).unwrap() == content(number));
+    }
+    let failed = other.run(&["get", &spoilt, "-o", &other.path("spoilt")]);
+    assert_eq!(failed.code, NO_COPY, "{failed:#?}");
+    assert!(!Path::new(&other.path("spoilt")).exists());
+}
+
+#[test]
+fn ending_or_blocking_one_share_spares_the_others() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let (folder, output) = (node.path("in"), node.path("out"));
+    fs::create_dir(&folder).unwrap();
+    fs::write(format!("{folder}/a"), "content").unwrap();
+    let flags: [&[&str]; 5] = [
+        &["--name", "prod"],
+        &["--name", "staging"],
+        &[],
+        &["--secret"],
+        &["--secret"],
+    ];
+    let [public, _, _, secret, other] =
+        flags.map(|flags| share(node, &[&[folder.as_str()], flags].concat()));
+    node.ok(&["unshare", &secret]);
+    node.ok(&["unshare", &public]);
+    let unclear = node.run(&["unshare", &public]);
+    assert!(unclear.stderr.contains("prod and staging"), "{unclear:#?}");
+    node.ok(&["unshare", &public, "--name", "staging"]);
+    let left = ["prod", "staging", &secret, &other].map(|it| node.run(&["shares", it]).code);
+    assert_eq!(left, [Some(0), NOT_FOUND, NOT_FOUND, Some(0)]);
+
+    node.ok(&["block", "dfnode://prod"]);
+    for url in ["dfnode://prod", &public] {
+        wait_until("the block", || {
+            node.run(&["get", url, "--dry-run"]).code == REFUSED
+        });
+    }
+    let count = || node.json(&["tasks"]).as_array().unwrap().len();
+    wait_until("only the list and pack of one secret share", || {
+        count() == 2
+    });
+    node.ok(&["get", &other, "-o", &output]);
+}
