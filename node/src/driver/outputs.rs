@@ -46,6 +46,8 @@ impl Driver {
             } else if let Some(task) = self.callers.poll_joined() {
                 self.judge_callers(now, task);
             } else if let Some(task) = self.tasks.poll_matched() {
+                self.callers
+                    .sort_by_authority(now, &mut self.machines, &self.tasks, task);
                 self.reads
                     .review_callers(now, &mut self.machines, &self.tasks, task);
             } else {

@@ -257,8 +257,21 @@ impl Access {
             return;
         };
         for (&caller, applicant) in self.callers.range_mut(CallerId::all_of(task)) {
+            // Whatever replaces a lost block has not matched the digest.
+            if matches!(applicant.decision, Decision::Granted(_))
+                && !has_matched
+                && must_await_digest(&applicant.request, meta)
+            {
+                applicant.decision = Decision::Pending;
+                self.outputs
+                    .push_back(Output::Decided(caller, Decision::Pending));
+            }
             if applicant.decision != Decision::Pending {
                 continue;
+            }
+            // The blocks from which its samples differed may have been replaced.
+            if has_matched && applicant.disproved.take().is_some() {
+                applicant.asked = None;
             }
             let (request, credential) = (&applicant.request, applicant.credential);
             let is_granted = |age| known.is_granted(now, meta.version, credential, age);
@@ -276,9 +289,6 @@ impl Access {
                     continue;
                 }
                 Output::Decided(caller, Decision::Granted(meta.version))
-            } else if has_matched && applicant.disproved == Some(meta.version) {
-                let why = Dismissal::Failed(GetError::Unproved);
-                Output::Decided(caller, Decision::Dismissed(why))
             } else if applicant.asked == Some(meta.version) {
                 continue;
             } else if request.content.is_some() {

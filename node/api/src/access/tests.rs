@@ -351,6 +351,22 @@ fn a_stored_proof_does_not_replace_the_digest() {
     assert_eq!(scene.come(request), Is::Waiting);
     scene.has_matched = true;
     assert_eq!(scene.review(), Is::Granted);
+    // A block is lost.
+    scene.has_matched = false;
+    scene.review();
+    let guest = scene.access.applicant(scene.last).unwrap();
+    assert_eq!(guest.decision, Decision::Pending);
+}
+
+#[test]
+fn samples_that_differed_are_drawn_again() {
+    let (mut scene, mut request) = (Scene::new(PUBLIC), request(ANONYMOUS));
+    request.content = Some(ContentName::new(Digest::Sha256([1; 32]), &request.url));
+    assert_eq!(scene.come(request), Is::Proving);
+    assert_eq!(scene.answer(Answer::Other), Is::Waiting);
+    scene.has_matched = true;
+    assert_eq!(scene.review(), Is::Proving);
+    assert_eq!(scene.answer(Answer::Same), Is::Granted);
 }
 
 #[test]

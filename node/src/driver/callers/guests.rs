@@ -113,7 +113,9 @@ impl Callers {
             if is_over && supply.is_none() {
                 reads.try_own_authority(&machines.access, caller);
             } else if waiting.awaits_digest(tasks, caller.task) {
-                if tasks.is_disputed(caller.task) {
+                let lengths = waiting.request.expected().zip(supply);
+                let is_other = lengths.is_some_and(|(own, supply)| own.length() != supply.length);
+                if is_other || tasks.is_disputed(caller.task) {
                     machines.access.separate(caller, Separation::Failed);
                 } else if is_over {
                     machines.access.separate(caller, Separation::Slow);

@@ -169,6 +169,7 @@ impl Session {
         };
         if decision != Decision::Granted(ready.meta.version) || admitted != Some(ready.meta.version)
         {
+            self.reported.next_progress = None;
             return Ok(None);
         }
         let caller = (self.caller.task, &self.request);

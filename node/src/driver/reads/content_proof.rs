@@ -62,6 +62,10 @@ pub(super) async fn ask(
     samples: Vec<Sample>,
     request: ReadRequest,
 ) -> Answer {
+    // Without a length there are no samples.
+    if meta.layout.length().is_none() {
+        return Answer::Other;
+    }
     for (block, range) in samples {
         let ours = match local_sample(context, task, meta, block, &range).await {
             Ok(ours) => ours,

@@ -29,7 +29,7 @@ impl Tasks {
         self.entries.get(&task).is_some_and(Entry::has_matched)
     }
 
-    /// The next task that [has matched](Self::has_matched), and whose guests may get it.
+    /// The next task that [has matched](Self::has_matched) or has lost a block since, so that its guests must be judged again.
     pub(in crate::driver) fn poll_matched(&mut self) -> Option<TaskId> {
         self.matched.pop_front()
     }
@@ -179,6 +179,7 @@ impl Tasks {
     ) {
         warn!(url = %self.url(task), %block, task = %task.short(), "a block was damaged on disk; dropping it");
         if let Some(entry) = self.entries.get_mut(&task) {
+            self.matched.extend(entry.has_matched().then_some(task));
             entry.completion = Completion::Partial;
             // Completeness and the whole-file digests must be established again.
             entry.state.send_modify(|state| {

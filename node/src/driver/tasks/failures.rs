@@ -36,6 +36,10 @@ impl Tasks {
         let is_contradicted = is_contradiction(failure) && !entry.is_content();
         let error = of_task(failure.clone(), entry);
         let mut failed = machines.access.failed_authorities(task);
+        if let Some(meta) = entry.meta.as_ref().filter(|meta| !meta.has_no_source()) {
+            // A guest's own request may have failed long ago.
+            failed.retain(|authority| *authority == meta.version);
+        }
         // Only the version's own authority can cause these. Any other failure may be that of another's first request.
         if matches!(
             failure,
