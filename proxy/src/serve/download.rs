@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
+use dfnode_node::get::{ByteStream, ContentName, Fetch, GetError, SourcePolicy, StreamError};
+use dfnode_node::whole_digest::{Algorithm, Hasher};
 use dfnode_tracker::VersionId;
 use hyper::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue,
@@ -173,6 +174,15 @@ pub(crate) async fn part(
         (end - first).to_string(),
     );
     let (get, origins) = (get.into(), Arc::<Origins>::default());
+    // An empty response has no end to hold back.
+    let is_empty = |it: &ContentName| {
+        Hasher::new(&[Algorithm::of(&it.digest)])
+            .finish()
+            .contains(&it.digest)
+    };
+    if length == 0 && !get.content.iter().all(is_empty) {
+        return None;
+    }
     answer.extensions_mut().insert(Arc::clone(&origins));
     let source = Source {
         origins,

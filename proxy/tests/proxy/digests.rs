@@ -171,3 +171,18 @@ async fn a_wrong_end_is_read_again() {
     registry.resume();
     assert!([front, answer.bytes().await.unwrap()].concat() == real);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_response_is_checked_too() {
+    let (world, digest) = (World::start(1).await, digest_of(&content(73, 100)));
+    let registry = world.registry(Kind::default()).await;
+    registry.put_as("a", &digest, &Bytes::new());
+    assert_eq!(
+        world
+            .host(0)
+            .get(&registry.blob_url("a", &digest))
+            .await
+            .status,
+        502
+    );
+}

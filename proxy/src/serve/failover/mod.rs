@@ -111,6 +111,14 @@ impl Source {
     }
 }
 
+impl Drop for FailoverBody {
+    fn drop(&mut self) {
+        if self.whole.as_deref().is_some_and(WholeFile::is_in_doubt) {
+            self.source.forbid_resumption();
+        }
+    }
+}
+
 impl FailoverBody {
     pub(crate) fn new(source: Source, mut node: Box<ByteStream>, range: Range<u64>) -> Self {
         node.expect(source.version, source.length);
@@ -191,7 +199,6 @@ impl FailoverBody {
     fn read_end_again(&mut self) -> Option<()> {
         let has_upstream = self.source.get.source != SourcePolicy::Never;
         self.at -= self.whole.as_mut().filter(|_| has_upstream)?.take_back()?;
-        self.source.forbid_resumption();
         self.source.shared.stats.fallbacks.add(1);
         self.upstream = Some(Upstream::new(self.at..self.end, self.end));
         Some(())

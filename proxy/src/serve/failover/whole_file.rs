@@ -35,6 +35,7 @@ pub(super) struct WholeFile {
     held: Bytes,
     /// Whether the client has got a part of the held chunk.
     has_dripped: bool,
+    is_in_doubt: bool,
     /// The work for which the held bytes wait.
     pending: Option<BoxFuture<'static, Result<State, Mismatch>>>,
 }
@@ -59,6 +60,7 @@ impl WholeFile {
             state: State::Node,
             held: Bytes::new(),
             has_dripped: false,
+            is_in_doubt: false,
             pending: None,
         }
     }
@@ -66,6 +68,11 @@ impl WholeFile {
     /// Whether the check works without the node.
     pub(super) const fn has_digest(&self) -> bool {
         self.named.is_some()
+    }
+
+    /// Whether the file has failed a check, and has not matched since.
+    pub(super) const fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
     }
 
     /// Prepares for bytes that do not come from `node`.
@@ -96,6 +103,7 @@ impl WholeFile {
                 Ok(state) => {
                     self.pending = None;
                     self.state = state?;
+                    self.is_in_doubt &= !matches!(self.state, State::Ended);
                     if matches!(self.state, State::Doubting(_)) {
                         return Err(Mismatch);
                     }
@@ -113,6 +121,7 @@ impl WholeFile {
 
     /// Drops the held bytes after a mismatch, if others could still make the file right. Returns their number.
     pub(super) fn take_back(&mut self) -> Option<u64> {
+        self.is_in_doubt = true;
         let can_be_mended = matches!(self.state, State::Doubting(_)) && !self.has_dripped;
         can_be_mended.then(|| std::mem::take(&mut self.held).len() as u64)
     }
