@@ -4,11 +4,7 @@ use dfnode_tests::files::noise;
 use dfnode_tests::servers::counting::Resource;
 use dfnode_tests::wait::wait_until;
 
-use crate::fixture::{Cluster, Node, REFUSED};
-
-fn tasks(node: &Node) -> usize {
-    node.json(&["tasks"]).as_array().unwrap().len()
-}
+use crate::fixture::{Cluster, REFUSED};
 
 #[test]
 fn a_block_removes_interrupts_and_refuses() {
@@ -20,7 +16,7 @@ fn a_block_removes_interrupts_and_refuses() {
     first.ok(&["pin", &leak, "--hosts", "all", "--wait"]);
     first.ok(&["block", &leak, "--reason", "it holds a password"]);
     wait_until("the removal, in spite of the pin", || {
-        tasks(first) + tasks(second) == 0
+        first.tasks() + second.tasks() == 0
     });
     let refused = second.run(&["get", &format!("{leak}?again"), "-o", "got"]);
     assert!(
@@ -38,11 +34,11 @@ fn a_block_removes_interrupts_and_refuses() {
 
     let mut slow = second.spawn(&["get", &slow, "-o", "got"]);
     wait_until("the slow download", || {
-        second.figure("downloads") == 1 && tasks(second) == 2
+        second.figure("downloads") == 1 && second.tasks() == 2
     });
     first.ok(&["block", "source.test"]);
     assert_eq!(slow.wait().code(), REFUSED, "{}", slow.log());
     wait_until("the removal of the source's files", || {
-        tasks(first) + tasks(second) == 0
+        first.tasks() + second.tasks() == 0
     });
 }

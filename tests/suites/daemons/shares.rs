@@ -115,9 +115,7 @@ fn a_watcher_gets_each_version_whole() {
 
     sharer.ok(&["unshare", "team/model"]);
     for node in [sharer, watcher] {
-        wait_until("the removal", || {
-            node.json(&["tasks"]) == serde_json::json!([])
-        });
+        wait_until("the removal", || node.tasks() == 0);
         assert_eq!(node.run(&["shares", "team/model"]).code, NOT_FOUND);
     }
     assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));
@@ -189,9 +187,8 @@ fn ending_or_blocking_one_share_spares_the_others() {
             node.run(&["get", url, "--dry-run"]).code == REFUSED
         });
     }
-    let count = || node.json(&["tasks"]).as_array().unwrap().len();
     wait_until("only the list and pack of one secret share", || {
-        count() == 2
+        node.tasks() == 2
     });
     node.ok(&["get", &other, "-o", &output]);
 }
