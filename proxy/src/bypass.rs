@@ -1,12 +1,12 @@
 //! Counts the requests and connections that go past the cluster, by their reason.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
+use dfnode_content::upstream::Unshared;
+use dfnode_content::upstream::credential::may_identify;
 use dfnode_node::metrics::{Metric, Metrics};
-use dfnode_node::ops::{Operation, Right};
-use serde::{Deserialize, Serialize};
+use hyper::HeaderMap;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::info;
 
@@ -18,6 +18,21 @@ const BYPASSES: Metric = Metric::new(
 );
 /// Maximum number of pairs of host and reason that are remembered. A further one replaces the oldest, and is not logged.
 const MAX_LOSSES: usize = 1024;
+
+/// Words in the names of headers with which gateways rewrite a request, such as `X-Original-URL` and `X-Forwarded-Host`.
+/// The registry would then authorize another resource.
+const REWRITING_WORDS: &[&str] = &[
+    "forwarded",
+    "host",
+    "method",
+    "original",
+    "override",
+    "path",
+    "prefix",
+    "rewrite",
+    "uri",
+    "url",
+];
 
 /// Why a request is relayed, or a connection tunnelled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,32 +149,19 @@ impl Bypass {
     }
 }
 
-/// Asks a node with a proxy which content went past the cluster since it started.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct ListUnshared;
-
-impl Operation for ListUnshared {
-    const NAME: &'static str = "proxy-unshared";
-    const RIGHT: Right = Right::Use;
-    type Reply = Vec<Unshared>;
-}
-
-/// The requests or connections to one upstream that were not shared for one reason.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Unshared {
-    /// The upstream's host and port.
-    pub host: String,
-    /// The value of `reason` in `dfnode_proxy_bypasses_total`.
-    pub reason: String,
-    /// The reason in words.
-    pub why: String,
-    /// How many there were.
-    pub count: u64,
-    /// How long ago the last one was.
-    #[serde(default, skip_serializing_if = "Duration::is_zero")]
-    pub age: Duration,
+/// Checks that a request for content by digest can be shared. Unknown headers cannot change such content.
+pub(crate) fn check_for_content(headers: &HeaderMap) -> Result<(), Bypass> {
+    for name in headers.keys().filter(|name| may_identify(name)) {
+        let name = name.as_str();
+        if name.starts_with("if-") {
+            return Err(Bypass::Condition);
+        }
+        let rewrites = |word| REWRITING_WORDS.contains(&word);
+        if name != "x-forwarded-for" && name.split(['-', '_']).any(rewrites) {
+            return Err(Bypass::OtherTarget);
+        }
+    }
+    Ok(())
 }
 
 /// The number of losses of each kind, and the time of the last.
@@ -183,7 +185,7 @@ impl Bypasses {
         let (reason, why) = bypass.words();
         self.metrics.add(BYPASSES, &[("reason", reason)], 1);
         let Some(why) = why else { return };
-        let (mut losses, key) = (self.lock(), (host.clone(), bypass));
+        let (mut losses, key) = (self.losses.lock(), (host.clone(), bypass));
         if let Some(loss) = losses.get_mut(&key) {
             *loss = (loss.0 + 1, Instant::now());
             return;
@@ -198,28 +200,39 @@ impl Bypasses {
     }
 
     pub(crate) fn unshared(&self) -> Vec<Unshared> {
-        let losses = self.lock();
+        let losses = self.losses.lock();
         let rows = losses.iter().map(|((host, bypass), (count, last))| {
             let (reason, why) = bypass.words();
-            Unshared {
-                host: host.to_string(),
-                reason: reason.to_owned(),
-                why: why.unwrap_or_default().to_owned(),
-                count: *count,
-                age: last.elapsed(),
-            }
+            let mut row = Unshared::default();
+            (row.host, row.reason) = (host.to_string(), reason.to_owned());
+            (row.count, row.age) = (*count, last.elapsed());
+            row.why.extend(why);
+            row
         });
         rows.collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Losses> {
-        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_conditions_and_rewrites_keep_content_unshared() {
+        for (name, expected) in [
+            ("x-meta-source-client", Ok(())),
+            ("x-forwarded-for", Ok(())),
+            ("host", Ok(())),
+            ("if-range", Err(Bypass::Condition)),
+            ("x-original-url", Err(Bypass::OtherTarget)),
+            ("x_forwarded_host", Err(Bypass::OtherTarget)),
+            ("x-http-method-override", Err(Bypass::OtherTarget)),
+        ] {
+            let header = (name.parse().unwrap(), "1".parse().unwrap());
+            let found = check_for_content(&HeaderMap::from_iter([header]));
+            assert_eq!(found, expected, "{name}");
+        }
+    }
 
     #[test]
     fn everything_is_counted_and_only_losses_are_listed() {

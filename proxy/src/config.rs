@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use dfnode_content::upstream::ClientConfig;
 use dfnode_node::outbound::HostPattern;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,20 @@ impl Config {
             cacert: Vec::new(),
             max_connections: MAX_CONNECTIONS,
             timeouts: Timeouts::default(),
+        }
+    }
+
+    /// The settings for requests to upstreams, which preheats use too.
+    #[doc(hidden)]
+    pub fn client(&self) -> ClientConfig {
+        ClientConfig {
+            own: self.listen,
+            mirror_upstream: self.mirror_upstream.clone(),
+            cacert: self.cacert.clone(),
+            registries: self.registries.clone(),
+            prefetch: self.prefetch,
+            response_timeout: self.timeouts.response,
+            stall_timeout: self.timeouts.node,
         }
     }
 }

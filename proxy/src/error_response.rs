@@ -2,11 +2,11 @@
 
 use std::fmt::Display;
 
+use dfnode_content::upstream::body;
+use dfnode_http::Body;
 use hyper::ext::ReasonPhrase;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
-
-use crate::body::{self, Body};
 
 /// Maximum length of a reason phrase.
 const MAX_REASON_BYTES: usize = 400;

@@ -5,7 +5,14 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use dfnode_content::registry::ContentPath;
+use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
+use dfnode_content::upstream::hosts::{Hosts, Verdict};
+use dfnode_content::upstream::tokens::{Tokens, is_same_domain, realm_of};
+use dfnode_content::upstream::{body, strip, url_of};
+use dfnode_http::Body;
 use dfnode_node::outbound::{HostPattern, basic};
+use dfnode_testkit::input::Input;
 use dfnode_tracker::Digest;
 use hyper::body::Incoming;
 use hyper::header::{
@@ -22,23 +29,13 @@ use tokio::time::timeout;
 use url::Url;
 
 use crate::accept::exchange::is_for;
-use crate::accept::mirror;
-use crate::accept::server;
-use crate::body::{self, Body};
+use crate::accept::{mirror, server};
+use crate::bypass::check_for_content;
 use crate::config::{Rule, Timeouts};
-use crate::intercept::hosts::{Hosts, Verdict};
 use crate::intercept::probe::is_registry;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::registry::credential::{
-    Credential, check_for_content, for_source, is_plain, may_identify,
-};
-use crate::registry::path::ContentPath;
-use crate::registry::token_state::{Tokens, is_same_domain, realm_of};
-use crate::serve::download::url_of;
 use crate::serve::range::RequestedRange;
 use crate::serve::relay;
-
-use dfnode_testkit::input::Input;
 
 fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
@@ -171,7 +168,7 @@ pub fn challenge(bytes: &[u8]) {
     let mut headers = HeaderMap::new();
     headers.insert(WWW_AUTHENTICATE, value.clone());
     let _ = is_registry(&headers);
-    let tokens = Tokens::new();
+    let tokens = Tokens::default();
     let stranger = Origin {
         scheme: Scheme::Https,
         authority: Authority::parse("registry.stranger.example", Some(443)).expect("a host"),
@@ -432,7 +429,7 @@ fn credentials(headers: &HeaderMap) {
 /// Checks that no hop-by-hop header reaches the upstream.
 fn passed_on(headers: &HeaderMap) {
     let mut left = headers.clone();
-    relay::strip(&mut left);
+    strip(&mut left);
     for name in [CONNECTION, PROXY_AUTHORIZATION, TRANSFER_ENCODING, UPGRADE] {
         assert!(!left.contains_key(name));
     }

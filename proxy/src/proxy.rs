@@ -2,28 +2,26 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::registry::Base;
+use dfnode_content::registry::images::{ImagePart, ListImageParts};
+use dfnode_content::upstream::ListUnshared;
 use dfnode_node::Handle;
 use dfnode_node::checkup::ProxyState;
-use dfnode_node::outbound::{
-    Allowlist, DialConfig, Dialer, HostPattern, TlsTrust, TrustError, keep_alive,
-};
+use dfnode_node::outbound::{Allowlist, HostPattern, TrustError, keep_alive};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::accept::entry;
-use crate::bypass::ListUnshared;
 use crate::config::Config;
 use crate::intercept::ca::{Ca, CaError};
-use crate::registry::base::Base;
-use crate::registry::images::{ImagePart, ListImageParts};
 use crate::shared::ProxyContext;
 use crate::tools::{self, Tools, own_address};
-use crate::upstream::{Upstream, dial_config};
 use crate::{survey, usage};
 
 /// Delay after a failed `accept`, for example when file descriptors run out.
@@ -73,34 +71,24 @@ fn mirror(config: &Config) -> Result<Base, StartError> {
 }
 
 /// Makes the context of the listener at `listen`.
-pub(crate) fn context(
-    config: Config,
+fn context(
+    mut config: Config,
     tools: &Tools,
     node: Handle,
     listen: SocketAddr,
-    allowlist: Option<Arc<Allowlist>>,
+    pods: Option<(Arc<Allowlist>, &ProxyContext)>,
 ) -> Result<ProxyContext, StartError> {
-    let trust = TlsTrust::new(config.cacert.iter().map(Vec::as_slice))?;
-    let mut dialer = Dialer::new(DialConfig {
-        routes: Arc::clone(node.routes()),
-        own: Some(listen),
-        ..dial_config()
-    });
-    if let Some(allowlist) = &allowlist {
-        dialer = dialer.confined_to(Arc::clone(allowlist));
-    }
-    let ca = Ca::load(&config.data)?;
-    let upstream = Upstream::new(Arc::new(dialer), trust);
-    let mirror = mirror(&config)?;
-    let mut context = ProxyContext::new(config, node, listen, upstream, mirror, ca);
-    context.allowlist = allowlist;
+    config.listen = listen;
+    let (ca, mirror) = (Ca::load(&config.data)?, mirror(&config)?);
+    let (allowlist, main) = pods.unzip();
+    let context = ProxyContext::new(config, node, allowlist, main, mirror, ca)?;
     context.set_tools(tools);
     Ok(context)
 }
 
 fn state(shared: &ProxyContext) -> ProxyState {
     let mut tunnelled = shared.distrust.recent_hosts();
-    tunnelled.extend(shared.hosts.wanting_certificates());
+    tunnelled.extend(shared.client.hosts.wanting_certificates());
     ProxyState {
         addr: shared.listen,
         authority: shared.leaves().map(|leaves| leaves.ca().pem().to_owned()),
@@ -150,7 +138,7 @@ impl Proxy {
         let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
         shared.node.offer(list);
         survey::answer_for(&shared);
-        usage::answer_for(&shared);
+        usage::answer_for(&shared.node, Arc::clone(&shared.accounts));
         tools::view::answer_for(&shared);
         let node = Arc::downgrade(&shared);
         shared.node.offer(move |_, _: ListImageParts| {
@@ -196,11 +184,9 @@ impl Proxy {
         let listen = listen.map_err(|source| StartError::Bind { addr, source })?;
         config.max_connections = config.max_connections.min(MAX_POD_CONNECTIONS);
         let (node, allowlist) = (&self.shared.node, Arc::new(Allowlist::new(upstreams)));
-        let tools = self.tools.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let confined = Some(Arc::clone(&allowlist));
-        let mut pods = context(config, tools, node.clone(), listen, confined)?;
-        pods.stats = Arc::clone(&self.shared.stats);
-        pods.bypasses = Arc::clone(&self.shared.bypasses);
+        let tools = self.tools.get_mut();
+        let confined = Some((Arc::clone(&allowlist), &*self.shared));
+        let pods = context(config, tools, node.clone(), listen, confined)?;
         let help = "Upstreams that pods were not allowed to reach";
         node.show_metrics(move || vec![("proxy_pod_refusals", help, allowlist.refusals())]);
         let pods = Arc::new(pods);
@@ -223,14 +209,14 @@ impl Proxy {
     /// Applies the registries and rules of `config` to new connections and requests. Its other fields are ignored.
     pub fn update(&self, config: &Config) {
         for shared in self.contexts() {
-            shared.hosts.list(&config.registries);
+            shared.client.hosts.list(&config.registries);
             shared.rules.send_replace(config.rules.clone());
         }
     }
 
     /// Applies `tools` to new connections and requests.
     pub fn update_tools(&self, tools: Tools) {
-        let mut current = self.tools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.tools.lock();
         own_address::apply(&self.contexts().collect::<Vec<_>>(), tools.clone());
         *current = tools;
     }
@@ -254,14 +240,14 @@ impl Proxy {
     fn cancel(&self) {
         for shared in self.contexts() {
             shared.node.sources().own_listeners().remove(shared.listen);
-            shared.stop.cancel();
+            shared.client.stop.cancel();
         }
     }
 
     async fn closed(&self) {
         for shared in self.contexts() {
-            shared.tasks.close();
-            shared.tasks.wait().await;
+            shared.client.tasks.close();
+            shared.client.tasks.wait().await;
         }
     }
 }

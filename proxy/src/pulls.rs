@@ -4,17 +4,17 @@
 //! repository is kept.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dfnode_content::registry::ContentPath;
 use hyper::header::USER_AGENT;
 use hyper::{Method, Request, Response};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::bypass::Bypass;
 use crate::origin::Authority;
-use crate::registry::path::ContentPath;
 
 /// The beginning of the names of test images.
 pub(crate) const TEST_NAMESPACE: &str = "dfnode-doctor/";
@@ -106,7 +106,7 @@ impl Pulls {
             },
         };
         let pair = (client.engine, (!client.is_test).then(|| host.clone()));
-        let mut pairs = self.lock();
+        let mut pairs = self.0.lock();
         let (shared, unshared) = pairs
             .remove(&pair)
             .map_or((0, 0), |seen| (seen.shared, seen.unshared));
@@ -133,13 +133,9 @@ impl Pulls {
             unshared: seen.unshared,
             why: seen.why.map(str::to_owned),
         };
-        let mut records: Vec<_> = self.lock().iter().map(record).collect();
+        let mut records: Vec<_> = self.0.lock().iter().map(record).collect();
         records.sort_by_key(|record| record.age);
         records
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Pair, Seen>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

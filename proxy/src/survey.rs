@@ -5,12 +5,12 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::upstream::Unshared;
 use dfnode_node::Handle;
 use dfnode_node::ops::{Operation, Right, Survey};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::bypass::Unshared;
 use crate::pulls::PullRecord;
 use crate::shared::ProxyContext;
 

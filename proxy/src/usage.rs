@@ -1,22 +1,24 @@
 //! Counts, for each local user, what came through the node and what went past the cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use dfnode_content::upstream::body;
+use dfnode_http::Body;
+use dfnode_node::Handle;
 use dfnode_node::get::GetProgress;
 use dfnode_node::ops::{Operation, Principal, Right};
 use hyper::Response;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 use tokio_util::io::InspectReader;
 
-use crate::body::{self, Body};
 use crate::bypass::Bypass;
 use crate::origin::Authority;
-use crate::shared::ProxyContext;
 
 /// The limit on users. The one that connected longest ago makes room.
 const MAX_USERS: usize = 256;
@@ -139,7 +141,7 @@ pub(crate) struct Account(Arc<Totals>);
 pub(crate) struct Accounts(Mutex<BTreeMap<u32, (Instant, Account)>>);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Accounts {
@@ -254,9 +256,8 @@ impl Account {
 }
 
 /// Makes the node of `shared` tell each user its own totals of that listener.
-pub(crate) fn answer_for(shared: &ProxyContext) {
-    let accounts = Arc::clone(&shared.accounts);
-    shared.node.offer(move |who, ShowUsage| {
+pub(crate) fn answer_for(node: &Handle, accounts: Arc<Accounts>) {
+    node.offer(move |who, ShowUsage| {
         let uid = if let Principal::Owner(caller) | Principal::User(caller) = who {
             caller.uid
         } else {

@@ -34,6 +34,8 @@ const INTERNAL_TARGETS: &[(&str, &str)] = &[
     ("dfnode_node::driver::access", "dfnode_api::access"),
     ("dfnode_node::get", "dfnode_api"),
     ("dfnode_node::source", "dfnode_source"),
+    ("dfnode_proxy", "dfnode_content"),
+    ("dfnode_proxy::serve", "dfnode_content::registry"),
     ("dfnode::daemon", "dfnode_daemon::services"),
     ("dfnode::", "dfnode_daemon::"),
 ];
@@ -86,13 +88,14 @@ fn filter(directives: &str) -> Result<EnvFilter, Failure> {
         .map_err(|error| Failure::usage(format!("`{directives}` is not a log level: {error}")))
 }
 
-/// Lets a directive for `dfnode_node`, or for one of its modules, also apply to the internal crate that has the code.
+/// Lets a directive for a public crate, or for one of its modules, also apply to the internal crate that has the code.
 fn with_internal_crates(directives: &str) -> String {
     let mut all = Vec::new();
     for directive in directives.split(',') {
         let (target, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
         for (public, internal) in INTERNAL_TARGETS {
-            let whole = (target == "dfnode_node" && !internal.contains("::")).then_some("");
+            let is_crate = public.split("::").next() == Some(target);
+            let whole = (is_crate && !internal.contains("::")).then_some("");
             if let Some(module) = target.strip_prefix(public).or(whole) {
                 all.push(format!("{internal}{module}{level}"));
             }
@@ -105,7 +108,8 @@ fn with_internal_crates(directives: &str) -> String {
 #[test]
 fn directives_reach_the_internal_crates() {
     for (given, added) in [
-        ("warn,dfnode_proxy=debug", ""),
+        ("warn,dfnode_tracker=debug", ""),
+        ("dfnode_proxy=debug", "dfnode_content=debug,"),
         ("dfnode::run=debug", "dfnode_daemon::run=debug,"),
         (
             "dfnode_node::outbound::dial=trace",

@@ -53,7 +53,9 @@ impl ServicesConfig {
             upstreams: values.api_upstream.clone(),
             has_parent: !values.parent.is_empty(),
             child_limit: values.child_limit.as_ref().map(|rate| rate.bytes),
-            proxy: proxy_of(&listening)?.ok_or_else(|| anyhow!("the proxy has no settings"))?,
+            registries: proxy_of(&listening)?
+                .ok_or_else(|| anyhow!("the proxy has no settings"))?
+                .client(),
             check_setting: cluster::check,
         };
         check_card(&steering.name, &steering.labels).map_err(Failure::usage)?;

@@ -59,7 +59,7 @@ pub(super) fn manner(line: &CommandLine) -> Result<Manner, Failure> {
             accept: line.parsed("--accept-regex")?.pop(),
             reject: line.parsed("--reject-regex")?.pop(),
             include: line.parsed("--include-files")?,
-            exclude: Vec::new(),
+            ..Selection::default()
         },
         max_files: line.parsed("--max-files")?.pop(),
         keeps_files: line.last("--overwrite") == Some("false"),

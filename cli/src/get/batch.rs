@@ -8,24 +8,24 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use dfnode_content::destination::Destination;
-use dfnode_content::{Selection, stamp};
+use dfnode_content::{Selection, moved, stamp};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, SourcePolicy};
-use dfnode_source::is_web;
-use dfnode_source::supply::FILE_SCHEME;
 use dfnode_tracker::{Selector, TaskId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
 
+use super::interrupt::{interrupted, interruptible};
 use super::keep::Keep;
 use super::opener::is_hub_branch;
-use super::output::hold;
+use super::output::{hold, is_stdout};
 use super::plan::{self, Item, Plan};
 use super::progress::Progress;
 use super::report::Report;
 use super::session::{Session, unwritable};
-use super::{Shared, interrupted, interruptible, is_stdout, listed, name, request};
+use super::shared::{Shared, options};
+use super::{listed, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::{print, text_file, value_parsers};
@@ -91,9 +91,9 @@ pub(crate) async fn command(args: &GetArgs, mut manner: Manner) -> Result<Exit, 
         .selection
         .exclude
         .extend_from_slice(&args.folder.exclude);
-    let (options, urls) = (super::options(args)?, urls(args)?);
-    check_one_store(args, &urls)?;
-    let shared = Shared::new(args, &options)?;
+    let (options, urls) = (options(args)?, urls(args)?);
+    request::check_one_store(&args.store, &urls)?;
+    let shared = Shared::new(&args.store, &args.node, &options)?;
     let mut progress = Progress::default();
     let work = run(&shared, (args, &options), &urls, &manner, &mut progress);
     let outcome = interruptible(&shared.stop, work).await;
@@ -123,29 +123,6 @@ fn urls(args: &GetArgs) -> Result<Vec<Url>, Failure> {
         ));
     }
     Ok(urls)
-}
-
-/// Refuses a command that would send the credential of one store to another.
-pub(super) fn check_one_store(args: &GetArgs, urls: &[Url]) -> Result<(), Failure> {
-    let stores = || {
-        urls.iter()
-            .filter(|url| !is_web(url) && url.scheme() != FILE_SCHEME)
-    };
-    let schemes: BTreeSet<_> = stores().map(Url::scheme).collect();
-    let hdfs = stores().filter(|url| url.scheme().ends_with("hdfs"));
-    let name_nodes: BTreeSet<_> = hdfs.map(Url::host_str).collect();
-    let is_named = args.store.endpoint.is_some() || args.store.revision.is_some();
-    if is_named && schemes.len() > 1 {
-        return Err(Failure::usage(
-            "--endpoint and --revision are for URLs of one scheme; download the others apart",
-        ));
-    }
-    if name_nodes.len() > 1 {
-        return Err(Failure::usage(
-            "the URLs name several HDFS hosts, which would all get one credential; download them apart",
-        ));
-    }
-    Ok(())
 }
 
 async fn run(
@@ -362,7 +339,7 @@ async fn fetch<'a>(
     progress: Progress,
 ) -> (&'a Path, Report, Result<Exit, Failure>) {
     let ((base, snapshot), entry) = (&plan.bases[item.base], &item.entry);
-    let mut request = request::moved(base, entry.url.clone());
+    let mut request = moved(base, entry.url.clone());
     let listed = entry.version();
     // A store names no version when it refuses the range of an empty object.
     let is_empty = entry.length == Some(0);

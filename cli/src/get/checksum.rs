@@ -12,7 +12,7 @@ use dfnode_tracker::Digest;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA384, SHA512};
 use tokio_util::sync::CancellationToken;
 
-use super::session::interrupted;
+use super::interrupt::interrupted;
 use crate::exit::Failure;
 
 const CHUNK_BYTES: usize = 256 * 1024;

@@ -10,7 +10,8 @@ use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Entry, check_scheme};
 use tokio::task::spawn_blocking;
 
-use super::{Shared, plan};
+use super::listing;
+use super::shared::Shared;
 use crate::exit::{Exit, Failure};
 
 /// The limit on the pages that are searched for one file. A later file is taken to have changed.
@@ -59,7 +60,7 @@ pub(super) async fn check_change(
         .url
         .set_path(&path[..path.rfind('/').map_or(0, |at| at + 1)]);
     for _ in 0..MAX_PAGES {
-        let page = plan::page(shared, folder.clone(), cursor).await?;
+        let page = listing::page(shared, folder.clone(), cursor).await?;
         let again = page.entries.iter().find(|it| it.url == entry.url);
         if again.is_some_and(|it| (it.length, &it.tag) == (entry.length, &entry.tag)) {
             let listed = entry.length.unwrap_or(0);

@@ -3,6 +3,7 @@
 //! A regular file appears complete or not at all. Stdout and special files (pipes, `/dev/null`) are written
 //! sequentially during the download.
 
+mod basics;
 mod copy;
 mod draft;
 mod hidden;
@@ -21,9 +22,9 @@ use std::sync::Arc;
 use dfnode_content::destination::{Destination, HeldPath, real};
 use dfnode_content::share::Unpacker;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
-
 use tokio_util::sync::CancellationToken;
 
+use basics::{QUICK_BYTES, folder_of};
 use draft::Draft;
 use stream::{Stream, StreamError};
 
@@ -31,9 +32,6 @@ use crate::exit::Failure;
 
 /// The path that means stdout.
 const STDOUT: &str = "-";
-
-/// Writes up to this size are fast enough to run on the async thread.
-const QUICK_BYTES: u64 = 1024 * 1024;
 
 /// Why the output could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -292,23 +290,6 @@ fn part_of(range: Option<(u64, Option<u64>)>) -> (u64, u64) {
 fn names_a_folder(path: &Path) -> bool {
     let bytes = path.as_os_str().as_bytes();
     path.file_name().is_none() || bytes.ends_with(b"/") || bytes.ends_with(b"/.")
-}
-
-/// Returns the folder that contains `path`.
-fn folder_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    }
-}
-
-/// Fails with `Interrupted` if `stop` is cancelled.
-fn check(stop: &CancellationToken) -> io::Result<()> {
-    if stop.is_cancelled() {
-        Err(io::ErrorKind::Interrupted.into())
-    } else {
-        Ok(())
-    }
 }
 
 /// Whether `failure` means that the output's reader closed the pipe.

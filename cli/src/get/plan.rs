@@ -6,18 +6,16 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use dfnode_content::destination::Destination;
 use dfnode_content::hub_cache::Snapshot;
-use dfnode_content::{Files, Selection, Walk, local};
-use dfnode_node::get::{Fetch, GetError};
-use dfnode_node::ops::{Entry, ListFolder, Page};
+use dfnode_content::{Contents, File, Selection, Target, resolve};
+use dfnode_node::get::Fetch;
+use dfnode_node::ops::Entry;
 use dfnode_source::hubs::Place;
-use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Redacted, is_web};
-use tokio::task::spawn_blocking;
 use url::Url;
 
-use super::opener::{helper_of, unreadable};
-use super::session::MAX_CORRECTIONS;
-use super::{Shared, name, request};
+use super::listing::Listing;
+use super::shared::Shared;
+use super::{name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 
@@ -50,7 +48,7 @@ pub(super) struct Plan {
 
 /// Whether `url` is downloaded as a folder.
 pub(super) fn is_folder(args: &GetArgs, url: &Url) -> bool {
-    args.folder.recursive || dfnode_content::is_folder(url)
+    args.folder.recursive || Target::of_url(url, false).is_folder()
 }
 
 /// Lists the folders among `urls`.
@@ -69,7 +67,7 @@ pub(super) async fn make(
         check_is_no_file(&plan.folder)?;
     }
     for url in urls {
-        let mut base = request::for_url(&template, args, url)?;
+        let mut base = request::for_url(&template, &args.netrc, url)?;
         let output = args.output.clone().unwrap_or_default();
         let folder = if is_alone && args.output.is_some() {
             Destination::new(output.clone(), 0)
@@ -147,9 +145,9 @@ impl Plan {
     ) -> Result<(), Failure> {
         check_is_no_file(&folder.path)?;
         let missed = self.missing.len();
-        let files = self.list(shared, base, selection, &folder.path).await?;
+        let contents = self.list(shared, base, selection, &folder.path).await?;
         let is_selected = !selection.include.is_empty() || !selection.exclude.is_empty();
-        if files.found.is_empty() && self.missing.len() == missed && !is_selected {
+        if contents.files.is_empty() && self.missing.len() == missed && !is_selected {
             // A store has no empty folders.
             let is_there = is_web(&base.url);
             return Err(no_file(if is_there {
@@ -158,7 +156,7 @@ impl Plan {
                 Exit::NotFound
             }));
         }
-        for (path, entry) in files.found {
+        for File { path, entry, .. } in contents.files {
             let listed = Path::new(&path).components().count();
             let (path, chosen) = (folder.path.join(path), folder.chosen + listed);
             self.add(
@@ -236,17 +234,17 @@ impl Plan {
             root.ok_or_else(|| Failure::usage("name the hub's cache with HF_HUB_CACHE or -o"))?;
         let mut folder = base.clone();
         folder.url = place.url().map_err(Failure::usage)?;
-        let files = self
+        let contents = self
             .list(shared, &folder, &selection, Path::new(""))
             .await?;
-        if files.found.is_empty() && !is_folder(args, &base.url) {
+        if contents.files.is_empty() && !is_folder(args, &base.url) {
             return Err(no_file(Exit::NotFound));
         }
-        let snapshot = files
-            .commit
+        let snapshot = contents
+            .version
             .and_then(|commit| Snapshot::new(&root, &place, &commit));
         let snapshot = snapshot.ok_or_else(|| anyhow!("the hub names no commit"))?;
-        for (path, entry) in files.found {
+        for File { path, entry, .. } in contents.files {
             let path = format!("{}{path}", place.path);
             let Some(blob) = entry
                 .tag
@@ -290,71 +288,22 @@ impl Plan {
         base: &Fetch,
         selection: &Selection,
         output: &Path,
-    ) -> Result<Files, Failure> {
-        let mut walk = Walk::new(base.url.clone(), selection);
-        while let Some((url, cursor)) = walk.next_page() {
-            let page = if url.scheme() == FILE_SCHEME {
-                let top = base.url.clone();
-                let list = move || {
-                    let listed = local::real_path(&top).and_then(|top| local::list(&url, &top));
-                    listed.map_err(|error| unreadable(error, &url))
-                };
-                spawn_blocking(list).await?.map(|(page, left_out)| {
-                    let wanted = left_out
-                        .into_iter()
-                        .filter(|(path, _)| selection.takes(path, &base.url));
-                    for (path, why) in wanted {
-                        self.miss(output.join(path), anyhow!(why).into());
-                    }
-                    page
-                })
-            } else {
-                page(shared, request::moved(base, url), cursor).await
-            };
-            match page {
-                Ok(page) => walk.add(page).map_err(|why| anyhow!(why))?,
-                Err(failure) => match walk.skip() {
-                    path if path.is_empty() => {
-                        let what = format!("cannot list {}", Redacted(&base.url));
-                        return Err(Failure::new(failure.exit, failure.error.context(what)));
-                    }
-                    path => self.miss(output.join(path), failure),
-                },
-            }
+    ) -> Result<Contents, Failure> {
+        let mut listing = Listing {
+            shared,
+            base,
+            selection,
+            missing: Vec::new(),
+        };
+        let contents = resolve(&Target::Folder(base.url.clone()), selection, &mut listing).await;
+        for (path, failure) in listing.missing {
+            self.miss(output.join(path), failure);
         }
-        let mut files = walk.finish();
-        for (path, why) in files.unusable.drain(..) {
+        let mut contents = contents?;
+        for (path, why) in contents.unusable.drain(..) {
             let path = output.join(path.trim_start_matches('/'));
             self.miss(path, anyhow!(why).into());
         }
-        Ok(files)
-    }
-}
-
-/// Has the node or a helper list a page.
-pub(super) async fn page(
-    shared: &Shared,
-    request: Fetch,
-    cursor: Option<String>,
-) -> Result<Page, Failure> {
-    if let Some(helper) = helper_of(&request.url) {
-        return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
-    }
-    let mut corrections = 0;
-    loop {
-        let opened = shared.opener.open(request.clone()).await?;
-        let errand = ListFolder {
-            request: opened.request.clone(),
-            cursor: cursor.clone(),
-        };
-        let listed = Box::pin(shared.finder.lock().await.run(&errand)).await?;
-        let failure = match listed? {
-            Ok(page) => return Ok(page),
-            Err(error) => Failure::from(error),
-        };
-        corrections += 1;
-        if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
-            return Err(opened.explain(failure).await);
-        }
+        Ok(contents)
     }
 }

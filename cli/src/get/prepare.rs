@@ -3,33 +3,21 @@
 use dfnode_node::get::Fetch;
 use url::Url;
 
-use super::{Shared, batch, options, request};
-use crate::args::{GetArgs, JobArgs};
+use super::request;
+use super::shared::{Shared, over_file};
+use crate::args::{EmbeddedArgs, GetOptions, JobArgs};
 use crate::exit::Failure;
 
 /// Returns the request for each URL, with this user's credential.
 pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<Fetch>, Failure> {
-    let args = GetArgs {
-        netrc: job.netrc.clone(),
-        header: job.header.clone(),
-        store: job.store.clone(),
-        ..GetArgs::default()
-    };
-    batch::check_one_store(&args, &urls)?;
-    let options = options(&args)?;
-    let (shared, template) = (
-        Shared::new(&args, &options)?,
-        request::template(&args, &options)?,
-    );
+    request::check_one_store(&job.store, &urls)?;
+    let options = over_file(&GetOptions::default(), None)?;
+    let shared = Shared::new(&job.store, &EmbeddedArgs::default(), &options)?;
+    let template = request::with_options(&job.header, &options)?;
     let mut requests = Vec::new();
     for url in &urls {
-        requests.push(
-            shared
-                .opener
-                .open(request::for_url(&template, &args, url)?)
-                .await?
-                .request,
-        );
+        let request = request::for_url(&template, &job.netrc, url)?;
+        requests.push(shared.opener.open(request).await?.request);
     }
     Ok(requests)
 }

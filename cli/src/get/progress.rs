@@ -10,12 +10,13 @@ mod terminal;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{GetProgress, WaitReasonCell};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use url::Url;
@@ -121,7 +122,7 @@ impl Progress {
             let Some(part) = &self.part else {
                 return display.figures.update(progress);
             };
-            let mut old = part.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut old = part.lock();
             let sum = &mut display.sum;
             sum.done_bytes = sum.done_bytes - old.done_bytes + progress.done_bytes;
             sum.from_peers = sum.from_peers - old.from_peers + progress.from_peers;
@@ -198,7 +199,7 @@ impl Progress {
 
     fn with(&self, change: impl FnOnce(&mut Display)) {
         if let Some(display) = &self.display {
-            change(&mut display.lock().unwrap_or_else(PoisonError::into_inner));
+            change(&mut display.lock());
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Builds the request to the node from the arguments of `dfnode get`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,23 +8,24 @@ use dfnode_node::get::{Auth, Fetch, GetRequest, SourcePolicy, check_header_count
 use dfnode_node::traces::TraceParent;
 use dfnode_source::is_web;
 use dfnode_source::share::Address;
+use dfnode_source::supply::FILE_SCHEME;
 use url::Url;
 
 use super::checksum::Checksum;
 use super::netrc::{self, Login};
-use crate::args::{GetArgs, GetOptions};
+use crate::args::{GetArgs, GetOptions, NetrcArgs, StoreArgs};
 use crate::config::certificates;
 use crate::exit::{Exit, Failure};
 use crate::text_file;
 use crate::value_parsers::Header;
 
-/// Builds the request for the one URL of `args`. `options` are already merged with the configuration file.
-pub(super) fn build(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Failure> {
-    for_url(&template(args, options)?, args, &args.urls[0])
+/// Builds the request for `url`. `options` are already merged with the configuration file.
+pub(super) fn build(args: &GetArgs, options: &GetOptions, url: &Url) -> Result<Fetch, Failure> {
+    for_url(&template(args, options)?, &args.netrc, url)
 }
 
 /// Returns `template` for `url`, with the login that the URL or the netrc file has for it.
-pub(super) fn for_url(template: &Fetch, args: &GetArgs, url: &Url) -> Result<Fetch, Failure> {
+pub(super) fn for_url(template: &Fetch, netrc: &NetrcArgs, url: &Url) -> Result<Fetch, Failure> {
     let mut request = template.clone();
     request.url = url.clone();
     if !is_web(url) {
@@ -31,7 +33,7 @@ pub(super) fn for_url(template: &Fetch, args: &GetArgs, url: &Url) -> Result<Fet
     }
     let in_url = take_login(&mut request.url);
     let is_in_url = in_url.is_some();
-    let login = netrc::login(&args.netrc, &request.url, in_url);
+    let login = netrc::login(netrc, &request.url, in_url);
     if let Some(Login { user, password }) =
         login.map_err(|error| Failure::new(Exit::Usage, error))?
     {
@@ -56,22 +58,9 @@ pub(super) fn after(request: Fetch, base: Option<Address>) -> Fetch {
     }
 }
 
-/// Returns `base` for a `url` from its listing. A web server may have redirected to another, which gets no credential.
-pub(super) fn moved(base: &Fetch, url: Url) -> Fetch {
-    let mut request = base.clone();
-    if is_web(&url) {
-        return request.with_url(url);
-    }
-    request.url = url;
-    request
-}
-
 /// Builds a request with all that `args` say of every URL. It reads each file once, because that may be a pipe.
 pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Failure> {
-    let mut request = Fetch::new("about:blank".parse()?);
-    request.headers = headers(&args.header)?;
-    check_header_count(&request.headers)?;
-    continue_trace(&mut request);
+    let mut request = with_options(&args.header, options)?;
     if args.cert.is_some() {
         let texts = args
             .cert
@@ -85,15 +74,6 @@ pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Fa
         request = request.with_auth(Auth::Certificate { pem, with: None });
     }
     request.range = args.range.map(|range| (range.first, range.last));
-    request.filter = options
-        .filter
-        .clone()
-        .map(|filter| filter.0)
-        .unwrap_or_default();
-    request.tag = options.tag.clone().unwrap_or_default();
-    request.max_age = options.max_age.map(|span| span.0);
-    request.local_limit = options.local_limit.as_ref().map(|rate| rate.bytes.get());
-    request.timeout = options.timeout.map(|span| span.0);
     request.source = match (args.no_source, args.source_only) {
         (true, _) => SourcePolicy::Never,
         (_, true) => SourcePolicy::Only,
@@ -104,9 +84,50 @@ pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Fa
     if let Some(checksum) = args.checksum() {
         expect(&mut request, checksum);
     }
+    Ok(request)
+}
+
+/// The part of a [`template`] that a job has too.
+pub(super) fn with_options(header: &[String], options: &GetOptions) -> Result<Fetch, Failure> {
+    let mut request = Fetch::new("about:blank".parse()?);
+    request.headers = headers(header)?;
+    check_header_count(&request.headers)?;
+    continue_trace(&mut request);
+    request.filter = options
+        .filter
+        .clone()
+        .map(|filter| filter.0)
+        .unwrap_or_default();
+    request.tag = options.tag.clone().unwrap_or_default();
+    request.max_age = options.max_age.map(|span| span.0);
+    request.local_limit = options.local_limit.as_ref().map(|rate| rate.bytes.get());
+    request.timeout = options.timeout.map(|span| span.0);
     let cacert = options.cacert.as_deref().map(certificates).transpose();
     request.cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(request)
+}
+
+/// Refuses a command that would send the credential of one store to another.
+pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), Failure> {
+    let stores = || {
+        urls.iter()
+            .filter(|url| !is_web(url) && url.scheme() != FILE_SCHEME)
+    };
+    let schemes: BTreeSet<_> = stores().map(Url::scheme).collect();
+    let hdfs = stores().filter(|url| url.scheme().ends_with("hdfs"));
+    let name_nodes: BTreeSet<_> = hdfs.map(Url::host_str).collect();
+    let is_named = store.endpoint.is_some() || store.revision.is_some();
+    if is_named && schemes.len() > 1 {
+        return Err(Failure::usage(
+            "--endpoint and --revision are for URLs of one scheme; download the others apart",
+        ));
+    }
+    if name_nodes.len() > 1 {
+        return Err(Failure::usage(
+            "the URLs name several HDFS hosts, which would all get one credential; download them apart",
+        ));
+    }
+    Ok(())
 }
 
 /// Passes on the span that a build or a job names in `TRACEPARENT`, unless a header names one.
@@ -196,7 +217,7 @@ mod tests {
         let Command::Get(args) = cli.command else {
             panic!("a get")
         };
-        let request = build(&args, &args.options)?.to_get_request();
+        let request = build(&args, &args.options, &args.urls[0])?.to_get_request();
         request.ok_or_else(|| Failure::usage("an older daemon would refuse this"))
     }
 

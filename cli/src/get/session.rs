@@ -23,21 +23,21 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::checksum::Checksum;
+use super::interrupt::interrupted;
 use super::keep::Keep;
+use super::listing::MAX_CORRECTIONS;
 use super::node::{ActiveDownload, DownloadError};
 use super::opener::Opened;
 use super::output::{Output, OutputError, hold};
 use super::progress::Progress;
 use super::report::Report;
+use super::shared::Shared;
 use super::sums_place::SumsPlace;
-use super::{Shared, listed, request};
+use super::{listed, request};
 use crate::exit::{Exit, Failure};
 
 /// How many nodes may be lost in a row without progress.
 const MAX_LOST: u32 = 8;
-
-/// How many attempts in a row may end without progress, although something was corrected for each.
-pub(super) const MAX_CORRECTIONS: u32 = 3;
 
 /// The delay before trying another node.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -456,12 +456,6 @@ async fn next_event(
 ) -> Result<GetEvent, DownloadError> {
     let reason = download.wait_reason();
     progress.wait(url, reason, download.next()).await
-}
-
-/// The failure for Ctrl-C.
-pub(super) fn interrupted() -> Failure {
-    let what = "interrupted; verified data is kept, and the same command resumes";
-    Failure::new(Exit::Interrupted, anyhow!(what))
 }
 
 /// Maps an output error to its exit code.

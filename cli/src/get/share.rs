@@ -9,15 +9,20 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
 use dfnode_cluster::shares::{FindShare, ShareVersion};
+use dfnode_content::Target;
 use dfnode_content::destination::Destination;
 use dfnode_content::share::List;
 use dfnode_node::get::Fetch;
-use dfnode_source::share::{Address, Name, Target, is_share};
+use dfnode_source::share::{Address, Name, Target as ShareTarget};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
+use url::Url;
 
-use super::{Shared, is_stdout, name, one_file};
-use crate::args::{DataDirArgs, GetArgs, GetOptions};
+use super::file::one_file;
+use super::name;
+use super::output::is_stdout;
+use super::shared::Shared;
+use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::exit::{Exit, Failure};
 use crate::steer::Steer;
 use crate::{print, signals};
@@ -27,8 +32,13 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 
 /// Whether `args` ask for one share, or for what only a share can do.
 pub(super) fn is_asked(args: &GetArgs) -> bool {
-    args.share.watch
-        || args.folder.input.is_none() && matches!(&args.urls[..], [url] if is_share(url))
+    args.share.watch || only_share(args).is_some()
+}
+
+fn only_share(args: &GetArgs) -> Option<&Url> {
+    let [url] = &args.urls[..] else { return None };
+    let is_share = matches!(Target::of_url(url, false), Target::Share(_));
+    (is_share && args.folder.input.is_none()).then_some(url)
 }
 
 pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
@@ -37,28 +47,27 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
             "--watch follows one name, such as dfnode://team/model, into a file or folder",
         )
     };
-    let url = match &args.urls[..] {
-        [url] if is_share(url) && args.folder.input.is_none() => url,
-        _ => return Err(needs_name()),
-    };
+    let url = only_share(args).ok_or_else(needs_name)?;
     let output = args.output.clone().unwrap_or_else(|| name::of_folder(url));
     match url.as_str().parse().map_err(Failure::usage)? {
-        Target::Name(name) if args.share.watch && !is_stdout(&output) && !args.folder.dry_run => {
+        ShareTarget::Name(name)
+            if args.share.watch && !is_stdout(&output) && !args.folder.dry_run =>
+        {
             Box::pin(watch(args, &name, &output)).await
         }
         _ if args.share.watch => Err(needs_name()),
-        name @ Target::Name(_) => {
+        name @ ShareTarget::Name(_) => {
             let versions = find(args, FindShare::Get(name)).await?;
             let newest = versions
                 .first()
                 .ok_or_else(|| anyhow!("the name has no version"))?;
             Box::pin(download(args, newest.address, &versions, output)).await
         }
-        Target::Address(mut address) => {
+        ShareTarget::Address(mut address) => {
             let mut versions = Vec::new();
             if address.key.is_none() {
                 // An address works without a daemon too.
-                let found = find(args, FindShare::Get(Target::Address(address))).await;
+                let found = find(args, FindShare::Get(ShareTarget::Address(address))).await;
                 versions = match found {
                     Err(blocked) if blocked.exit == Exit::Cluster => return Err(blocked),
                     found => found.unwrap_or_default(),
@@ -96,18 +105,13 @@ async fn download(
         it.is_here && it.address != address && it.address.is_folder == address.is_folder
     };
     let previous = versions.iter().find(is_base).map(|it| it.address);
-    let destination = Destination::new(output.clone(), args.output.is_none().into());
-    let args = GetArgs {
-        urls: vec![address.url()],
-        output: Some(output),
-        ..args.clone()
-    };
+    let destination = Destination::new(output, args.output.is_none().into());
     let folder = &args.folder;
     if folder.hub_cache {
         return Err(Failure::usage("--hub-cache needs an hf:// URL"));
     }
     if address.is_folder {
-        return Box::pin(folder::download(&args, &destination, address, previous)).await;
+        return Box::pin(folder::download(args, &destination, address, previous)).await;
     }
     let path = &destination.path;
     if folder.dry_run {
@@ -119,7 +123,7 @@ async fn download(
             "this share is one file; give -o the name of a file, not of a folder, and no flag for folders",
         ));
     }
-    Box::pin(one_file(&args, &destination, previous)).await
+    Box::pin(one_file(args, &address.url(), &destination, previous)).await
 }
 
 /// Brings each new version of `name` to `output`, until a signal comes.
@@ -131,7 +135,7 @@ async fn watch(args: &GetArgs, name: &Name, output: &Path) -> Result<Exit, Failu
             let request = if std::mem::replace(&mut has_asked, true) {
                 FindShare::Watch(name.clone(), known)
             } else {
-                FindShare::Get(Target::Name(name.clone()))
+                FindShare::Get(ShareTarget::Name(name.clone()))
             };
             find(args, request).await
         };
@@ -200,9 +204,11 @@ async fn run_command(args: &GetArgs, address: Address, output: &Path) {
 
 /// The list of a folder that the node in `data` has, if it can be read.
 pub(crate) async fn cached_list(data: &Path, address: Address) -> Option<List> {
-    let mut args = GetArgs::default();
-    args.node.data = Some(data.to_owned());
-    let shared = Shared::new(&args, &GetOptions::default()).ok()?;
+    let node = EmbeddedArgs {
+        data: Some(data.to_owned()),
+        ..EmbeddedArgs::default()
+    };
+    let shared = Shared::new(&StoreArgs::default(), &node, &GetOptions::default()).ok()?;
     let reading = folder::read_list(&shared, Fetch::new(address.url()), address);
     Box::pin(reading).await.ok()
 }

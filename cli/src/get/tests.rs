@@ -5,6 +5,7 @@ use std::future::Future;
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Parser;
 use dfnode_node::control::{ControlListener, Guests, SOCKET_NAME, Service, serve};
@@ -16,7 +17,9 @@ use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
+use super::file::ignore_broken_pipe;
 use super::*;
 use crate::args::{Cli, Command};
 

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use dfnode_base::locality::is_name_of_host;
-use dfnode_cluster::jobs::{CancelJob, Has, ListJobs, Prepared, ShowJob, StartJob, shown_name};
-use dfnode_cluster::logins;
-use dfnode_content::is_folder;
-use dfnode_proxy::image::{ImageName, RegistryLogin};
+use dfnode_cluster::jobs::{CancelJob, Has, ListJobs, Prepared, ShowJob, StartJob};
+use dfnode_content::Target;
+use dfnode_content::image::{RegistryLogin, stored_login};
 
 use super::{Steer, progress, table_or, time, warn_of_old_hosts};
 use crate::args::{JobArgs, JobsArgs, SteerArgs};
@@ -61,9 +60,9 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
 async fn prepare(args: &JobArgs) -> Result<BTreeMap<String, Prepared>, Failure> {
     let (mut prepared, mut names, mut urls) = (BTreeMap::new(), Vec::new(), Vec::new());
     for name in &args.names {
-        shown_name(name).map_err(Failure::usage)?;
-        if let Ok(image) = name.parse::<ImageName>() {
-            let login = logins::find(&image.registry())
+        let target: Target = name.parse().map_err(Failure::usage)?;
+        if let Target::Image(image) = &target {
+            let login = stored_login(&image.registry())
                 .await
                 .map_err(Failure::usage)?;
             prepared.insert(name.clone(), Prepared::Image(login));
@@ -78,7 +77,7 @@ async fn prepare(args: &JobArgs) -> Result<BTreeMap<String, Prepared>, Failure> 
                 "on other hosts that URL means another server, so their downloads will not use this copy",
             ]);
         }
-        if !args.recursive && url.path().ends_with('/') && !is_folder(&url) {
+        if !args.recursive && url.path().ends_with('/') && !target.is_folder() {
             print::warnings([
                 "a web server's URL that ends in `/` is one page; for the files below it, add -r",
             ]);
@@ -137,10 +136,10 @@ async fn list(steer: &Steer) -> Result<Exit, Failure> {
 
 pub(super) async fn has(name: String, common: &SteerArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(common).await?;
-    let login = match name.parse::<ImageName>() {
+    let login = match name.parse() {
         // A job of that name needs no login, so a broken helper is no error yet.
-        Ok(image) if steer.check_trust().is_ok() => {
-            logins::find(&image.registry()).await.unwrap_or_default()
+        Ok(Target::Image(image)) if steer.check_trust().is_ok() => {
+            stored_login(&image.registry()).await.unwrap_or_default()
         }
         Ok(_) | Err(_) => RegistryLogin::Anonymous,
     };

@@ -28,7 +28,7 @@ pub struct Config {
     /// The limit on all that it sends to children.
     pub child_limit: Option<ByteRate>,
     /// The proxy's settings, with which images are read even if the proxy is off.
-    pub proxy: dfnode_proxy::Config,
+    pub registries: dfnode_content::upstream::ClientConfig,
     /// Checks the key and value of a setting for the cluster, and fails with a message for the user.
     pub check_setting: fn(&str, &str) -> Result<(), String>,
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
+use dfnode_content::Target;
+use dfnode_content::image::{ImageName, listed_parts};
 use dfnode_content::share::List;
 use dfnode_node::hooks::block_rule;
-use dfnode_proxy::image::{ImageName, listed_parts};
 use dfnode_record::{Draft, Hint, Page, PublicKey, Pull, Record, SecretKey, Signer as _};
 use dfnode_view::downloads::CELLS;
 use dfnode_view::problems::Problem;
@@ -13,7 +14,7 @@ use dfnode_view::{Question, Summary};
 use tokio::time::Instant;
 
 use crate::entries::{block, describe, setting};
-use crate::jobs::{self, StartJob, shown_name};
+use crate::jobs::{self, StartJob};
 use crate::members::roster::{Card, Label, Roster};
 
 const OPERATOR: SecretKey = SecretKey::from_bytes([1; 32]);
@@ -134,7 +135,10 @@ pub fn texts(bytes: &[u8]) {
             Some(image)
         );
     }
-    assert!(shown_name(text).as_deref().map_or(true, is_plain));
+    assert!(
+        text.parse()
+            .map_or(true, |it: Target| is_plain(&it.to_string()))
+    );
     if let Ok(rule) = block_rule(text) {
         assert!(is_plain(&rule));
     }

@@ -28,7 +28,6 @@ mod error;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 pub mod jobs;
-pub mod logins;
 mod members;
 mod parent;
 mod parts;

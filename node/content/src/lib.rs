@@ -1,18 +1,29 @@
-//! The caller's side of folders: which files to download, where they go, and which are there already.
+//! What users name, and the files behind it.
 //!
-//! `local` and `helper` are the two sources that the caller reads itself, with its own rights. [`share`] has both sides
-//! of a shared folder.
+//! A [`Target`] is a file, a folder, a model, an image or a share, and [`resolve()`] finds its [`Contents`].
+//!
+//! - [`image`] has the names, manifests and logins of images. [`registry`] asks for them through [`upstream`], for
+//!   preheats and for the proxy alike.
+//! - [`local`] and [`helper`] are the two sources that the caller reads itself, with its own rights.
+//! - [`share`] has both sides of a shared folder.
+//! - [`destination`], [`hub_cache`] and [`stamp`] say where files go, and which are there already.
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
 pub mod destination;
 pub mod helper;
 pub mod hub_cache;
+pub mod image;
 pub mod local;
+pub mod registry;
+mod resolve;
 mod selection;
 pub mod share;
 pub mod stamp;
+mod target;
+pub mod upstream;
 mod walk;
 
+pub use self::resolve::{Access, Contents, File, moved, resolve};
 pub use self::selection::Selection;
-pub use self::walk::{Files, Walk, is_folder};
+pub use self::target::Target;

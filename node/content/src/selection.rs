@@ -1,4 +1,4 @@
-//! Which files of a folder are downloaded.
+//! Which files of a folder or an image are downloaded.
 
 use glob::Pattern;
 use regex::Regex;
@@ -17,6 +17,8 @@ pub struct Selection {
     pub accept: Option<Regex>,
     /// No files or folders whose URL matches.
     pub reject: Option<Regex>,
+    /// Of an image, only these platforms. Without any, that of this host.
+    pub platforms: Vec<String>,
 }
 
 impl Selection {

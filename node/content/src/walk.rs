@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dfnode_source::hubs::Place;
-use dfnode_source::{Entry, Page, is_web};
+use dfnode_source::{Entry, Page};
 use url::Url;
 
 use crate::Selection;
@@ -15,26 +14,20 @@ const PAGE_COST: usize = 10;
 /// The limit on nested folders that are listed one by one. A link to a parent folder on the server nests without end.
 const MAX_DEPTH: usize = 32;
 
-/// Whether `url` is a folder even without a flag. Only a web server has a file at a URL that ends in `/`.
-pub fn is_folder(url: &Url) -> bool {
-    let is_repository = matches!(Place::of(url), Some(Ok(place)) if place.path.is_empty());
-    is_repository || (url.path().is_empty() || url.path().ends_with('/')) && !is_web(url)
-}
-
 /// The selected files of a folder.
 #[derive(Debug, Default)]
-pub struct Files {
+pub(crate) struct Files {
     /// By their relative paths, which have no empty, `.` or `..` part.
-    pub found: BTreeMap<String, Entry>,
+    pub(crate) found: BTreeMap<String, Entry>,
     /// The paths that cannot be written, and why.
-    pub unusable: Vec<(String, &'static str)>,
+    pub(crate) unusable: Vec<(String, &'static str)>,
     /// The commit of a hub's repository.
-    pub commit: Option<String>,
+    pub(crate) commit: Option<String>,
 }
 
 /// A listing under way. It does no I/O: ask for the [next](Self::next_page) page, and [add](Self::add) it.
 #[derive(Debug)]
-pub struct Walk<'a> {
+pub(crate) struct Walk<'a> {
     selection: &'a Selection,
     /// The path, URL and cursor of the pages to read, the next one last.
     pending: Vec<(String, Url, Option<String>)>,
@@ -44,7 +37,7 @@ pub struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     /// Starts at `folder`.
-    pub fn new(folder: Url, selection: &'a Selection) -> Self {
+    pub(crate) fn new(folder: Url, selection: &'a Selection) -> Self {
         Self {
             selection,
             pending: vec![(String::new(), folder, None)],
@@ -53,25 +46,21 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The folder and the cursor of the page to read next.
-    pub fn next_page(&self) -> Option<(Url, Option<String>)> {
-        let (_, url, cursor) = self.pending.last()?;
-        Some((url.clone(), cursor.clone()))
+    /// The path and URL of the folder to read next, and the cursor of its page.
+    pub(crate) fn next_page(&self) -> Option<(String, Url, Option<String>)> {
+        self.pending.last().cloned()
     }
 
-    /// Gives up on the next page. Returns the path of its folder, which is empty for the first.
-    pub fn skip(&mut self) -> String {
-        self.pending
-            .pop()
-            .map(|(path, ..)| path)
-            .unwrap_or_default()
+    /// Gives up on the next page.
+    pub(crate) fn skip(&mut self) {
+        self.pending.pop();
     }
 
     /// Takes the next page.
     ///
     /// # Errors
     /// With a message for the user, if the listing seems to have no end.
-    pub fn add(&mut self, page: Page) -> Result<(), String> {
+    pub(crate) fn add(&mut self, page: Page) -> Result<(), String> {
         let Some((parent, url, cursor)) = self.pending.pop() else {
             return Ok(());
         };
@@ -101,7 +90,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Returns the files, once there is no next page.
-    pub fn finish(self) -> Files {
+    pub(crate) fn finish(self) -> Files {
         let mut files = self.files;
         let is_folder_too = |path: &&String| {
             let folder = format!("{path}/");

@@ -2,24 +2,25 @@
 
 use std::sync::Arc;
 
+use dfnode_content::registry::outage;
+use dfnode_content::upstream::hosts::Verdict;
+use dfnode_content::upstream::{UpstreamError, body};
+use dfnode_http::Body;
 use dfnode_node::outbound::{HttpError, Stream, Via};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use tracing::debug;
 
 use crate::accept::intercepted::Interception;
-use crate::body::{self, Body};
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::intercept::client::ClientSocket;
-use crate::intercept::hosts::Verdict;
 use crate::intercept::leaf::LeafCache;
 use crate::intercept::probe;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::test_image::TEST_REGISTRY;
-use crate::serve::{outage, tunnel};
+use crate::serve::tunnel;
 use crate::shared::ProxyContext;
-use crate::upstream::UpstreamError;
 use crate::usage::Account;
 
 /// How to handle a connection.
@@ -43,7 +44,7 @@ pub(crate) async fn serve(
         scheme: Scheme::Https,
         authority: target.clone(),
     };
-    if let Err(why) = shared.upstream.check(&origin).await {
+    if let Err(why) = shared.client.connections.check(&origin).await {
         return error_response::forbidden(&why);
     }
     if let Err(blocked) = shared.check_blocks(&origin, "/") {
@@ -110,14 +111,14 @@ async fn choose(
     let why = match shared.leaves() {
         // Nodes do not trust each other's certificate authorities.
         _ if Via::has_any_node(headers) => Bypass::FromNode,
-        None if shared.hosts.is_listed(target) => Bypass::NoAuthority,
+        None if shared.client.hosts.is_listed(target) => Bypass::NoAuthority,
         None => Bypass::NoRegistry,
         Some(leaves) => match obstacle(shared, target).await? {
             Some(why) => why,
             None => return Ok(Route::Intercept(leaves)),
         },
     };
-    let stream = shared.upstream.tunnel(target, headers).await?;
+    let stream = shared.client.connections.tunnel(target, headers).await?;
     Ok(Route::Tunnel(stream, why))
 }
 
@@ -127,7 +128,7 @@ async fn obstacle(
     shared: &ProxyContext,
     target: &Authority,
 ) -> Result<Option<Bypass>, UpstreamError> {
-    let hosts = &shared.hosts;
+    let hosts = &shared.client.hosts;
     let unless_registry = |verdict| (verdict != Verdict::Registry).then_some(Bypass::NoRegistry);
     let verdict = hosts.verdict(target);
     if let Some(why) = verdict.and_then(unless_registry) {
@@ -143,13 +144,16 @@ async fn obstacle(
         scheme: Scheme::Https,
         authority: target.clone(),
     };
-    match shared.upstream.handshake(target).await {
+    match shared.client.connections.handshake(target).await {
         Ok(()) => hosts.record_handshake(target.clone()),
         // Whether the cluster can stand in for a hub depends on the model.
         Err(error) if error.is_outage() && shared.servers().hubs_at(&origin).next().is_some() => {
             return Ok(None);
         }
-        Err(error) if error.is_outage() && Box::pin(outage::has_notes(shared, &origin)).await => {
+        Err(error)
+            if error.is_outage()
+                && Box::pin(outage::has_notes(&shared.registries, &origin)).await =>
+        {
             return Ok(None);
         }
         Err(error) if error.is_tls() => {
@@ -173,8 +177,9 @@ async fn obstacle(
     if let Some(verdict) = hosts.verdict(target) {
         return Ok(unless_registry(verdict));
     }
-    let mut verdict = probe::classify(&shared.upstream, &origin).await;
-    if verdict == Verdict::Unclear && Box::pin(outage::has_notes(shared, &origin)).await {
+    let mut verdict = probe::classify(&shared.client.connections, &origin).await;
+    if verdict == Verdict::Unclear && Box::pin(outage::has_notes(&shared.registries, &origin)).await
+    {
         verdict = Verdict::Registry;
     }
     debug!(host = %target, ?verdict, "asked whether it is a registry");

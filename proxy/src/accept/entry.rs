@@ -3,6 +3,8 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use dfnode_content::upstream::body;
+use dfnode_http::Body;
 use dfnode_node::outbound::{ConnectionLogins, Via};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{HOST, HeaderValue};
@@ -10,12 +12,8 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use tokio::net::TcpStream;
 use tracing::debug;
 
-use crate::accept::connect;
-use crate::accept::exchange;
 use crate::accept::hub_endpoint::Endpoint;
-use crate::accept::mirror;
-use crate::accept::server;
-use crate::body::{self, Body};
+use crate::accept::{connect, exchange, mirror, server};
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::intercept::client::ClientSocket;
@@ -115,7 +113,7 @@ fn ends_loop(shared: &ProxyContext, request: &Request<Incoming>) -> bool {
         return true;
     };
     // A pod could otherwise make the node bypass its upstream proxy.
-    if shared.allowlist.is_some() {
+    if shared.client.allowlist.is_some() {
         return true;
     }
     routes.record_loop(origin);

@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 
-use dfnode_http::Http2Link;
+use dfnode_content::registry::outage::{HasAlternative, IsPull};
+use dfnode_content::registry::{ContentPath, is_image_content};
+use dfnode_content::upstream::{body, head, strip, trace_parent};
+use dfnode_http::{Body, Http2Link};
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Body as _;
 use hyper::header::{CONTENT_LENGTH, HOST};
 use hyper::{Method, Request, Response, Version};
 
-use crate::body::{self, Body};
 use crate::bypass::Bypass;
 use crate::origin::Origin;
-use crate::registry::path::{self, ContentPath};
-use crate::serve::outage::{HasAlternative, IsPull};
 use crate::serve::{blob, checked_blob, file, lookup, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
 use crate::tools::packages;
-use crate::upstream::head;
 use crate::usage::Account;
-use crate::{error_response, hub, pulls, s3, trace_parent};
+use crate::{error_response, hub, pulls, s3};
 
 /// The beginning of the headers that hosts and snapshotters address to Dragonfly's proxy.
 const DRAGONFLY: &str = "x-dragonfly-";
@@ -37,7 +36,7 @@ pub(crate) async fn serve(
     origin: &Origin,
     request: Request<Body>,
 ) -> Response<Body> {
-    if let Err(why) = shared.upstream.check(origin).await {
+    if let Err(why) = shared.client.connections.check(origin).await {
         return error_response::forbidden(&why);
     }
     let path = request.uri().path();
@@ -46,11 +45,11 @@ pub(crate) async fn serve(
     {
         return error_response::forbidden(&blocked);
     }
-    let is_token = shared.tokens.is_realm(origin, path);
+    let is_token = shared.client.tokens.is_realm(origin, path);
     let has_fallback = request.extensions().get::<HasFallback>().is_some();
     let depends_on_proxy = !has_fallback && (is_token || path.contains("/v2/"));
     // A push ends with the PUT of its manifest.
-    let continues = is_token || path::is_image_content(path) || request.method() == Method::PUT;
+    let continues = is_token || is_image_content(path) || request.method() == Method::PUT;
     if shared.drain.has_begun() && !(depends_on_proxy && continues) {
         return error_response::stopping();
     }
@@ -88,7 +87,7 @@ async fn route(
         return relay::relay(shared, origin, request, Bypass::ConnectionLogin).await;
     }
     let is_theirs = is_for(origin, &request);
-    if is_theirs && shared.tokens.is_realm(origin, request.uri().path()) {
+    if is_theirs && shared.client.tokens.is_realm(origin, request.uri().path()) {
         return token::serve(shared, origin, request).await;
     }
     let is_simple = request.body().is_end_stream();
@@ -165,7 +164,7 @@ async fn share(
 /// The head of a request, without the headers that are addressed to a proxy.
 fn for_sharing(request: &Request<Body>) -> Request<()> {
     let mut head = head(request);
-    relay::strip(head.headers_mut());
+    strip(head.headers_mut());
     let names = request.headers().keys();
     for name in names.filter(|name| *name == CONTENT_LENGTH || name.as_str().starts_with(DRAGONFLY))
     {

@@ -9,14 +9,13 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use dfnode_content::upstream::has_word;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::CONNECTION;
 use hyper::{Request, Version};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
-
-use crate::serve::relay::has_word;
 
 /// An end within this time belongs to the request.
 const AT_ONCE: Duration = Duration::from_millis(100);

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use dfnode_http::Body;
 use hyper::header::{HOST, HeaderMap};
 use hyper::{Request, Response, StatusCode, Uri};
 use url::{Position, Url};
 
 use crate::accept::{exchange, mirror_links};
-use crate::body::Body;
 use crate::error_response;
-use crate::hub::Site;
 use crate::shared::ProxyContext;
+use crate::tools::Site;
 
 /// One of those paths.
 pub(super) struct Endpoint {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dfnode_http::Http2Link;
+use dfnode_content::upstream::body;
+use dfnode_http::{BodyError, Http2Link};
 use hyper::body::Incoming;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper::{HeaderMap, Request};
@@ -18,7 +19,6 @@ use tokio_rustls::server::{StartHandshake, TlsStream};
 use tracing::{debug, warn};
 
 use crate::accept::{exchange, server};
-use crate::body::{self, BodyError};
 use crate::bypass::Bypass;
 use crate::intercept::client::{ClientKind, ClientSocket};
 use crate::intercept::distrust::Sign;
@@ -86,7 +86,11 @@ impl Interception {
         let shared = &self.shared;
         shared.stats.tunnels.add(1);
         shared.bypasses.add(&self.target, why);
-        let mut there = shared.upstream.tunnel(&self.target, &self.headers).await?;
+        let mut there = shared
+            .client
+            .connections
+            .tunnel(&self.target, &self.headers)
+            .await?;
         there.write_all(received).await?;
         there.flush().await?;
         let there = self.account.count_tunnel(&self.target, why, there);

@@ -4,6 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::registry::Base;
+use dfnode_content::registry::outage::HasAlternative;
+use dfnode_content::upstream::head;
+use dfnode_http::{Body, copy};
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Body as _;
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
@@ -14,15 +18,11 @@ use url::{Url, form_urlencoded};
 use crate::accept::hub_endpoint::Endpoint;
 use crate::accept::mirror_links::Links;
 use crate::accept::{exchange, mirror_chain};
-use crate::body::Body;
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::registry::base::Base;
-use crate::serve::outage::HasAlternative;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::{copy, head};
 use crate::usage::Account;
 
 /// How long a server on loopback has to show that it speaks TLS. One that does not may wait for a line's end.
@@ -123,7 +123,7 @@ struct Registry {
 impl Registry {
     fn origin(&self, shared: &ProxyContext) -> Origin {
         let mut origin = self.base.origin.clone();
-        if self.guesses_scheme && shared.hosts.has_recent_handshake(&origin.authority) {
+        if self.guesses_scheme && shared.client.hosts.has_recent_handshake(&origin.authority) {
             origin.scheme = Scheme::Https;
         }
         origin
@@ -157,9 +157,9 @@ impl Registry {
         if !(may_need_tls && self.guesses_scheme && origin.scheme == Scheme::Http) {
             return answer;
         }
-        let shaking = shared.upstream.handshake(&origin.authority);
+        let shaking = shared.client.connections.handshake(&origin.authority);
         match timeout(LOCAL_HANDSHAKE_TIMEOUT, shaking).await {
-            Ok(Ok(())) => shared.hosts.record_handshake(origin.authority),
+            Ok(Ok(())) => shared.client.hosts.record_handshake(origin.authority),
             Ok(Err(error)) if error.is_untrusted() => {
                 shared
                     .bypasses

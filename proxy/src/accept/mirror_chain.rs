@@ -4,6 +4,11 @@
 
 use std::sync::Arc;
 
+use dfnode_content::registry::outage::HasAlternative;
+use dfnode_content::registry::{ContentPath, anonymous};
+use dfnode_content::upstream::credential::remove_login;
+use dfnode_content::upstream::{body, head, is_unavailable};
+use dfnode_http::Body;
 use hyper::header::HeaderMap;
 use hyper::http::uri::PathAndQuery;
 use hyper::{Request, Response, StatusCode};
@@ -11,16 +16,11 @@ use url::Url;
 
 use crate::accept::exchange::{self, HasFallback, ToMirror};
 use crate::accept::mirror_links::Links;
-use crate::body::{self, Body};
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::registry::credential::remove_login;
-use crate::registry::path::ContentPath;
-use crate::serve::outage::HasAlternative;
-use crate::serve::{anonymous, relay};
+use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::{head, is_unavailable};
 
 /// Lists the roots of the mirrors' APIs. `;digests` follows one that may not resolve tags.
 const HEADER: &str = "x-dfnode-mirror";
@@ -64,7 +64,12 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
     let is_tag = ContentPath::of(request.uri().path()).is_some_and(|path| path.is_tag());
     let mut down = Vec::new();
     for mirror in mirrors {
-        let is_forbidden = shared.upstream.check(&mirror.origin).await.is_err();
+        let is_forbidden = shared
+            .client
+            .connections
+            .check(&mirror.origin)
+            .await
+            .is_err();
         if is_forbidden || (is_tag && !mirror.resolves_tags) {
             continue;
         }
@@ -128,7 +133,7 @@ async fn ask(
         }
         Ok(Box::pin(exchange::serve(shared, &mirror.origin, request)).await)
     };
-    let answer = anonymous::send(shared, &mirror.origin, &request, send).await;
+    let answer = anonymous::send(&shared.client, &mirror.origin, &request, send).await;
     let mut answer = answer.unwrap_or_else(|error| relay::failure(shared, &error));
     match Links::absolute(asked).translate(answer.headers_mut()) {
         Some(()) => answer,

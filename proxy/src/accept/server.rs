@@ -5,6 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use dfnode_content::upstream::body;
+use dfnode_http::{Body, BodyError};
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -15,7 +17,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
 use crate::accept::half_close::HalfClosing;
-use crate::body::{self, Body, BodyError};
 use crate::config::Timeouts;
 use crate::shared::ProxyContext;
 

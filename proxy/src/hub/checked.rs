@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_http::{Body, BodyError};
 use dfnode_node::get::{ContentName, Fetch, SourcePolicy};
 use dfnode_source::held;
 use dfnode_source::hubs::{FileHasher, Mismatch};
@@ -16,8 +17,7 @@ use hyper::body::Frame;
 use hyper::header::CONTENT_ENCODING;
 use tracing::warn;
 
-use super::key_of;
-use crate::body::{Body, BodyError};
+use super::state::key_of;
 use crate::error_response;
 use crate::shared::ProxyContext;
 

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
+use dfnode_content::upstream::{body, set};
+use dfnode_http::Body;
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_source::hubs::{DigestKind, Expected, File, Hub, Mismatch, Place, Question, is_hash};
 use dfnode_tracker::SourceFailure;
@@ -15,29 +18,20 @@ use tracing::{debug, warn};
 use url::Position;
 
 use super::notes::{self, Record};
-use super::{STAND_IN, Site, ask_or_recall, checked, key_of};
-use crate::body::{self, Body};
-use crate::bypass::Bypass;
-use crate::registry::credential::{
-    Credential, check_for_content, for_source, is_plain, may_identify,
-};
-use crate::serve::download::{OpenError, Whole, open, part, set};
+use super::state::{Witness, key_of};
+use super::{STAND_IN, ask_or_recall, checked};
+use crate::bypass::{Bypass, check_for_content};
+use crate::serve::download::{OpenError, Whole, open, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
+use crate::tools::Site;
 
 pub(super) const COMMIT: HeaderName = HeaderName::from_static("x-repo-commit");
 pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-error-code");
 pub(super) const NO_SUCH_FILE: &str = "EntryNotFound";
 const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
 const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
-
-/// Who has described a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Witness {
-    Hub,
-    Notes,
-}
 
 /// Serves the request, or says why it must be relayed. For a GET of a file that the hub has `described`, that is set to
 /// the request against which to check the relayed response.
@@ -57,7 +51,7 @@ pub(super) async fn serve(
     let wanted = RequestedRange::of(headers).ok_or(Bypass::Range)?;
     let fetch = fetch_of(shared, place, headers).ok_or(Bypass::HubPath)?;
     let key = (
-        Credential::of(headers, shared.authorizations.hash_key()),
+        Credential::of(headers, shared.registries.authorizations.hash_key()),
         key_of(&[fetch.url.as_str()]),
     );
     let (file, witness) = match shared.hubs.announced.take(&key).filter(|_| !is_head) {
@@ -96,7 +90,7 @@ pub(super) async fn serve(
 
 /// The node's request with the client's login. It has no `Accept`, which would make another task.
 pub(super) fn fetch_of(shared: &ProxyContext, place: &Place, headers: &HeaderMap) -> Option<Fetch> {
-    let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(shared.allowlist.clone());
+    let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(shared.client.allowlist.clone());
     fetch.headers = for_source(headers);
     fetch.headers.retain(|(name, _)| {
         name.parse()

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_content::upstream::{body, head, is_unavailable, set};
+use dfnode_http::Body;
 use dfnode_source::hubs::Place;
 use hyper::body::Body as _;
 use hyper::header::{
@@ -13,13 +15,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{STAND_IN, Site, ask_or_recall, notes};
-use crate::body::{self, Body};
+use super::{STAND_IN, ask_or_recall, notes};
 use crate::bypass::Bypass;
-use crate::serve::download::set;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::{head, is_unavailable};
+use crate::tools::Site;
 
 /// The limit on a page that is held in memory. A longer one is relayed unchanged. The hub's have 1,000 entries.
 pub(super) const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;

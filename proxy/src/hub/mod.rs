@@ -10,99 +10,28 @@ mod file;
 mod listing;
 mod notes;
 mod path;
+mod state;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_source::hubs::{File, Hub};
+use dfnode_content::upstream::head;
+use dfnode_http::Body;
 use hyper::body::Body as _;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderMap, HeaderValue, LINK};
 use hyper::{Method, Request, Response};
-use tokio::time::Instant;
 use tokio::time::timeout;
 
 pub(crate) use self::path::Target;
-use crate::body::Body;
+pub(crate) use self::state::Hubs;
 use crate::bypass::Bypass;
-use crate::keyed_lock::KeyedLocks;
-use crate::origin::Origin;
-use crate::recent::Recent;
-use crate::registry::credential::Credential;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::tools::HubUrl;
-use crate::upstream::head;
+use crate::tools::Site;
 
 /// How long a hub may take before the cluster stands in. Its clients give up after 10 s.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long the hub's word about a caller's rights counts.
-const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
-/// How often an unchanged note is written again.
-const RENEWAL: Duration = Duration::from_mins(10);
-/// How long after a listing its client may still be downloading.
-const LISTING_TTL: Duration = Duration::from_hours(1);
-
-/// How long a client may try by itself to resume a response that has broken off.
-const RESUMPTION_TIME: Duration = Duration::from_mins(2);
-
-/// A hub and where it is.
-#[derive(Debug, Clone)]
-pub(crate) struct Site {
-    pub(crate) hub: Hub,
-    pub(crate) origin: Origin,
-    /// Empty, or segments that each begin with a slash.
-    pub(crate) prefix: String,
-    /// The whole URL, without a final `/`.
-    pub(crate) endpoint: String,
-}
-
-impl Site {
-    pub(crate) fn new(hub: Hub, url: &HubUrl) -> Self {
-        Self {
-            hub,
-            origin: url.origin.clone(),
-            prefix: url.path.clone(),
-            endpoint: url.to_string(),
-        }
-    }
-}
-
-/// A hash of names that a client chose, and that may be long.
-type Key = [u8; 32];
-
-fn key_of(names: &[&str]) -> Key {
-    blake3::hash(format!("{names:?}").as_bytes()).into()
-}
-
-/// What one listener has lately learned of hubs.
-#[derive(Debug)]
-pub(crate) struct Hubs {
-    /// The files that a HEAD was answered for. Each authorizes one GET.
-    announced: Recent<(Credential, Key), (File, file::Witness)>,
-    /// When the listing of each repository was last relayed.
-    listed: Recent<Key, Instant>,
-    /// Whether each revision gives its files to anybody.
-    public: Recent<Key, bool>,
-    checking: KeyedLocks<Key>,
-    /// What each note was last written for.
-    noted: Recent<Key, Key>,
-    /// The files in git whose response has broken off after unchecked bytes.
-    broken_off: Recent<Key>,
-}
-
-impl Default for Hubs {
-    fn default() -> Self {
-        Self {
-            announced: Recent::new(AUTHORIZATION_TTL),
-            listed: Recent::new(LISTING_TTL),
-            public: Recent::new(AUTHORIZATION_TTL),
-            checking: KeyedLocks::default(),
-            noted: Recent::new(RENEWAL),
-            broken_off: Recent::new(RESUMPTION_TIME),
-        }
-    }
-}
 
 /// Serves a request to a hub. `shareable` is its head without the headers that are addressed to a proxy.
 pub(crate) async fn serve(
@@ -159,10 +88,10 @@ async fn ask_or_recall<T, N>(
     recalling: impl Future<Output = Option<N>>,
 ) -> Result<T, N> {
     let (mut asking, host) = (pin!(asking), &site.origin.authority);
-    let patience = shared.upstream.patience(host, PATIENCE);
+    let patience = shared.client.connections.patience(host, PATIENCE);
     let answered = timeout(patience, &mut asking).await.ok();
     if answered.is_none() {
-        shared.upstream.note_timeout(host);
+        shared.client.connections.note_timeout(host);
     }
     if answered.as_ref().is_none_or(is_down)
         && let Some(noted) = recalling.await

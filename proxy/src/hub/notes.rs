@@ -6,6 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::upstream::credential::remove_login;
+use dfnode_content::upstream::head;
+use dfnode_http::{Body, copy};
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;
 use dfnode_source::hubs::{File, Hub, Place, Question, is_hash, may_be_on_display};
@@ -17,13 +20,10 @@ use serde::{Deserialize, Serialize};
 
 use super::file::{COMMIT, ERROR_CODE, NO_SUCH_FILE, fetch_of};
 use super::listing::{MAX_PAGE_BYTES, Page};
-use super::{Key, Site, key_of};
-use crate::body::Body;
+use super::state::{Key, key_of};
 use crate::long_notes;
-use crate::registry::credential::remove_login;
-use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::{copy, head};
+use crate::tools::Site;
 
 const CLOSED: &str = "closed";
 
@@ -227,7 +227,7 @@ pub(super) fn saw_page(
             return;
         };
         if remove_login(request.headers_mut()) {
-            let Ok(answer) = relay::send_in_time(&own, &origin, copy(&request)).await else {
+            let Ok(answer) = own.client.send_in_time(&origin, copy(&request)).await else {
                 return;
             };
             if is_refusal(&answer) {
@@ -290,7 +290,7 @@ pub(super) fn saw_relayed(
         };
         request.headers_mut().remove(HOST);
         let without_login = async || {
-            let answer = relay::send_in_time(&own, &origin, copy(&request)).await;
+            let answer = own.client.send_in_time(&origin, copy(&request)).await;
             answer.ok()
         };
         let Some(commit) = commit else {

@@ -5,7 +5,7 @@ use hyper::Uri;
 use percent_encoding::percent_decode_str;
 use url::form_urlencoded;
 
-use super::Site;
+use crate::tools::Site;
 
 /// What a request is for.
 #[derive(Debug, PartialEq, Eq)]

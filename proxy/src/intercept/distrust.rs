@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
+use parking_lot::Mutex;
 use rustls::AlertDescription;
 use tokio::time::Instant;
 
@@ -82,19 +82,19 @@ impl Record {
 impl Distrust {
     /// Whether this client's connections to `host` are to be tunnelled.
     pub(crate) fn is_known(&self, host: &Authority, client: ClientKind) -> bool {
-        let records = self.lock();
+        let records = self.0.lock();
         let record = records.get(&(host.clone(), client));
         record.is_some_and(Record::is_tunnelled)
     }
 
     /// Records that a client has accepted the certificate.
     pub(crate) fn note_request(&self, host: &Authority, client: ClientKind) {
-        *record_of(&mut self.lock(), host, client) = Record::new(true);
+        *record_of(&mut self.0.lock(), host, client) = Record::new(true);
     }
 
     /// Records a sign. Returns whether the client is tunnelled because of it.
     pub(crate) fn note_rejection(&self, host: &Authority, client: ClientKind, sign: Sign) -> bool {
-        let mut records = self.lock();
+        let mut records = self.0.lock();
         let record = record_of(&mut records, host, client);
         let is_spare =
             sign == Sign::Silence && record.has_trusted && record.noted.elapsed() < SPARE_TIME;
@@ -113,7 +113,7 @@ impl Distrust {
 
     /// The hosts for which a client's tunnelling has just begun, and no other client is intercepted.
     pub(crate) fn recent_hosts(&self) -> BTreeSet<Authority> {
-        let records = self.lock();
+        let records = self.0.lock();
         let recent = records
             .iter()
             .filter(|(_, record)| record.is_tunnelled() && record.noted.elapsed() < TUNNEL_TIME);
@@ -124,10 +124,6 @@ impl Distrust {
             }
         }
         hosts
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Records> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dfnode_node::ambient::unix_millis;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 
@@ -43,7 +44,7 @@ impl LeafCache {
     /// Returns the TLS server configuration for `host`, a name or an address.
     pub(crate) fn get(&self, host: &str) -> io::Result<Arc<ServerConfig>> {
         let now = unix_millis();
-        let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ready = self.ready.lock();
         if let Some((made, config)) = ready.get(host)
             && now.checked_sub(*made).is_some_and(|age| age < MAX_AGE_MS)
         {

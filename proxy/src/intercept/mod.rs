@@ -3,6 +3,5 @@
 pub(crate) mod ca;
 pub(crate) mod client;
 pub(crate) mod distrust;
-pub(crate) mod hosts;
 pub(crate) mod leaf;
 pub(crate) mod probe;

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use dfnode_content::upstream::hosts::{Verdict, is_registry_response};
+use dfnode_content::upstream::{Connections, body, is_unavailable};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::{HeaderMap, HeaderValue, USER_AGENT, WWW_AUTHENTICATE};
 use hyper::{Method, Request, Response};
 use tokio::time::timeout;
 
-use crate::body;
-use crate::intercept::hosts::{Verdict, is_registry_response};
 use crate::origin::Origin;
-use crate::upstream::{Upstream, is_unavailable};
 
 /// Timeout for the response. A client waits meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,7 +20,7 @@ const MAX_BODY_BYTES: usize = 4096;
 const API_VERSION: &str = "docker-distribution-api-version";
 
 /// Classifies `origin` by its response to `GET /v2/`.
-pub(crate) async fn classify(upstream: &Upstream, origin: &Origin) -> Verdict {
+pub(crate) async fn classify(upstream: &Connections, origin: &Origin) -> Verdict {
     let Some(uri) = origin.uri("/v2/") else {
         return Verdict::Other;
     };

@@ -5,69 +5,22 @@
 //! alone proves no right, because some stores check conditions first.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use dfnode_http::drain;
+use dfnode_content::upstream::strip;
+use dfnode_http::{Body, copy, drain};
 use dfnode_node::source::{Held, held, named_version};
-use dfnode_tracker::VersionId;
 use hyper::header::{
-    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, DATE, ETAG, HeaderMap, HeaderValue,
-    IF_NONE_MATCH, RANGE, SET_COOKIE,
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, DATE, ETAG, HeaderValue, IF_NONE_MATCH, RANGE,
+    SET_COOKIE,
 };
 use hyper::{Request, Response, StatusCode};
 
+use super::grants::Grant;
 use super::{Client, is_signed, request};
-use crate::body::Body;
 use crate::bypass::Bypass;
-use crate::keyed_lock::KeyedLocks;
-use crate::recent::Recent;
-use crate::serve::relay;
-use crate::upstream::copy;
 
-/// How long a grant lasts.
-const GRANT_TTL: Duration = Duration::from_mins(1);
 /// A response up to this length is under way before it can be cut off, so the client gets it.
 const MAX_PASSED_BYTES: u64 = 256 * 1024;
-
-/// The version of an object that the store has given to a caller.
-#[derive(Debug)]
-pub(super) struct Grant {
-    pub(super) etag: HeaderValue,
-    pub(super) version: VersionId,
-    pub(super) length: u64,
-    /// The headers that hold for every range.
-    pub(super) about: HeaderMap,
-}
-
-/// The grants of one listener, by [`request::identity`].
-#[derive(Debug)]
-pub(super) struct Grants {
-    granted: Recent<[u8; 32], Arc<Grant>>,
-    asking: KeyedLocks<[u8; 32]>,
-    failures: Recent<[u8; 32]>,
-}
-
-impl Default for Grants {
-    fn default() -> Self {
-        Self {
-            granted: Recent::new(GRANT_TTL),
-            asking: KeyedLocks::default(),
-            failures: Recent::new(GRANT_TTL),
-        }
-    }
-}
-
-impl Grants {
-    /// Whether this failure of a node's key has not been logged lately.
-    pub(super) fn is_first_failure(&self, error: &str) -> bool {
-        let key = blake3::hash(error.as_bytes()).into();
-        let is_first = !self.failures.has(&key);
-        if is_first {
-            self.failures.insert(key, ());
-        }
-        is_first
-    }
-}
 
 pub(super) enum Verdict {
     Granted(Arc<Grant>),
@@ -80,7 +33,7 @@ pub(super) async fn check(client: &Client<'_>) -> Result<Verdict, Bypass> {
     if !is_signed(&client.request, &RANGE) {
         return with_first_byte(client).await;
     }
-    let grants = &client.shared.stores.grants;
+    let grants = &client.shared.s3_grants;
     let key = request::identity(client.origin, &client.request);
     // Clients ask for many ranges at once. One is cut off, and the others find its grant.
     let turn = grants.asking.enter(key).await;
@@ -137,7 +90,11 @@ async fn with_first_byte(client: &Client<'_>) -> Result<Verdict, Bypass> {
 
 async fn send(client: &Client<'_>, question: Request<Body>) -> Result<Response<Body>, Bypass> {
     client.shared.stats.authorisations.add(1);
-    let answer = relay::send_in_time(client.shared, client.origin, question).await;
+    let answer = client
+        .shared
+        .client
+        .send_in_time(client.origin, question)
+        .await;
     answer.map_err(|_| Bypass::Response)
 }
 
@@ -155,7 +112,7 @@ fn grant_of(answer: &Response<Body>) -> Option<Arc<Grant>> {
     let is_plain = !headers.contains_key(CONTENT_ENCODING);
     let has_content = matches!(held, Held::Whole { .. } | Held::Part { .. });
     let mut about = headers.clone();
-    relay::strip(&mut about);
+    strip(&mut about);
     for name in headers.keys() {
         let is_of_this_body = [CONTENT_LENGTH, CONTENT_RANGE, DATE, SET_COOKIE].contains(name)
             || name == "content-md5"

@@ -6,40 +6,36 @@
 
 mod ahead;
 mod authorize;
+mod grants;
+mod readers;
 mod request;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::upstream::{head, strip, url_of};
+use dfnode_http::Body;
 use dfnode_node::get::Fetch;
 use hyper::header::{HeaderMap, RANGE};
 use hyper::{Request, Response};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use self::ahead::Readers;
-use self::authorize::{Grants, Verdict};
+use self::authorize::Verdict;
+pub(crate) use self::grants::Grants;
+pub(crate) use self::readers::Readers;
 use self::request::Read;
 pub(crate) use self::request::{Object, Store, is_signed};
-use crate::body::Body;
 use crate::bypass::Bypass;
 use crate::origin::Origin;
-use crate::serve::download::{Whole, open_within, part, url_of};
+use crate::serve::download::{Whole, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::head;
 use crate::usage::Account;
 
 /// How long the head of a response waits for the node. Run:ai's streamer asks again after 4 s without one.
 const HEAD_DELAY: Duration = Duration::from_secs(1);
-
-/// What one listener remembers of stores' clients.
-#[derive(Debug, Default)]
-pub(crate) struct Stores {
-    grants: Grants,
-    readers: Readers,
-}
 
 /// Serves a request for an object.
 pub(crate) async fn serve(
@@ -77,7 +73,7 @@ pub(crate) async fn serve(
 /// The head of a request with all that its signature may cover.
 fn as_sent(request: &Request<Body>) -> Request<()> {
     let mut sent = head(request);
-    relay::strip(sent.headers_mut());
+    strip(sent.headers_mut());
     sent
 }
 
@@ -139,7 +135,7 @@ impl Client<'_> {
         let url = object.url(self.read.version.as_deref())?;
         let fetch = self.shared.node.with_own_key(&url).await;
         let unusable = |error: &String| {
-            if self.shared.stores.grants.is_first_failure(error) {
+            if self.shared.s3_grants.is_first_failure(error) {
                 warn!(host = %self.origin.authority, "{error}; objects are read without that key");
             }
         };

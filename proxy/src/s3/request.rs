@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use dfnode_http::Body;
 use dfnode_node::get::HeaderRole;
 use dfnode_tracker::Signature;
 use hyper::body::Body as _;
@@ -12,7 +13,6 @@ use hyper::header::{
 use hyper::{Method, Request, Uri};
 use url::{Url, form_urlencoded};
 
-use crate::body::Body;
 use crate::bypass::Bypass;
 use crate::origin::Origin;
 use crate::serve::range::RequestedRange;
@@ -231,7 +231,7 @@ pub(super) fn matches(request: &Request<()>, etag: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::body;
+    use dfnode_content::upstream::body;
 
     fn url_of(store: &str, asked: &str) -> Option<String> {
         let uri: Uri = asked.parse().unwrap();

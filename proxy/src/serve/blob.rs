@@ -4,6 +4,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::registry::ContentPath;
+use dfnode_content::registry::authorization_cache::Key;
+use dfnode_content::registry::authorize::{self, Verdict};
+use dfnode_content::registry::question::DIGEST;
+use dfnode_content::upstream::credential::{Credential, for_source, may_identify, route_of};
+use dfnode_content::upstream::{head, redirect, set, url_of};
+use dfnode_http::{Body, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy};
 use dfnode_node::source::{Held, held};
 use hyper::header::{
@@ -13,22 +20,13 @@ use hyper::header::{
 use hyper::{Request, Response};
 use tracing::debug;
 
-use crate::body::Body;
-use crate::bypass::Bypass;
+use crate::bypass::{Bypass, check_for_content};
 use crate::origin::Origin;
-use crate::registry::authorization_cache::Key;
-use crate::registry::credential::{
-    Credential, check_for_content, for_source, may_identify, route_of,
-};
-use crate::registry::path::ContentPath;
-use crate::serve::authorize::{self, Verdict};
-use crate::serve::download::{Whole, open, part, set, url_of};
+use crate::serve::download::{Whole, open, part};
 use crate::serve::failover::Validator;
-use crate::serve::question::DIGEST;
 use crate::serve::range::RequestedRange;
-use crate::serve::{checked_blob, multipart, redirect};
+use crate::serve::{checked_blob, multipart, relay};
 use crate::shared::ProxyContext;
-use crate::upstream::{copy, head};
 
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 /// The `max-age` of a blob that the node shares by its URL, because it cannot name content by that kind of digest.
@@ -60,15 +58,22 @@ pub(crate) async fn serve(
     if wants_location && headers.keys().any(may_identify) {
         return Err(Bypass::WantsRedirect);
     }
-    let credential = Credential::of(headers, shared.authorizations.hash_key());
+    let credential = Credential::of(headers, shared.registries.authorizations.hash_key());
     let target = request.uri().path_and_query();
     let target = target.map_or("", |target| target.as_str());
-    let authorization = shared.authorizations.key(credential, origin, target);
-    let verdict = authorize::check(shared, origin, request, path, authorization);
+    let authorization = shared
+        .registries
+        .authorizations
+        .key(credential, origin, target);
+    let verdict = authorize::check(&shared.registries, origin, request, path, authorization);
     let (length, source) = match Box::pin(verdict).await {
         Verdict::Allowed { length } => (length, SourcePolicy::Auto),
         Verdict::Noted { length } => (length, SourcePolicy::Never),
-        Verdict::Denied(answer) => return Ok(*answer),
+        Verdict::Denied(answer) => {
+            shared.stats.refusals.add(1);
+            return Ok(*answer);
+        }
+        Verdict::Failed(error) => return Ok(relay::failure(shared, &error)),
         Verdict::Unclear => return Err(Bypass::Response),
     };
     let mut get = GetRequest::new(url);
@@ -127,7 +132,7 @@ impl Blob {
         })?;
         if started.length.is_some_and(|found| found != length) {
             debug!(digest, "the registry authorized a blob of another length");
-            shared.authorizations.remove(self.authorization);
+            shared.registries.authorizations.remove(self.authorization);
             shared.stats.fallbacks.add(1);
             return Err(Bypass::NodeFailed);
         }
@@ -153,7 +158,7 @@ impl Blob {
         }
         let (corrupt, name) = (shared.corrupt_blobs.clone(), digest.clone());
         Ok(checked_blob::response(answer, digest, move || {
-            corrupt.add(name.clone())
+            corrupt.add(name.clone());
         }))
     }
 
@@ -167,7 +172,7 @@ impl Blob {
             ACCEPT_ENCODING,
             "identity".to_owned(),
         );
-        let answer = redirect::send(&self.shared, &self.origin, request).await;
+        let answer = redirect::send(&self.shared.client, &self.origin, request).await;
         let answer = answer.ok()?.answer;
         let expected = Held::Part {
             first: range.start,

@@ -1,5 +1,6 @@
 //! Compares a whole blob with its digest where the node cannot: if it is relayed, or named by sha512.
 
+use dfnode_http::{Body, BodyError};
 use dfnode_node::source::held;
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -8,7 +9,6 @@ use hyper::header::CONTENT_ENCODING;
 use ring::digest::{Context, SHA256, SHA512};
 use tracing::warn;
 
-use crate::body::{Body, BodyError};
 use crate::error_response;
 
 const MISMATCH: &str = "the blob does not match its digest";

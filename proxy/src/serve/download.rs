@@ -3,38 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::upstream::{body, set};
+use dfnode_http::Body;
 use dfnode_node::get::{ByteStream, ContentName, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::whole_digest::{Algorithm, Hasher};
 use dfnode_tracker::VersionId;
-use hyper::header::{
-    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue,
-};
+use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use thiserror::Error;
 use tokio::time::timeout;
-use url::Url;
 
-use crate::body::{self, Body};
 use crate::origin::Origin;
 use crate::serve::failover::{FailoverBody, Source, Validator};
 use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
 use crate::usage::Origins;
-
-/// Returns the URL for the node to download, or `None` if a `Url` cannot represent the request exactly.
-pub(crate) fn url_of<B>(origin: &Origin, request: &Request<B>) -> Option<Url> {
-    let path = request.uri().path_and_query()?;
-    let mut url = origin.url(path.as_str())?;
-    // `Url` resolves `..` and re-encodes some characters, which could select another resource upstream.
-    if (url.path(), url.query()) != (path.path(), path.query()) {
-        return None;
-    }
-    if url.port() == Some(origin.scheme.port()) {
-        // This fails only for URLs that cannot have a port.
-        let _ = url.set_port(None);
-    }
-    Some(url)
-}
 
 /// Starts a download on the node and waits for its length.
 pub(crate) async fn open(
@@ -58,7 +41,7 @@ pub(crate) async fn open_within(
     };
     let is_checked = get.content.is_some() && range.is_none_or(|range| range == (0, None));
     let has_upstream = get.source != SourcePolicy::Never;
-    let mut stream = Box::new(shared.download(get, range).await?);
+    let mut stream = Box::new(shared.client.download(get, range).await?);
     let (length, late) = match timeout(patience, stream.started()).await {
         Err(_) => (None, None),
         Ok(Ok(Some(length))) => (Some(length), None),
@@ -203,34 +186,4 @@ pub(crate) async fn part(
     shared.stats.blobs.add(1);
     *answer.body_mut() = failover.into_body();
     Some(answer)
-}
-
-/// Sets a header to a value that the proxy has formatted.
-pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, value: String) {
-    if let Ok(value) = HeaderValue::try_from(value) {
-        headers.insert(name, value);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_changed_by_normalization_are_not_shared() {
-        let origin = Url::parse("https://a.example").unwrap();
-        let origin = Origin::of_url(&origin).unwrap();
-        let of = |path: &str| {
-            let mut request = Request::new(body::empty());
-            *request.uri_mut() = path.parse().unwrap();
-            url_of(&origin, &request).map(String::from)
-        };
-        assert_eq!(
-            of("/a%20b/c.bin?x=1&y=%2F").as_deref(),
-            Some("https://a.example/a%20b/c.bin?x=1&y=%2F")
-        );
-        for path in ["/a/../b", "/a/%2e%2E/b", "/a/./b", "/a/..", "/a?x='y'"] {
-            assert_eq!(of(path), None, "{path}");
-        }
-    }
 }

@@ -8,6 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_content::upstream::has_word;
+use dfnode_http::{Body, BodyError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
@@ -16,9 +18,6 @@ use hyper::header::EXPECT;
 use hyper::{Request, StatusCode, Version};
 use tokio::sync::Notify;
 use tokio::time::timeout;
-
-use crate::body::{Body, BodyError};
-use crate::serve::relay::has_word;
 
 /// How long an upstream may ignore the expectation. Clients wait as long by themselves.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);

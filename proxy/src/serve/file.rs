@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::registry::authorize::is_refusal;
+use dfnode_content::registry::question;
+use dfnode_content::upstream::credential::{for_source, is_plain};
+use dfnode_content::upstream::{Client, UpstreamError, head, url_of};
+use dfnode_http::Body;
 use dfnode_node::get::{
     ByteStream, Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName,
 };
@@ -17,20 +22,15 @@ use hyper::header::{
 use hyper::{Request, Response, StatusCode};
 use tracing::{debug, warn};
 
-use crate::body::Body;
-use crate::bypass::Bypass;
+use crate::bypass::{Bypass, check_for_content};
 use crate::error_response;
 use crate::origin::Origin;
-use crate::registry::credential::{check_for_content, for_source, is_plain};
-use crate::serve::authorize::is_refusal;
-use crate::serve::download::{Whole, open, part, url_of};
+use crate::serve::download::{Whole, open, part};
 use crate::serve::failover::Validator;
 use crate::serve::first_request::FirstRequest;
-use crate::serve::question;
 use crate::serve::range::RequestedRange;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, head};
 
 /// Content headers copied from the upstream's response.
 const CONTENT_HEADERS: &[HeaderName] = &[
@@ -191,7 +191,7 @@ async fn without_source(
                 cluster: false,
             };
             // Most such files were never cached.
-            let _ = shared.node.remove(shared.caller, request).await;
+            let _ = shared.node.remove(Client::CALLER, request).await;
             return None;
         }
         Ok(429 | 500..) => {}
@@ -205,7 +205,7 @@ async fn without_source(
     let mut get = get.clone();
     (get.source, get.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));
     let started = open(shared, get.clone(), wanted).await.ok()?;
-    if shared.allowlist.is_some() && !is_from_listed_host(shared, &started.stream)? {
+    if shared.client.allowlist.is_some() && !is_from_listed_host(shared, &started.stream)? {
         warn!(host = %origin.authority, "the source is down, and a pod does not get the cached file: a redirect may have led beyond --pod-upstream");
         return None;
     }
@@ -223,7 +223,7 @@ async fn without_source(
 /// Remembers that the source has given the version of a pod's download without a redirect.
 fn note_for_pods(shared: &ProxyContext, stream: &ByteStream) {
     if let (Some(_), Some(task), Some(version)) =
-        (&shared.allowlist, stream.task(), stream.version())
+        (&shared.client.allowlist, stream.task(), stream.version())
     {
         shared.given_to_pods.insert(task, version);
     }

@@ -3,6 +3,9 @@
 //! On the host that holds the lease it also brings a small file, or the beginning of a larger one. Every other host
 //! asks for one byte.
 
+use dfnode_content::registry::question;
+use dfnode_content::upstream::{UpstreamError, set};
+use dfnode_http::{Body, copy};
 use dfnode_node::get::{Claim, GetRequest, HeaderRole};
 use dfnode_node::source::settles_in;
 use dfnode_tracker::MAX_SMALL_FILE_BYTES;
@@ -10,12 +13,8 @@ use hyper::header::{ACCEPT_ENCODING, HOST, HeaderMap, HeaderValue, RANGE};
 use hyper::{Request, Response, StatusCode};
 use tokio::time::{Instant, sleep};
 
-use crate::body::Body;
 use crate::origin::Origin;
-use crate::serve::download::set;
-use crate::serve::{question, relay};
 use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, copy};
 
 /// From this length on, a file that has just changed is requested once its validator is strong, so that hosts share it.
 const WORTH_SETTLING_BYTES: u64 = 1024 * 1024;
@@ -68,7 +67,7 @@ impl FirstRequest {
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         shared.stats.authorisations.add(1);
         let asked = Instant::now();
-        let answer = relay::send_in_time(shared, origin, question).await;
+        let answer = shared.client.send_in_time(origin, question).await;
         let has_content = matches!(&answer, Ok(answer) if answer.status().is_success());
         Self {
             asked,
@@ -93,8 +92,9 @@ fn is_like_a_probe(headers: &HeaderMap, get: &GetRequest) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dfnode_content::upstream::credential::for_source;
+
     use super::*;
-    use crate::registry::credential::for_source;
 
     #[test]
     fn headers_unknown_to_the_node_prevent_a_claim() {

@@ -2,18 +2,16 @@
 
 use std::sync::Arc;
 
+use dfnode_content::registry::outage::{self, Asked, HasAlternative};
+use dfnode_content::registry::{ContentPath, question, witness};
+use dfnode_content::upstream::redirect::FinalResponse;
+use dfnode_http::{Body, copy};
 use hyper::{Method, Request, Response};
 
-use crate::body::Body;
-use crate::bypass::Bypass;
+use crate::bypass::{Bypass, check_for_content};
 use crate::origin::Origin;
-use crate::registry::credential::check_for_content;
-use crate::registry::path::ContentPath;
-use crate::serve::outage::{self, Asked, HasAlternative};
-use crate::serve::redirect::FinalResponse;
-use crate::serve::{question, relay, witness};
+use crate::serve::relay;
 use crate::shared::ProxyContext;
-use crate::upstream::copy;
 
 /// Whether [`serve`] takes a request without a body.
 pub(crate) fn takes(request: &Request<()>) -> bool {
@@ -38,19 +36,22 @@ pub(crate) async fn serve(
     let send = || async {
         let mut again = copy(original);
         *again.version_mut() = original.version();
-        let answered = relay::send(shared, origin, again, None).await;
+        let answered = shared.client.send(origin, again, None).await;
         answered.map(FinalResponse::first)
     };
     let asking = question::insist(insists.then(question::busy_deadline), send);
-    let answered = match Box::pin(outage::ask(shared, origin, request, asking)).await {
+    let answered = match Box::pin(outage::ask(&shared.registries, origin, request, asking)).await {
         Asked::Registry(answered) => (*answered).map(|last| last.answer),
         Asked::Notes(content) => return outage::head_of(&content),
     };
     if let Some((path, answer)) = manifest.zip(answered.as_ref().ok())
         && let Some(content) = question::granted(answer, path)
     {
-        shared.images.attribute(origin, path, &content.digest, &[]);
-        witness::saw(shared, origin, request, Some(content));
+        shared
+            .registries
+            .images
+            .attribute(origin, path, &content.digest, &[]);
+        witness::saw(&shared.registries, origin, request, Some(content));
     }
     shared.bypasses.add(&origin.authority, Bypass::NoContent);
     relay::respond(shared, answered, None)

@@ -1,7 +1,5 @@
 //! Responds to requests, from the node or from the upstream.
 
-pub(crate) mod anonymous;
-pub(crate) mod authorize;
 pub(crate) mod blob;
 pub(crate) mod checked_blob;
 pub(crate) mod download;
@@ -12,12 +10,9 @@ mod first_request;
 pub(crate) mod lookup;
 pub(crate) mod manifest;
 pub(crate) mod multipart;
-pub(crate) mod outage;
-pub(crate) mod question;
 pub(crate) mod range;
-pub(crate) mod redirect;
 pub(crate) mod relay;
+pub(crate) mod sha512;
 pub(crate) mod test_image;
 pub(crate) mod token;
 pub(crate) mod tunnel;
-pub(crate) mod witness;

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
+use dfnode_content::upstream::set;
+use dfnode_http::{Body, BodyError};
 use dfnode_node::ambient;
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -11,10 +13,8 @@ use hyper::Response;
 use hyper::body::Frame;
 use hyper::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 
-use crate::body::{Body, BodyError};
 use crate::bypass::Bypass;
 use crate::serve::blob::Blob;
-use crate::serve::download::set;
 use crate::serve::range::RequestedRange;
 
 /// Ranges that are this close share one download. Reading the gap is quicker than another request.

@@ -1,7 +1,9 @@
 //! Remembers the wrong copies of blobs that are named by sha512, which the node cannot check.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Maximum number of digests that are remembered.
 const MAX_CORRUPT_BLOBS: usize = 256;
@@ -12,18 +14,14 @@ pub(crate) struct CorruptBlobs(Arc<Mutex<BTreeSet<String>>>);
 
 impl CorruptBlobs {
     pub(crate) fn contains(&self, digest: &str) -> bool {
-        self.lock().contains(digest)
+        self.0.lock().contains(digest)
     }
 
     pub(crate) fn add(&self, digest: String) {
-        let mut digests = self.lock();
+        let mut digests = self.0.lock();
         if digests.len() >= MAX_CORRUPT_BLOBS {
             digests.pop_first();
         }
         digests.insert(digest);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

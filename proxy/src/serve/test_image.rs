@@ -3,13 +3,14 @@
 //! The image is computed from its repository name, which holds the node's id and a random number. No engine has it
 //! cached, and no registry or other node serves it, so a successful pull has come through this proxy.
 
+use dfnode_content::upstream::body;
+use dfnode_http::Body;
 use dfnode_node::ambient;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
-use crate::body::{self, Body};
 use crate::error_response;
 use crate::origin::Origin;
 use crate::pulls::TEST_NAMESPACE as NAMESPACE;

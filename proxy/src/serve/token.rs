@@ -3,17 +3,15 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
-use futures::{StreamExt as _, stream};
-use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::Frame;
+use bytes::Bytes;
+use dfnode_content::upstream::body;
+use dfnode_content::upstream::tokens::Token;
+use dfnode_http::Body;
 use hyper::{Method, Request, Response};
 use tokio::time::timeout;
 
-use crate::body::{self, Body, BodyError};
 use crate::bypass::Bypass;
 use crate::origin::Origin;
-use crate::registry::token_state::Token;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
 
@@ -32,15 +30,19 @@ pub(crate) async fn serve(
         return relay::relay(shared, origin, request, Bypass::NoContent).await;
     }
     let (head, form) = request.into_parts();
-    let form = match gather(form, MAX_FORM_BYTES).await {
-        Gathered::All(form) => form,
-        Gathered::More(form) => {
+    let form = match body::within(form, MAX_FORM_BYTES).await {
+        Ok(form) => form,
+        Err(form) => {
             let request = Request::from_parts(head, form);
             return relay::relay(shared, origin, request, Bypass::NoContent).await;
         }
     };
     let request = Request::from_parts(head, form);
-    let mut leader = match shared.tokens.join(shared.tokens.name(origin, &request)) {
+    let mut leader = match shared
+        .client
+        .tokens
+        .join(shared.client.tokens.name(origin, &request))
+    {
         Err(leader) => Some(leader),
         Ok(mut awaited) => {
             let token = awaited.wait_for(Option::is_some).await;
@@ -65,7 +67,7 @@ pub(crate) async fn serve(
         }
     };
     match (leader, token) {
-        (Some(leader), Gathered::All(body)) => {
+        (Some(leader), Ok(body)) => {
             let token = Token {
                 head: Arc::new(head.clone()),
                 body: body.clone(),
@@ -73,8 +75,8 @@ pub(crate) async fn serve(
             leader.publish(token);
             Response::from_parts(head, body::full(body))
         }
-        (None, Gathered::All(body)) => Response::from_parts(head, body::full(body)),
-        (_, Gathered::More(body)) => Response::from_parts(head, body),
+        (None, Ok(body)) => Response::from_parts(head, body::full(body)),
+        (_, Err(body)) => Response::from_parts(head, body),
     }
 }
 
@@ -83,50 +85,8 @@ async fn fetch(
     shared: &ProxyContext,
     origin: &Origin,
     request: Request<Bytes>,
-) -> (hyper::http::response::Parts, Gathered) {
+) -> (hyper::http::response::Parts, Result<Bytes, Body>) {
     let answer = relay::relay(shared, origin, request.map(body::full), Bypass::NoContent).await;
     let (head, token) = answer.into_parts();
-    (head, gather(token, MAX_TOKEN_BYTES).await)
-}
-
-pub(crate) enum Gathered {
-    All(Bytes),
-    /// The body is too long or failed. Holds the buffered bytes followed by the rest.
-    More(Body),
-}
-
-pub(crate) async fn gather(mut body: Body, limit: usize) -> Gathered {
-    let mut seen = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let broken = match frame {
-            Ok(frame) => {
-                if let Ok(bytes) = frame.into_data() {
-                    seen.extend_from_slice(&bytes);
-                }
-                None
-            }
-            Err(error) => Some(Err::<Frame<Bytes>, BodyError>(error)),
-        };
-        if broken.is_some() || seen.len() > limit {
-            let front = stream::iter([Ok(Frame::data(seen.freeze()))]);
-            let rest = stream::iter(broken).chain(http_body_util::BodyStream::new(body));
-            return Gathered::More(StreamBody::new(front.chain(rest)).boxed_unsync());
-        }
-    }
-    Gathered::All(seen.freeze())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn oversized_bodies_are_relayed_intact() {
-        let long = body::full(vec![7; 100]);
-        let Gathered::More(more) = gather(long, 10).await else {
-            panic!("too long")
-        };
-        assert_eq!(more.collect().await.unwrap().to_bytes().len(), 100);
-        assert!(matches!(gather(body::full("abc"), 10).await, Gathered::All(all) if all == "abc"));
-    }
+    (head, body::within(token, MAX_TOKEN_BYTES).await)
 }

@@ -9,7 +9,6 @@ use dfnode_node::outbound::HostPattern;
 use dfnode_source::hubs::Hub;
 
 pub use self::server_url::{HubUrl, ParseServerError, StoreUrl};
-use crate::hub::Site;
 use crate::origin::Origin;
 use crate::s3::Store;
 
@@ -38,6 +37,28 @@ pub struct Tools {
     pub stores: Vec<StoreUrl>,
     /// Whether the files of package managers are shared. Default: no.
     pub packages: bool,
+}
+
+/// A hub and where it is.
+#[derive(Debug, Clone)]
+pub(crate) struct Site {
+    pub(crate) hub: Hub,
+    pub(crate) origin: Origin,
+    /// Empty, or segments that each begin with a slash.
+    pub(crate) prefix: String,
+    /// The whole URL, without a final `/`.
+    pub(crate) endpoint: String,
+}
+
+impl Site {
+    pub(crate) fn new(hub: Hub, url: &HubUrl) -> Self {
+        Self {
+            hub,
+            origin: url.origin.clone(),
+            prefix: url.path.clone(),
+            endpoint: url.to_string(),
+        }
+    }
 }
 
 /// [`Tools`], prepared for lookups.

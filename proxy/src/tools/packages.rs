@@ -2,10 +2,9 @@
 
 use std::sync::LazyLock;
 
+use dfnode_content::upstream::head;
 use hyper::{Request, Uri};
 use regex::RegexSet;
-
-use crate::upstream::head;
 
 const TABLE: &str = include_str!("packages.txt");
 

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use dfnode_content::image::{ImageReader, Part, RegistryLogin};
+use dfnode_content::registry::tasks_at;
 use dfnode_proxy::Config;
-use dfnode_proxy::image::{ImageReader, Part, RegistryLogin};
 use reqwest::StatusCode;
 use ring::digest::{SHA512, digest};
 
@@ -297,7 +298,7 @@ async fn a_job_reads_behind_the_own_mirror() {
         .parse()
         .unwrap();
     let reader = ImageReader::new(
-        config,
+        config.client(),
         host.node().clone(),
         None,
         name,
@@ -308,6 +309,8 @@ async fn a_job_reads_behind_the_own_mirror() {
         length: 1000,
         is_manifest: false,
     };
-    let request = reader.unwrap().request(&part).await.unwrap();
+    let (request, _) = reader.unwrap().request(&part).await.unwrap();
     assert_eq!(request.url.as_str(), registry.blob_url("a", &digest));
+    let own = request.content.as_ref().unwrap().own_task();
+    assert_eq!(tasks_at(&request.url).unwrap()[1], own);
 }

@@ -13,11 +13,12 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, ioctl_ficlone, open};
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
+use super::basics::{QUICK_BYTES, folder_of};
 use super::copy::copy;
 use super::hidden::{self, HiddenName};
 use super::pipe_reader::{PipeReader, ended_early};
+use super::replaced;
 use super::writeback::Writeback;
-use super::{QUICK_BYTES, folder_of, replaced};
 
 /// Preallocation does not pay off below this size.
 const WORTH_RESERVING_BYTES: u64 = 1024 * 1024;

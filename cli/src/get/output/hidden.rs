@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 
-use super::folder_of;
+use super::basics::folder_of;
 
 /// Where this process finds its open files.
 const OWN_FILES: &str = "/proc/self/fd";

@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 
-use super::folder_of;
+use super::basics::folder_of;
 
 /// The extended attribute that holds the POSIX ACL.
 const ACL: &str = "system.posix_acl_access";

@@ -2,13 +2,13 @@
 //!
 //! The kernel's `fs.protected_symlinks` does not suffice: it may be off, and it does not apply to reading a link.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rustix::io::Errno;
 
-use super::{folder_of, replaced};
+use super::basics::folder_of;
+use super::replaced;
 
 /// The kernel's limit on symlinks in one path.
 const MAX_LINKS: u32 = 40;

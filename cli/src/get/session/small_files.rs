@@ -12,10 +12,10 @@ use url::Url;
 use super::{MAX_LOST, RETRY_DELAY, Session, interrupted, is_permanent, next_event};
 use crate::exit::{Exit, Failure};
 use crate::get::checksum::Checksum;
+use crate::get::name::unescape;
 use crate::get::node::DownloadError;
 use crate::get::sums::{MAX_SUMS_BYTES, find};
 use crate::get::sums_place::{self, SumsPlace};
-use crate::get::unescape;
 
 impl Session<'_> {
     /// Looks up the expected digest in the checksum file.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_content::Selection;
 use dfnode_content::destination::Destination;
-use dfnode_content::share::{File, List, MAX_LIST_BYTES, Target};
+use dfnode_content::share::{File, List, MAX_LIST_BYTES, OutputFolder};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::share::Address;
@@ -17,11 +17,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
-use crate::get::output::{Output, hold};
+use crate::get::file::print_report;
+use crate::get::interrupt::{interrupted, interruptible};
+use crate::get::output::{Output, hold, is_stdout};
 use crate::get::progress::Progress;
 use crate::get::report::Report;
-use crate::get::session::{self, Session, exit_of, interrupted};
-use crate::get::{Shared, interruptible, is_stdout, request};
+use crate::get::request;
+use crate::get::session::{self, Session, exit_of};
+use crate::get::shared::{Shared, options};
 use crate::print;
 
 /// The default number of parts at once.
@@ -46,11 +49,7 @@ pub(super) async fn download(
     address: Address,
     previous: Option<Address>,
 ) -> Result<Exit, Failure> {
-    let (options, path, url) = (
-        crate::get::options(args)?,
-        destination.path.clone(),
-        address.url(),
-    );
+    let (options, path, url) = (options(args)?, destination.path.clone(), address.url());
     if args.range.is_some()
         || args.checksum().is_some()
         || args.digest_from.is_some()
@@ -60,7 +59,10 @@ pub(super) async fn download(
             "this share is a folder, so it takes no range or digest, and its output must be a folder",
         ));
     }
-    let (shared, began) = (Shared::new(args, &options)?, Clock::now());
+    let (shared, began) = (
+        Shared::new(&args.store, &args.node, &options)?,
+        Clock::now(),
+    );
     let is_json = options.json == Some(true);
     let mut progress = Progress::new(
         options.quiet == Some(true) || is_json || args.folder.dry_run,
@@ -86,7 +88,7 @@ pub(super) async fn download(
     report.end((Clock::now() - began).as_secs_f64(), &outcome);
     let line = counts.map(|(files, unchanged)| report.line_of_many(files, unchanged));
     progress.end(line.as_deref());
-    let printed = (is_json && !args.folder.dry_run).then(|| crate::get::print(&report, false));
+    let printed = (is_json && !args.folder.dry_run).then(|| print_report(&report, false));
     shared
         .end(&options, &progress, (&url, outcome.as_ref().err()))
         .await;
@@ -144,7 +146,7 @@ impl Version<'_> {
             None => path.canonicalize().unwrap_or_else(|_| path.clone()),
         };
         let target = loop {
-            if let Some(target) = Target::open(&place).map_err(unwritable)? {
+            if let Some(target) = OutputFolder::open(&place).map_err(unwritable)? {
                 break target;
             }
             let pause = self.shared.stop.run_until_cancelled(sleep(LOCK_PERIOD));
@@ -193,7 +195,7 @@ impl Version<'_> {
     /// Writes the `missing` files into the draft.
     async fn fill(
         &mut self,
-        target: &Target,
+        target: &OutputFolder,
         list: &List,
         missing: &[&File],
         bases: &[Option<[u8; 32]>],
@@ -235,7 +237,7 @@ impl Version<'_> {
 /// Downloads the part that has `files`, and returns how many they are.
 async fn write(
     mut session: Session<'_>,
-    target: &Target,
+    target: &OutputFolder,
     list: &List,
     files: &[&File],
 ) -> Result<(Report, usize), Failure> {

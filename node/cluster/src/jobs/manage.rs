@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::Target;
 use dfnode_record::Draft;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::request::shown_name;
 use super::view::JobView;
 use super::{Jobs, survey};
 use crate::actor::Actor;
@@ -50,7 +50,8 @@ pub(super) fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     if let Ok(id) = text.parse() {
         return Vec::from_iter(jobs.get(id));
     }
-    let name = shown_name(text).unwrap_or_default();
+    let name = text.parse().map(|target: Target| target.to_string());
+    let name = name.unwrap_or_default();
     let has_name = |job: &&Arc<Job>| {
         job.spec
             .names

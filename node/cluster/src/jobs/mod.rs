@@ -33,7 +33,7 @@ pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
 pub(crate) use self::presence::has;
 pub use self::presence::{Has, HasReply};
-pub use self::request::{Prepared, StartJob, shown_name};
+pub use self::request::{Prepared, StartJob};
 pub(crate) use self::request::{record_failure, start_job};
 pub(crate) use self::state::Jobs;
 pub(crate) use self::survey::{JobsHere, jobs_here, views};

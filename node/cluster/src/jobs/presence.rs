@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
+use dfnode_content::image::RegistryLogin;
+use dfnode_content::registry::tasks_at;
+use dfnode_content::{File, Selection, Target, resolve};
 use dfnode_node::get::TaskName;
-use dfnode_proxy::image::{ImageName, RegistryLogin};
 use dfnode_tracker::TaskId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::manage::named;
-use super::{Jobs, resolve, shown_name, survey};
+use super::resolve::JobAccess;
+use super::{Jobs, survey};
 use crate::actor::Actor;
 use crate::error::Error;
 
@@ -46,43 +49,33 @@ pub(crate) async fn has(jobs: Arc<Jobs>, actor: Actor, request: Has) -> Result<H
     if request.name.parse::<u32>().is_ok() {
         return Ok(HasReply { has: false });
     }
-    let shown = shown_name(&request.name).map_err(Error::Invalid)?;
-    let tasks = if let Ok(image) = request.name.parse::<ImageName>() {
-        // The registry's answer shows that the asker may know of these parts.
-        let parts =
-            Box::pin(resolve::reader(&jobs, &actor, image, request.login)?.parts(&[])).await;
-        let parts = parts.map_err(|error| Error::Source(shown, error))?;
-        // An engine that has pulled the image by its tag may never have asked for a manifest by its digest.
-        parts
-            .iter()
-            .filter(|part| !part.is_manifest)
-            .map(|part| TaskId::of_digest(&part.digest))
-            .collect()
+    let target: Target = request.name.parse().map_err(Error::Invalid)?;
+    // For each file, the tasks that may hold it.
+    let files: Vec<Vec<TaskId>> = if let Some(url) = target.url().cloned() {
+        let (filter, tag) = Default::default();
+        let tasks = Vec::from_iter(hooks.task_of(TaskName::Url { url, filter, tag }).await);
+        Vec::from_iter(hooks.may_see(who, tasks.clone()).await.then_some(tasks))
     } else {
-        let url = request
-            .name
-            .parse()
-            .map_err(|_| Error::Invalid("the URL is invalid".to_owned()))?;
-        let tasks = Vec::from_iter(
-            hooks
-                .task_of(TaskName::Url {
-                    url,
-                    filter: Vec::new(),
-                    tag: String::new(),
-                })
-                .await,
-        );
-        if hooks.may_see(who, tasks.clone()).await {
-            tasks
-        } else {
-            Vec::new()
-        }
+        let mut access = JobAccess {
+            jobs: &jobs,
+            actor: &actor,
+            login: request.login,
+            fetch: None,
+        };
+        // The registry's answer shows that the asker may know of these parts.
+        let mut parts = Box::pin(resolve(&target, &Selection::default(), &mut access))
+            .await?
+            .files;
+        // An engine that has pulled the image by its tag may never have asked for a manifest by its digest.
+        parts.retain(|file| file.part().is_none_or(|part| !part.is_manifest));
+        let tasks = |file: &File| tasks_at(&file.entry.url).into_iter().flatten().collect();
+        parts.iter().map(tasks).collect()
     };
     let store = hooks
         .store()
         .ok_or_else(|| Error::Failed("the node is stopping".to_owned()))?;
     let is_whole = |task: &TaskId| store.summary(*task).is_some_and(|it| it.is_whole());
     Ok(HasReply {
-        has: !tasks.is_empty() && tasks.iter().all(is_whole),
+        has: !files.is_empty() && files.iter().all(|tasks| tasks.iter().any(is_whole)),
     })
 }

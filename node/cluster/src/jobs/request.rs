@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_content::Target;
+use dfnode_content::image::RegistryLogin;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::plain;
-use dfnode_proxy::image::{ImageName, RegistryLogin};
 use dfnode_record::{Draft, MAX_VALUE_BYTES, Signer as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -79,25 +79,6 @@ pub enum Prepared {
     Url(Box<Fetch>),
 }
 
-/// A name as jobs show it: an image in full, and a URL without login and query.
-///
-/// # Errors
-/// With a message for the user.
-pub fn shown_name(name: &str) -> Result<String, String> {
-    match name.parse::<ImageName>() {
-        Ok(image) => Ok(image.to_string()),
-        Err(error)
-            if !name.contains("://") || name.starts_with("docker:") || name.starts_with("oci:") =>
-        {
-            Err(error.to_string())
-        }
-        Err(_) => name
-            .parse()
-            .map(|url| plain(&url))
-            .map_err(|error| format!("the URL is invalid: {error}")),
-    }
-}
-
 impl StartJob {
     pub(crate) fn spec(&self) -> Result<Spec, String> {
         if self.names.is_empty() || self.names.len() > MAX_NAMES {
@@ -110,7 +91,7 @@ impl StartJob {
             names: self
                 .names
                 .iter()
-                .map(|name| shown_name(name))
+                .map(|name| name.parse().map(|target: Target| target.to_string()))
                 .collect::<Result<_, _>>()?,
             is_pin: self.pin,
             is_exported: self.export,
@@ -299,14 +280,5 @@ mod tests {
         ] {
             assert!(hosts(request.clone()).is_err(), "{request}");
         }
-    }
-
-    #[test]
-    fn a_shown_name_holds_no_secret() {
-        assert_eq!(
-            shown_name("https://me:pw@h/a?sig=1#x").unwrap(),
-            "https://h/a"
-        );
-        assert_eq!(shown_name("https://h/v2/a/manifests/1").unwrap(), "h/a:1");
     }
 }

@@ -1,17 +1,16 @@
-//! Finds the files behind the names of a new job: an image's parts, and a folder's listing.
+//! Finds the files behind the names of a new job, with its author's credentials, and within the operators' limits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_content::{Selection, Walk, is_folder};
+use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
+use dfnode_content::{Access, Contents, File, Selection, Target};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::hooks::plain;
 use dfnode_node::ops::{ListFolder, Principal};
-use dfnode_proxy::image::{ImageName, ImageReader, Part, RegistryLogin};
-use dfnode_source::share::{Address, is_share};
 use dfnode_source::supply::FILE_SCHEME;
-use dfnode_source::{check_scheme, is_web};
+use dfnode_source::{Page, check_scheme, is_web};
 use url::Url;
 
 use super::Jobs;
@@ -22,72 +21,17 @@ use crate::error::Error;
 /// The limit on the files of a job. Their list takes a third of the record.
 const MAX_FILES: usize = 50_000;
 
-/// A file that the feeder will read.
-#[derive(Debug)]
-pub(super) struct Wanted {
-    /// The name that an error shows.
-    pub(super) name: String,
-    pub(super) length: Option<u64>,
-    pub(super) source: Source,
-    /// The shared file of which it is the next version.
-    pub(super) base: Option<Address>,
-}
-
-#[derive(Debug)]
-pub(super) enum Source {
-    Image(Arc<ImageReader>, Part),
-    Url(Box<Fetch>),
-}
-
 pub(super) async fn resolve(
     jobs: &Arc<Jobs>,
     actor: &Actor,
     request: &StartJob,
-) -> Result<Vec<Wanted>, Error> {
+) -> Result<Vec<File>, Error> {
     if actor.is_remote() && !request.prepared.is_empty() {
         return Err(Error::Invalid("unknown field `prepared`".to_owned()));
     }
     let mut files = Vec::new();
     for name in &request.names {
-        if let Ok(image) = name.parse::<ImageName>() {
-            let shown = image.to_string();
-            let reader = Arc::new(reader(jobs, actor, image, login(request, name))?);
-            let parts = Box::pin(reader.parts(&request.platforms)).await;
-            files.extend(
-                parts
-                    .map_err(|error| Error::Source(shown.clone(), error))?
-                    .into_iter()
-                    .map(|part| Wanted {
-                        name: shown.clone(),
-                        length: Some(part.length),
-                        source: Source::Image(Arc::clone(&reader), part),
-                        base: None,
-                    }),
-            );
-        } else if name.parse().is_ok_and(|url| is_share(&url)) {
-            if !request.include.is_empty() || !request.exclude.is_empty() {
-                return Err(Error::Invalid("a job takes a share whole".to_owned()));
-            }
-            let parts = Box::pin(super::shares::parts_of(jobs, name)).await?;
-            files.extend(parts.into_iter().map(|(file, fetch)| Wanted {
-                name: file.url,
-                length: Some(file.length),
-                source: Source::Url(Box::new(fetch)),
-                base: file.base,
-            }));
-        } else {
-            let fetch = fetch(jobs, actor, request, name)?;
-            if request.recursive || is_folder(&fetch.url) {
-                files.extend(Box::pin(list(jobs, actor, request, fetch)).await?);
-            } else {
-                files.push(Wanted {
-                    name: plain(&fetch.url),
-                    length: None,
-                    source: Source::Url(Box::new(fetch)),
-                    base: None,
-                });
-            }
-        }
+        files.extend(Box::pin(files_of(jobs, actor, request, name)).await?);
         if files.len() > MAX_FILES {
             return Err(Error::Invalid(format!(
                 "a job has at most {MAX_FILES} files; make several"
@@ -95,6 +39,73 @@ pub(super) async fn resolve(
         }
     }
     Ok(files)
+}
+
+async fn files_of(
+    jobs: &Arc<Jobs>,
+    actor: &Actor,
+    request: &StartJob,
+    name: &str,
+) -> Result<Vec<File>, Error> {
+    let mut target: Target = name.parse().map_err(Error::Invalid)?;
+    let fetch = target.url().map(|url| fetch(request, name, url));
+    if let Some(fetch) = &fetch {
+        target = Target::of_url(&fetch.url, request.recursive);
+    }
+    let mut access = JobAccess {
+        jobs,
+        actor,
+        login: login(request, name),
+        fetch,
+    };
+    let is_listed = matches!(target, Target::Folder(_) | Target::Model(_));
+    let mut selection = Selection {
+        platforms: request.platforms.clone(),
+        ..Selection::default()
+    };
+    if is_listed {
+        selection.include = patterns(&request.include)?;
+        selection.exclude = patterns(&request.exclude)?;
+    } else if matches!(target, Target::Share(_))
+        && !(request.include.is_empty() && request.exclude.is_empty())
+    {
+        return Err(Error::Invalid("a job takes a share whole".to_owned()));
+    }
+    let files = dfnode_content::resolve(&target, &selection, &mut access)
+        .await?
+        .files;
+    if is_listed {
+        if files.is_empty() {
+            let folder = target.to_string();
+            let folder = folder.trim_end_matches('/');
+            return Err(Error::NotFound(format!("{folder}/ has no matching file")));
+        }
+        for file in files.iter().take(MAX_FILES + 1) {
+            check_source(jobs, actor, &file.entry.url)?;
+        }
+    }
+    Ok(files)
+}
+
+fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {
+    let all: Result<Vec<_>, _> = texts.iter().map(|text| glob::Pattern::new(text)).collect();
+    all.map_err(|error| Error::Invalid(error.to_string()))
+}
+
+fn fetch(request: &StartJob, name: &str, url: &Url) -> Fetch {
+    let mut fetch = Fetch::new(url.clone());
+    fetch.headers = request.headers.clone().into_iter().collect();
+    let password = request.password.clone().unwrap_or_default();
+    let mut fetch = match (request.prepared.get(name), request.username.clone()) {
+        (Some(Prepared::Url(prepared)), _) => Fetch::clone(prepared),
+        (_, Some(user)) => fetch.with_auth(Auth::Basic { user, password }),
+        (_, None) => fetch,
+    };
+    if fetch.url.path().ends_with("//") && (request.recursive || !is_web(&fetch.url)) {
+        let folder = format!("{}/", fetch.url.path().trim_end_matches('/'));
+        fetch.url.set_path(&folder);
+    }
+    fetch
 }
 
 fn login(request: &StartJob, name: &str) -> RegistryLogin {
@@ -112,25 +123,72 @@ fn login(request: &StartJob, name: &str) -> RegistryLogin {
     }
 }
 
-/// The way to an image, if the actor may name its registry.
-pub(super) fn reader(
-    jobs: &Jobs,
-    actor: &Actor,
-    image: ImageName,
-    login: RegistryLogin,
-) -> Result<ImageReader, Error> {
-    let (shown, config) = (image.to_string(), jobs.cx.config.borrow().proxy.clone());
-    if let Some(url) = image.url() {
-        check_source(jobs, actor, &url)?;
+/// An actor's access to one target, from inside the daemon.
+pub(super) struct JobAccess<'a> {
+    pub(super) jobs: &'a Arc<Jobs>,
+    pub(super) actor: &'a Actor,
+    /// The credential for an image.
+    pub(super) login: RegistryLogin,
+    /// The request for a URL, if the actor has given more than the URL.
+    pub(super) fetch: Option<Fetch>,
+}
+
+impl Access for JobAccess<'_> {
+    type Error = Error;
+
+    fn failed(&self, name: String, error: GetError) -> Error {
+        Error::Source(name, error)
     }
-    let reader = ImageReader::new(
-        config,
-        jobs.cx.node.clone(),
-        actor.allowlist(&jobs.cx),
-        image,
-        login,
-    );
-    reader.map_err(|error| Error::Source(shown, error))
+
+    fn request(&self, url: &Url) -> Result<Fetch, Error> {
+        let given = self.fetch.clone();
+        let mut fetch = given.unwrap_or_else(|| Fetch::new(url.clone()));
+        if fetch.url.scheme() == FILE_SCHEME || check_scheme(&fetch.url).is_err() {
+            let scheme = fetch.url.scheme();
+            return Err(Error::Invalid(format!(
+                "the node cannot read {scheme}:// URLs by itself, so no job can name them"
+            )));
+        }
+        check_source(self.jobs, self.actor, &fetch.url)?;
+        (fetch.range, fetch.pipe, fetch.source) = (None, false, SourcePolicy::Auto);
+        // A job is often started just after its file was replaced.
+        fetch.max_age = Some(Duration::ZERO);
+        Ok(fetch.with_allowlist(self.actor.allowlist(&self.jobs.cx)))
+    }
+
+    async fn page(
+        &mut self,
+        _: &str,
+        request: Fetch,
+        cursor: Option<String>,
+    ) -> Result<Option<Page>, Error> {
+        let top = plain(&self.fetch.as_ref().unwrap_or(&request).url);
+        let failed = |error| Error::Source(format!("{}/", top.trim_end_matches('/')), error);
+        let (node, who) = (&self.jobs.cx.node, Principal::User(self.actor.caller()));
+        let page = node.call(who, ListFolder { request, cursor }).await?;
+        page.map(Some).map_err(failed)
+    }
+
+    fn image(&self, name: &ImageName) -> Result<ImageReader, Error> {
+        if let Some(url) = name.url() {
+            check_source(self.jobs, self.actor, &url)?;
+        }
+        let (cx, login) = (&self.jobs.cx, self.login.clone());
+        let config = cx.config.borrow().registries.clone();
+        let allowlist = self.actor.allowlist(cx);
+        ImageReader::new(config, cx.node.clone(), allowlist, name.clone(), login)
+            .map_err(|error| Error::Source(name.to_string(), error))
+    }
+
+    async fn share(&self, url: &Url) -> Result<Contents, Error> {
+        let mut contents = Contents::default();
+        for (part, fetch) in Box::pin(super::shares::parts_of(self.jobs, url.as_str())).await? {
+            let mut file = File::of(fetch);
+            (file.entry.length, file.base) = (Some(part.length), part.base);
+            contents.files.push(file);
+        }
+        Ok(contents)
+    }
 }
 
 /// Each connection is checked too, but cached content needs none.
@@ -149,95 +207,4 @@ fn check_source(jobs: &Jobs, actor: &Actor, url: &Url) -> Result<(), Error> {
         .policy()
         .check_url(url)
         .map_err(|blocked| Error::Source(plain(url), blocked.into()))
-}
-
-fn fetch(jobs: &Jobs, actor: &Actor, request: &StartJob, name: &str) -> Result<Fetch, Error> {
-    let mut fetch = if let Some(Prepared::Url(fetch)) = request.prepared.get(name) {
-        Fetch::clone(fetch)
-    } else {
-        let mut fetch = Fetch::new(
-            name.parse()
-                .map_err(|error| Error::Invalid(format!("the URL is invalid: {error}")))?,
-        );
-        fetch.headers = request.headers.clone().into_iter().collect();
-        match request.username.clone() {
-            Some(user) => fetch.with_auth(Auth::Basic {
-                user,
-                password: request.password.clone().unwrap_or_default(),
-            }),
-            None => fetch,
-        }
-    };
-    if fetch.url.scheme() == FILE_SCHEME || check_scheme(&fetch.url).is_err() {
-        let scheme = fetch.url.scheme();
-        return Err(Error::Invalid(format!(
-            "the node cannot read {scheme}:// URLs by itself, so no job can name them"
-        )));
-    }
-    check_source(jobs, actor, &fetch.url)?;
-    (fetch.range, fetch.pipe, fetch.source) = (None, false, SourcePolicy::Auto);
-    // A job is often started just after its file was replaced.
-    fetch.max_age = Some(Duration::ZERO);
-    Ok(fetch.with_allowlist(actor.allowlist(&jobs.cx)))
-}
-
-async fn list(
-    jobs: &Jobs,
-    actor: &Actor,
-    request: &StartJob,
-    mut base: Fetch,
-) -> Result<Vec<Wanted>, Error> {
-    let patterns = |texts: &[String]| {
-        let all: Result<Vec<_>, _> = texts.iter().map(|text| glob::Pattern::new(text)).collect();
-        all.map_err(|error| Error::Invalid(error.to_string()))
-    };
-    let selection = Selection {
-        include: patterns(&request.include)?,
-        exclude: patterns(&request.exclude)?,
-        ..Selection::default()
-    };
-    let path = format!("{}/", base.url.path().trim_end_matches('/'));
-    base.url.set_path(&path);
-    // A web server may have redirected to another, which gets no credential.
-    let moved = |url: Url| {
-        let mut fetch = base.clone();
-        if is_web(&url) {
-            return fetch.with_url(url);
-        }
-        fetch.url = url;
-        fetch
-    };
-    let failed = |error| Error::Source(plain(&base.url), error);
-    let mut walk = Walk::new(base.url.clone(), &selection);
-    while let Some((url, cursor)) = walk.next_page() {
-        let listing = ListFolder {
-            request: moved(url),
-            cursor,
-        };
-        let page = jobs
-            .cx
-            .node
-            .call(Principal::User(actor.caller()), listing)
-            .await?
-            .map_err(failed)?;
-        walk.add(page)
-            .map_err(|what| failed(GetError::SourceFailed { what }))?;
-    }
-    let found = walk.finish().found;
-    if found.is_empty() {
-        return Err(Error::NotFound(format!(
-            "{} has no matching file",
-            plain(&base.url)
-        )));
-    }
-    let wanted = found.into_values().take(MAX_FILES + 1).map(|entry| {
-        check_source(jobs, actor, &entry.url)?;
-        Ok(Wanted {
-            name: plain(&entry.url),
-            length: entry.length,
-            source: Source::Url(Box::new(moved(entry.url))),
-            base: None,
-        })
-    });
-    wanted.collect()
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_content::File as Wanted;
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started, WaitReason};
 use dfnode_node::hooks::{ReplicaName, plain, url_for_replicas};
 use dfnode_node::store::Pin;
@@ -17,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::copy::FILES_AT_ONCE;
-use super::resolve::{Source, Wanted};
 use super::{Jobs, ending, survey};
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, feed_key, in_lists, key_of, list_key};
@@ -69,7 +69,7 @@ impl Feeder {
             .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
         let first = begin(jobs, caller, first)
             .await
-            .map_err(|error| Error::Source(first.name.clone(), error))?;
+            .map_err(|error| Error::Source(first.name(), error))?;
         Ok(Self {
             first: Some(first),
             files,
@@ -79,7 +79,7 @@ impl Feeder {
     }
 
     pub(super) fn feed(&self) -> Feed {
-        let lengths = self.files.iter().filter_map(|file| file.length);
+        let lengths = self.files.iter().filter_map(|file| file.entry.length);
         Feed {
             bytes: lengths.fold(0, u64::saturating_add),
             files: self.files.len(),
@@ -118,13 +118,10 @@ impl Feeder {
         let wanted = &self.files[index];
         let mut outcome = self.read_once(jobs, wanted, begun).await;
         // A registry's token may have expired, and the next request gets another.
-        if matches!(
-            (&outcome, &wanted.source),
-            (Err(GetError::SourceRefused { .. }), Source::Image(..))
-        ) {
+        if wanted.part().is_some() && matches!(outcome, Err(GetError::SourceRefused { .. })) {
             outcome = self.read_once(jobs, wanted, None).await;
         }
-        outcome.map_err(|error| Error::Source(wanted.name.clone(), error))
+        outcome.map_err(|error| Error::Source(wanted.name(), error))
     }
 
     async fn read_once(
@@ -230,10 +227,7 @@ impl Feeder {
 }
 
 async fn begin(jobs: &Jobs, caller: Caller, wanted: &Wanted) -> Result<Begun, GetError> {
-    let fetch = match &wanted.source {
-        Source::Image(reader, part) => Box::pin(reader.request(part)).await?,
-        Source::Url(fetch) => *fetch.clone(),
-    };
+    let fetch = wanted.request().await?;
     let mut url = plain(&fetch.url);
     url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
     let mut download = Box::pin(jobs.cx.node.fetch(caller, fetch.in_background())).await?;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::image::{ImageName, ImageReader, Part, RegistryLogin};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{ByteStream, Caller, ContentName, Fetch, GetError, StreamError};
 use dfnode_node::outbound::Allowlist;
-use dfnode_proxy::image::{ImageName, ImageReader, Part, RegistryLogin};
 use dfnode_source::Redacted;
 use dfnode_source::parent::protocol::Reason;
 use futures::{StreamExt as _, stream};
@@ -98,7 +98,7 @@ impl Anonymous {
                 return Ok(Arc::clone(reader));
             }
             let reader = Arc::new(ImageReader::new(
-                cx.config.borrow().proxy.clone(),
+                cx.config.borrow().registries.clone(),
                 cx.node.clone(),
                 Some(Arc::clone(&confined.allowlist)),
                 image,
@@ -116,7 +116,7 @@ impl Anonymous {
             length: 0,
             is_manifest: false,
         };
-        let (fetch, length) = reader.request_with_length(&blob).await?;
+        let (fetch, length) = reader.request(&blob).await?;
         // A prefix before `/v2/` makes another authority than the one that the child names.
         if fetch.content.as_ref() != Some(content) {
             return Err(invalid());

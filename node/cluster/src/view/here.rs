@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_content::upstream::ListUnshared;
 use dfnode_node::get::Status;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::disk_bytes;
-use dfnode_proxy::ListUnshared;
 use dfnode_view::content::{Page, Query, Unnamed};
 use dfnode_view::downloads::State;
 use dfnode_view::hosts::{Cache, Load};

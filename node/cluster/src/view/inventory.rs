@@ -1,13 +1,13 @@
 //! Lists this host's cache by name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_base::text::read_bytes;
+use dfnode_content::image::{Part, listed_parts};
 use dfnode_node::get::TaskView;
 use dfnode_node::hooks::{Audience, Confidential};
 use dfnode_node::store::Store;
-use dfnode_proxy::image::{Part, listed_parts};
 use dfnode_tracker::TaskId;
 use dfnode_view::content::{File, Kind};
 use tokio::task::spawn_blocking;
@@ -40,11 +40,8 @@ fn list(tasks: &[TaskView], catalog: &Catalog, store: &Store) -> Vec<Confidentia
         .filter(|it| !it.url.is_empty() && (it.done > 0 || it.complete))
     {
         let address = Address::of(&task.url);
-        if let Some(part) = address
-            .image_part()
-            .filter(|part| part.task() == Some(task.task))
-        {
-            parts.push((task, part));
+        if let Some((id, part)) = address.digest_task(task.task).zip(address.image_part()) {
+            parts.push((id, task, part));
             continue;
         }
         let (group, kind) = address.group();
@@ -71,21 +68,27 @@ fn list(tasks: &[TaskView], catalog: &Catalog, store: &Store) -> Vec<Confidentia
 }
 
 /// The layers of all images. Those that no cached manifest lists count for the image that they came with.
+///
+/// Each of `parts` begins with the task of its digest, which stands for all copies of it.
 fn layers(
     tasks: &[TaskView],
-    mut parts: Vec<(&TaskView, ImagePart<'_>)>,
+    mut parts: Vec<(TaskId, &TaskView, ImagePart<'_>)>,
     catalog: &Catalog,
     store: &Store,
 ) -> Vec<Confidential<File>> {
-    let by_id: BTreeMap<_, _> = tasks.iter().map(|task| (task.task, task)).collect();
+    let copies = parts.iter().map(|(id, task, _)| (*id, *task));
+    let all = tasks.iter().map(|task| (task.task, task)).chain(copies);
+    let complete: BTreeSet<_> = all
+        .filter_map(|(id, it)| it.complete.then_some(id))
+        .collect();
     // Private images have public layers, so only a manifest shows that a repository is public.
     let open = parts
         .iter()
-        .filter(|(task, part)| part.is_manifest && task.owners.is_none());
-    let open: BTreeSet<_> = open.map(|(_, part)| part.repository.clone()).collect();
-    parts.sort_by_key(|(_, part)| !part.is_manifest);
+        .filter(|(_, task, part)| part.is_manifest && task.owners.is_none());
+    let open: BTreeSet<_> = open.map(|(.., part)| part.repository.clone()).collect();
+    parts.sort_by_key(|(_, task, part)| (!part.is_manifest, !task.complete));
     let (mut files, mut listed) = (Vec::new(), BTreeSet::new());
-    for (task, part) in parts {
+    for (id, task, part) in parts {
         let layers: Vec<(String, TaskId, u64)> = if part.is_manifest {
             let layer = |it: Part| {
                 (
@@ -95,17 +98,17 @@ fn layers(
                 )
             };
             read_manifest(store, task).into_iter().map(layer).collect()
-        } else if listed.contains(&task.task) {
+        } else if listed.contains(&id) {
             continue;
         } else {
             vec![(
                 part.reference.to_owned(),
-                task.task,
+                id,
                 task.length.unwrap_or(task.done),
             )]
         };
         listed.extend(layers.iter().map(|(_, task, _)| *task));
-        for (repository, tag) in catalog.images_of(task.task, &part.repository) {
+        for (repository, tag) in catalog.images_of(id, &part.repository) {
             let is_public = open.contains(&repository) || catalog.is_public(&repository);
             let audience = if is_public {
                 Audience::Everybody
@@ -115,13 +118,12 @@ fn layers(
                 Audience::OPERATORS
             };
             files.extend(layers.iter().map(|(digest, layer, bytes)| {
-                let layer = by_id.get(layer);
                 let file = File {
                     group: format!("{repository}{tag}").into(),
                     kind: Kind::Image,
                     name: format!("{repository}@{digest}").into(),
                     bytes: *bytes,
-                    is_complete: layer.is_some_and(|layer| layer.complete),
+                    is_complete: complete.contains(layer),
                     last_used_unix_ms: task.last_used_unix_ms,
                     is_private: !is_public,
                 };

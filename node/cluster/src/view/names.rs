@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dfnode_content::image::{DOCKER_HUB, ImageName};
+use dfnode_content::registry::images::ListImageParts;
+use dfnode_content::registry::tasks_at;
 use dfnode_node::ops::Principal;
-use dfnode_proxy::ListImageParts;
-use dfnode_proxy::image::{DOCKER_HUB, ImageName};
 use dfnode_tracker::{Digest, TaskId};
 use dfnode_view::content::Kind;
 
@@ -93,6 +94,12 @@ impl<'a> Address<'a> {
         }
     }
 
+    /// The task of the digest, if `task` holds the manifest or layer at this address. It may be its authority's own.
+    pub(super) fn digest_task(&self, task: TaskId) -> Option<TaskId> {
+        let common = self.image_part()?.task()?;
+        (task == common || tasks_at(&self.plain.parse().ok()?)?.contains(&task)).then_some(common)
+    }
+
     /// What it names, if it has the form of a registry's URL.
     pub(super) fn image_part(&self) -> Option<ImagePart<'a>> {
         let (_, rest) = self.plain.split_once("/v2/").filter(|_| self.is_web())?;
@@ -134,7 +141,7 @@ pub(super) type Image = (String, String);
 /// The names that a file's URL does not give.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
-    /// The images that came with each manifest and layer.
+    /// The images that came with each manifest and layer, by the task of its digest.
     images: BTreeMap<TaskId, BTreeSet<Image>>,
     /// The repositories that gave something without a login.
     public: BTreeSet<String>,
@@ -200,6 +207,7 @@ impl Catalog {
                 let own = images
                     .iter()
                     .filter(|(repository, _)| *repository == part.repository);
+                let task = part.task().unwrap_or(task);
                 self.images.entry(task).or_default().extend(own.cloned());
             }
         }
@@ -231,6 +239,8 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
+    use dfnode_source::ContentName;
+
     use super::*;
 
     #[test]
@@ -256,6 +266,17 @@ mod tests {
             Address::of("s3://secret/a").server(true),
             "a private s3:// source"
         );
+    }
+
+    #[test]
+    fn a_layer_counts_under_its_authoritys_task() {
+        let digest = Digest::Sha256([1; 32]);
+        let url = |host| format!("https://{host}/v2/a/blobs/{digest}");
+        let own = |host| ContentName::new(digest.clone(), &url(host).parse().unwrap()).own_task();
+        let common = TaskId::of_digest(&digest);
+        let found =
+            [common, own("r"), own("other")].map(|task| Address::of(&url("r")).digest_task(task));
+        assert_eq!(found, [Some(common), Some(common), None]);
     }
 
     #[test]

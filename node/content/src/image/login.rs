@@ -4,6 +4,8 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use dfnode_http::Body;
+use dfnode_http::origin::{Origin, Scheme};
 use dfnode_node::get::GetError;
 use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE,
@@ -12,13 +14,9 @@ use hyper::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use url::{Position, Url, form_urlencoded};
 
-use super::{failed, refusal};
-use crate::body::{self, Body};
-use crate::origin::{Origin, Scheme};
-use crate::registry::token_state::{parameter_of, realm_of};
-use crate::serve::anonymous::token_of;
-use crate::serve::relay;
-use crate::shared::ProxyContext;
+use crate::registry::anonymous::token_of;
+use crate::upstream::tokens::{parameter_of, realm_of};
+use crate::upstream::{Client, body};
 
 /// What a user has for a registry.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +62,7 @@ impl RegistryLogin {
     /// Answers the challenge in the `headers` of a registry's 401 with a value for `Authorization`.
     pub(super) async fn answer(
         &self,
-        shared: &ProxyContext,
+        client: &Client,
         registry: &Origin,
         headers: &HeaderMap,
     ) -> Result<HeaderValue, GetError> {
@@ -84,13 +82,14 @@ impl RegistryLogin {
             return Err(failed("the registry names a token server without TLS"));
         }
         let request = self.token_request(realm, challenge).map_err(failed)?;
-        let answer = relay::send_in_time(shared, &origin, request)
+        let answer = client
+            .send_in_time(&origin, request)
             .await
             .map_err(failed)?;
         if !answer.status().is_success() {
             return Err(refusal(answer.status()));
         }
-        let token = token_of(shared, &origin, answer).await.map_err(failed)?;
+        let token = token_of(client, &origin, answer).await.map_err(failed)?;
         token.ok_or_else(|| failed("the registry's token server sent no token"))
     }
 
@@ -114,5 +113,18 @@ impl RegistryLogin {
             request = request.header(AUTHORIZATION, basic);
         }
         request.body(body::empty())
+    }
+}
+
+pub(super) fn failed(what: impl fmt::Display) -> GetError {
+    let what = what.to_string();
+    GetError::SourceFailed { what }
+}
+
+pub(super) fn refusal(status: StatusCode) -> GetError {
+    match status.as_u16() {
+        404 => GetError::NotFound,
+        status @ (401..=403 | 407 | 410 | 451) => GetError::SourceRefused { status },
+        status => failed(format!("the registry responded with status {status}")),
     }
 }

@@ -17,9 +17,10 @@ pub struct Part {
     pub is_manifest: bool,
 }
 
+/// A manifest or an index.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Manifest {
+pub(crate) struct Manifest {
     config: Option<Listed>,
     layers: Vec<Listed>,
     manifests: Vec<Listed>,
@@ -28,7 +29,7 @@ struct Manifest {
 #[derive(Deserialize)]
 struct Listed {
     digest: String,
-    size: u64,
+    size: Option<u64>,
     platform: Option<Platform>,
     /// The places of a layer that the registry does not have.
     #[serde(default)]
@@ -40,6 +41,22 @@ struct Platform {
     os: String,
     architecture: String,
     variant: Option<String>,
+}
+
+impl Manifest {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
+    }
+
+    /// The digests of all that it lists, for every platform.
+    pub(crate) fn digests(&self) -> impl Iterator<Item = &str> {
+        self.all().map(|it| it.digest.as_str())
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Listed> {
+        let blobs = self.config.iter().chain(&self.layers);
+        blobs.chain(&self.manifests)
+    }
 }
 
 impl Platform {
@@ -72,13 +89,12 @@ pub(super) fn own_platform() -> String {
 /// # Errors
 /// With a message for the user.
 pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<Part>, String> {
-    let manifest: Manifest =
-        serde_json::from_slice(bytes).map_err(|_| "the registry sent no valid manifest")?;
+    let manifest = Manifest::parse(bytes).filter(|it| it.all().all(|part| part.size.is_some()));
     let Manifest {
         config,
         layers,
         mut manifests,
-    } = manifest;
+    } = manifest.ok_or("the registry sent no valid manifest")?;
     if layers.len() + manifests.len() > MAX_LISTED {
         return Err(format!("the manifest lists over {MAX_LISTED} parts"));
     }
@@ -111,7 +127,7 @@ pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<Part>, String> {
     let part = |(listed, is_manifest): (Listed, bool)| match listed.digest.parse() {
         Ok(digest @ Digest::Sha256(_)) => Ok(Part {
             digest,
-            length: listed.size,
+            length: listed.size.unwrap_or_default(),
             is_manifest,
         }),
         _ => Err("the image has a part whose digest is not sha256".to_owned()),

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use dfnode_http::origin::Origin;
 use url::Url;
 
-use crate::origin::Origin;
-use crate::registry::path::ContentPath;
+use crate::registry::ContentPath;
 
 /// The name of Docker Hub in images and logins.
 pub const DOCKER_HUB: &str = "docker.io";

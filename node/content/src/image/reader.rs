@@ -1,16 +1,10 @@
-//! Reads an image as a container engine would through the proxy, for preheats. It is internal to dfnode.
-//!
-//! The proxy's own handlers ask the registry, so the tasks, authorities and notes are those of a later pull.
-
-mod login;
-mod manifest;
-mod name;
+//! Reads an image as a container engine would through the proxy, so the tasks and notes are those of a later pull.
 
 use std::collections::VecDeque;
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_http::{Body, copy};
 use dfnode_node::Handle;
 use dfnode_node::get::{Fetch, GetError, SourcePolicy};
 use dfnode_node::outbound::Allowlist;
@@ -20,21 +14,16 @@ use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
+use url::Url;
 
-pub use self::login::RegistryLogin;
-pub use self::manifest::{Part, listed as listed_parts};
-pub use self::name::{DOCKER_HUB, ImageName, ParseImageError};
-use crate::body::Body;
-use crate::registry::credential::{Credential, for_source};
-use crate::registry::path::ContentPath;
-use crate::serve::authorize::{self, Verdict};
-use crate::serve::download::url_of;
-use crate::serve::question::MAX_MANIFEST_BYTES;
-use crate::serve::token::{Gathered, gather};
-use crate::serve::{manifest as serve_manifest, question, redirect};
-use crate::shared::ProxyContext;
-use crate::upstream::copy;
-use crate::{Config, Tools};
+use super::login::{RegistryLogin, failed, refusal};
+use super::manifest::{Part, listed, own_platform};
+use super::name::ImageName;
+use crate::registry::authorize::{self, Verdict};
+use crate::registry::question::{self, MAX_MANIFEST_BYTES};
+use crate::registry::{Base, ContentPath, Registries, manifest};
+use crate::upstream::credential::{Credential, for_source};
+use crate::upstream::{Client, ClientConfig, body, redirect, url_of};
 
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
@@ -42,39 +31,40 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, applicati
 const MAX_MANIFESTS: usize = 128;
 
 /// One user's way to one image.
-#[derive(Debug)]
 pub struct ImageReader {
-    shared: Arc<ProxyContext>,
+    registries: Arc<Registries>,
     name: ImageName,
     login: RegistryLogin,
     authorization: Mutex<Option<HeaderValue>>,
 }
 
 impl ImageReader {
-    /// Creates a reader with the proxy's settings, which reaches only what `allowlist` allows.
+    /// Creates a reader that reaches only what `allowlist` allows.
     ///
     /// # Errors
     /// If the certificates of `config` are unusable.
     pub fn new(
-        config: Config,
+        config: ClientConfig,
         node: Handle,
         allowlist: Option<Arc<Allowlist>>,
         mut name: ImageName,
         login: RegistryLogin,
     ) -> Result<Self, GetError> {
-        let listen = config.listen;
-        let shared = crate::proxy::context(config, &Tools::default(), node, listen, allowlist);
-        let shared = shared.map_err(|error| GetError::Internal {
+        // An image at this node's own mirror is that of the registry behind it.
+        let own = node.sources().own_listeners();
+        if allowlist.is_none()
+            && name.url().and_then(|url| own.find(&url)).is_some()
+            && let Some(mirror) = Base::of_url(&config.mirror_upstream)
+        {
+            name.origin = mirror.origin;
+            name.folder.insert_str(0, &mirror.prefix);
+        }
+        let client = Client::new(config, node, allowlist, Box::new(|_| {}));
+        let client = client.map_err(|error| GetError::Internal {
             what: error.to_string(),
         })?;
-        // An image at this node's own mirror is that of the registry behind it.
-        let own = shared.node.sources().own_listeners();
-        if shared.allowlist.is_none() && name.url().and_then(|url| own.find(&url)).is_some() {
-            name.origin = shared.mirror.origin.clone();
-            name.folder.insert_str(0, &shared.mirror.prefix);
-        }
         Ok(Self {
-            shared: Arc::new(shared),
+            registries: Registries::new(Arc::new(client)),
             name,
             authorization: Mutex::new(login.first()),
             login,
@@ -86,7 +76,7 @@ impl ImageReader {
     /// # Errors
     /// If the registry fails or refuses, or the image is unusable.
     pub async fn parts(&self, platforms: &[String]) -> Result<Vec<Part>, GetError> {
-        let own = [manifest::own_platform()];
+        let own = [own_platform()];
         let platforms = if platforms.is_empty() {
             &own
         } else {
@@ -113,7 +103,7 @@ impl ImageReader {
                 length,
                 is_manifest: true,
             });
-            let listed = manifest::listed(&bytes, platforms);
+            let listed = listed(&bytes, platforms);
             for part in listed.map_err(|what| GetError::Usage { what })? {
                 if part.is_manifest {
                     references.push_back(part.digest.to_string());
@@ -127,40 +117,43 @@ impl ImageReader {
         )))
     }
 
-    /// Has the registry authorize this user for a part, and returns the request that downloads it.
-    ///
-    /// # Errors
-    /// If the registry fails or refuses.
-    pub async fn request(&self, part: &Part) -> Result<Fetch, GetError> {
-        Ok(self.request_with_length(part).await?.0)
+    /// The URL of a part.
+    pub(crate) fn url(&self, part: &Part) -> Result<Url, GetError> {
+        let url = self.name.origin.url(&self.path(part));
+        url.ok_or_else(|| failed("the path is invalid"))
     }
 
-    /// Like [`Self::request`], with the length that the registry has just granted, if any. Whoever is given the bytes
-    /// needs such a grant, of the length that the node finds.
-    ///
-    /// # Errors
-    /// If the registry fails or refuses.
-    pub async fn request_with_length(&self, part: &Part) -> Result<(Fetch, Option<u64>), GetError> {
-        let (shared, origin) = (&self.shared, &self.name.origin);
+    fn path(&self, part: &Part) -> String {
         let kind = if part.is_manifest {
             "manifests"
         } else {
             "blobs"
         };
-        let target = format!("{}/{kind}/{}", self.name.folder, part.digest);
+        format!("{}/{kind}/{}", self.name.folder, part.digest)
+    }
+
+    /// Has the registry authorize this user for a part. Returns the request that downloads it, and the length that the
+    /// registry has just granted, if any. Whoever is given the bytes needs such a grant, of the length that the node finds.
+    ///
+    /// # Errors
+    /// If the registry fails or refuses.
+    pub async fn request(&self, part: &Part) -> Result<(Fetch, Option<u64>), GetError> {
+        let (registries, origin) = (&self.registries, &self.name.origin);
+        let target = self.path(part);
         let path = ContentPath::of(&target).ok_or_else(|| failed("the digest is not sha256"))?;
         let mut has_logged_in = false;
         loop {
             let request = self.get(&target).await?;
-            let credential = Credential::of(request.headers(), shared.authorizations.hash_key());
+            let credential =
+                Credential::of(request.headers(), registries.authorizations.hash_key());
             // A remembered authorization would not show that the token has expired.
-            let key = shared.authorizations.key(credential, origin, &target);
-            shared.authorizations.remove(key);
-            let verdict = Box::pin(authorize::check(shared, origin, &request, path, key));
+            let key = registries.authorizations.key(credential, origin, &target);
+            registries.authorizations.remove(key);
+            let verdict = Box::pin(authorize::check(registries, origin, &request, path, key));
             let (source, length) = match verdict.await {
                 Verdict::Allowed { length } => (SourcePolicy::Auto, Some(length)),
                 Verdict::Noted { .. } => (SourcePolicy::Never, None),
-                Verdict::Denied(_) | Verdict::Unclear => {
+                Verdict::Denied(_) | Verdict::Failed(_) | Verdict::Unclear => {
                     let answer = self.send(&question::about(&request, path)).await?;
                     if !answer.status().is_success() {
                         self.log_in(&request, answer, &mut has_logged_in).await?;
@@ -170,7 +163,7 @@ impl ImageReader {
                 }
             };
             let url = url_of(origin, &request).ok_or_else(|| failed("the path is invalid"))?;
-            let mut fetch = Fetch::new(url).with_allowlist(shared.allowlist.clone());
+            let mut fetch = Fetch::new(url).with_allowlist(registries.client.allowlist.clone());
             (fetch.headers, fetch.source) = (for_source(request.headers()), source);
             fetch.content = Some(path.content(part.digest.clone(), &fetch.url, request.headers()));
             return Ok((fetch, length));
@@ -183,28 +176,21 @@ impl ImageReader {
         let mut has_logged_in = false;
         loop {
             let request = self.get(&target).await?;
-            let served = serve_manifest::serve(&self.shared, &self.name.origin, &request, path);
-            let answer = match Box::pin(served).await {
-                Ok(answer) if answer.status().is_success() => answer,
-                // The registry's own response tells the reason.
-                Ok(_) | Err(_) => self.send(&request).await?,
-            };
+            let fetching = manifest::fetch(&self.registries, &self.name.origin, &request, path);
+            if let Ok(answer) = Box::pin(fetching).await {
+                return Ok(answer.into_body());
+            }
+            // The registry's own response tells the reason.
+            let answer = self.send(&request).await?;
             if answer.status() != StatusCode::OK {
                 self.log_in(&request, answer, &mut has_logged_in).await?;
                 continue;
             }
             let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
-            return match timeout(
-                self.shared.timeouts.response,
-                gather(answer.into_body(), limit),
-            )
-            .await
-            {
-                Ok(Gathered::All(bytes)) => Ok(bytes),
-                Ok(Gathered::More(_)) | Err(_) => {
-                    Err(failed("the manifest is too long, or broke off"))
-                }
-            };
+            let reading = body::within(answer.into_body(), limit);
+            let read = timeout(self.registries.client.config.response_timeout, reading).await;
+            let bytes = read.ok().and_then(Result::ok);
+            return bytes.ok_or_else(|| failed("the manifest is too long, or broke off"));
         }
     }
 
@@ -222,7 +208,7 @@ impl ImageReader {
 
     async fn send(&self, request: &Request<()>) -> Result<Response<Body>, GetError> {
         let sending = Box::pin(redirect::send(
-            &self.shared,
+            &self.registries.client,
             &self.name.origin,
             copy(request),
         ));
@@ -243,24 +229,11 @@ impl ImageReader {
         let mut current = self.authorization.lock().await;
         // Another part may have logged in meanwhile.
         if current.as_ref() == request.headers().get(AUTHORIZATION) {
-            let answering = self
-                .login
-                .answer(&self.shared, &self.name.origin, &head.headers);
+            let answering =
+                self.login
+                    .answer(&self.registries.client, &self.name.origin, &head.headers);
             *current = Some(Box::pin(answering).await?);
         }
         Ok(())
-    }
-}
-
-fn failed(what: impl Display) -> GetError {
-    let what = what.to_string();
-    GetError::SourceFailed { what }
-}
-
-fn refusal(status: StatusCode) -> GetError {
-    match status.as_u16() {
-        404 => GetError::NotFound,
-        status @ (401..=403 | 407 | 410 | 451) => GetError::SourceRefused { status },
-        status => failed(format!("the registry responded with status {status}")),
     }
 }

@@ -9,11 +9,12 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dfnode_base::text;
-use dfnode_proxy::image::{DOCKER_HUB, RegistryLogin};
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
+
+use super::{DOCKER_HUB, RegistryLogin};
 
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 const HELPER_TIMEOUT: Duration = Duration::from_mins(1);

@@ -1,15 +1,15 @@
 //! A short-lived cache of registries' authorizations.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::metrics::Metrics;
+use dfnode_http::origin::Origin;
 use dfnode_node::ambient;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::origin::Origin;
-use crate::registry::credential::Credential;
+use crate::upstream::credential::Credential;
 
 /// How long an authorization for one client and blob is valid.
 const BLOB_AGE: Duration = Duration::from_mins(1);
@@ -20,11 +20,11 @@ const MAX_AUTHORIZATIONS: usize = 64 * 1024;
 
 /// Identifies a credential, registry, repository and blob. It is a hash, so that no credential is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key([u8; 32]);
+pub struct Key([u8; 32]);
 
 /// Recent authorizations by [`Key`].
 #[derive(Debug)]
-pub(crate) struct AuthorizationCache {
+pub struct AuthorizationCache {
     key: [u8; 32],
     authorizations: Mutex<BTreeMap<Key, Authorization>>,
     metrics: Metrics,
@@ -47,12 +47,12 @@ impl AuthorizationCache {
     }
 
     /// Returns the key for hashing credentials.
-    pub(crate) const fn hash_key(&self) -> &[u8; 32] {
+    pub const fn hash_key(&self) -> &[u8; 32] {
         &self.key
     }
 
     /// Computes a cache key. `target` is the path with its query, which may select the registry behind a mirror.
-    pub(crate) fn key(&self, credential: Credential, origin: &Origin, target: &str) -> Key {
+    pub fn key(&self, credential: Credential, origin: &Origin, target: &str) -> Key {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(credential.as_bytes());
         for field in [origin.to_string().as_str(), target] {
@@ -65,7 +65,7 @@ impl AuthorizationCache {
     /// Records an authorization for a blob of this length.
     pub(crate) fn add(&self, key: Key, length: u64) {
         let granted_at = Instant::now();
-        let mut authorizations = self.lock();
+        let mut authorizations = self.authorizations.lock();
         if authorizations.len() >= MAX_AUTHORIZATIONS && !authorizations.contains_key(&key) {
             self.metrics.add_table_full("authorizations", 1);
             // Dropping many at once keeps inserts cheap.
@@ -79,8 +79,8 @@ impl AuthorizationCache {
     }
 
     /// Removes an authorization that the registry no longer confirms.
-    pub(crate) fn remove(&self, key: Key) {
-        self.lock().remove(&key);
+    pub fn remove(&self, key: Key) {
+        self.authorizations.lock().remove(&key);
     }
 
     /// Returns the blob's length if the authorization needs no new check.
@@ -94,15 +94,9 @@ impl AuthorizationCache {
     }
 
     fn within(&self, key: Key, age: Duration) -> Option<u64> {
-        let authorizations = self.lock();
+        let authorizations = self.authorizations.lock();
         let entry = authorizations.get(&key)?;
         (entry.granted_at.elapsed() < age).then_some(entry.length)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Authorization>> {
-        self.authorizations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -179,7 +173,7 @@ mod tests {
             }
             authorizations.add(key(number), 5);
         }
-        assert!(authorizations.lock().len() <= MAX_AUTHORIZATIONS);
+        assert!(authorizations.authorizations.lock().len() <= MAX_AUTHORIZATIONS);
         let mut younger = MAX_AUTHORIZATIONS / 2..=MAX_AUTHORIZATIONS;
         assert!(younger.all(|number| authorizations.known(key(number)).is_some()));
     }

@@ -2,22 +2,19 @@
 
 use std::sync::Arc;
 
-use dfnode_http::drain;
+use dfnode_http::origin::Origin;
+use dfnode_http::{Body, copy, drain};
 use hyper::{Request, Response, StatusCode};
 use tracing::debug;
 
-use crate::body::Body;
-use crate::origin::Origin;
-use crate::registry::authorization_cache::Key;
-use crate::registry::path::ContentPath;
-use crate::serve::outage::{self, Asked, HasAlternative};
-use crate::serve::redirect::{self, FinalResponse};
-use crate::serve::{question, relay, witness};
-use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, copy, is_unavailable};
+use super::authorization_cache::Key;
+use super::outage::{self, Asked, HasAlternative};
+use super::{ContentPath, Registries, question, witness};
+use crate::upstream::redirect::{self, FinalResponse};
+use crate::upstream::{Event, UpstreamError, is_unavailable, strip};
 
 /// The result of an authorization check.
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The client is authorized.
     Allowed {
         /// The blob's length.
@@ -30,6 +27,8 @@ pub(crate) enum Verdict {
     },
     /// The client is refused, at least for now, and gets this response.
     Denied(Box<Response<Body>>),
+    /// The registry did not respond.
+    Failed(UpstreamError),
     /// The check was inconclusive, so the original request must be relayed.
     Unclear,
 }
@@ -37,28 +36,28 @@ pub(crate) enum Verdict {
 /// Authorizes a request from the cache or with the registry. Checks for the same key run one at a time.
 ///
 /// Redirects are followed, because they may lead to either the blob or a login page.
-pub(crate) async fn check(
-    shared: &Arc<ProxyContext>,
+pub async fn check(
+    registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
     key: Key,
 ) -> Verdict {
-    if let Some(length) = shared.authorizations.fresh(key) {
+    if let Some(length) = registries.authorizations.fresh(key) {
         return Verdict::Allowed { length };
     }
     let deadline = question::busy_deadline();
-    let _guard = shared.authorizing.enter(key).await;
-    if let Some(length) = shared.authorizations.fresh(key) {
+    let _guard = registries.authorizing.enter(key).await;
+    if let Some(length) = registries.authorizations.fresh(key) {
         return Verdict::Allowed { length };
     }
-    shared.stats.authorisations.add(1);
-    let known = shared.authorizations.known(key);
+    registries.client.report(Event::AuthorizationCheck);
+    let known = registries.authorizations.known(key);
     let insists = known.is_none() && request.extensions().get::<HasAlternative>().is_none();
     let question = question::about(request, path);
-    let send = || redirect::send(shared, origin, copy(&question));
+    let send = || redirect::send(&registries.client, origin, copy(&question));
     let asking = question::insist(insists.then_some(deadline), send);
-    let answered = match Box::pin(outage::ask(shared, origin, request, asking)).await {
+    let answered = match Box::pin(outage::ask(registries, origin, request, asking)).await {
         Asked::Registry(answered) => *answered,
         Asked::Notes(content) => {
             return Verdict::Noted {
@@ -72,11 +71,11 @@ pub(crate) async fn check(
         }
         (Ok(last), _) => {
             let Some(content) = question::granted(&last.answer, path) else {
-                return refuse(shared, key, last);
+                return refuse(registries, key, last);
             };
             let length = content.length;
-            shared.authorizations.add(key, length);
-            witness::saw(shared, origin, request, Some(content));
+            registries.authorizations.add(key, length);
+            witness::saw(registries, origin, request, Some(content));
             drain(last.answer).await;
             Verdict::Allowed { length }
         }
@@ -86,25 +85,24 @@ pub(crate) async fn check(
         }
         // A slow registry may still answer the original request. The client would wait without a proxy too.
         (Err(UpstreamError::Silent(_)), None) => Verdict::Unclear,
-        (Err(error), None) => Verdict::Denied(Box::new(relay::failure(shared, &error))),
+        (Err(error), None) => Verdict::Failed(error),
     }
 }
 
 /// Whether a status refuses the content, whatever the method and range.
-pub(crate) const fn is_refusal(status: StatusCode) -> bool {
+pub const fn is_refusal(status: StatusCode) -> bool {
     matches!(
         status,
         StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS
     )
 }
 
-fn refuse(shared: &ProxyContext, key: Key, mut last: FinalResponse) -> Verdict {
-    shared.authorizations.remove(key);
+fn refuse(registries: &Registries, key: Key, mut last: FinalResponse) -> Verdict {
+    registries.authorizations.remove(key);
     // The client must see redirects itself. Other statuses may apply only to the one-byte range.
     if last.was_redirected || !is_refusal(last.answer.status()) {
         return Verdict::Unclear;
     }
-    shared.stats.refusals.add(1);
-    relay::strip(last.answer.headers_mut());
+    strip(last.answer.headers_mut());
     Verdict::Denied(Box::new(last.answer))
 }

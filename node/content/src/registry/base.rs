@@ -1,20 +1,20 @@
 //! Where a registry's `/v2/` is found.
 
+use dfnode_http::origin::Origin;
 use url::Url;
-
-use crate::origin::Origin;
 
 /// An origin, and the path below which it serves a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Base {
-    pub(crate) origin: Origin,
+pub struct Base {
+    /// The server.
+    pub origin: Origin,
     /// Empty, or segments that each begin with a slash.
-    pub(crate) prefix: String,
+    pub prefix: String,
 }
 
 impl Base {
     /// A final `/v2` is optional, as in the mirrors of container engines.
-    pub(crate) fn of_url(url: &Url) -> Option<Self> {
+    pub fn of_url(url: &Url) -> Option<Self> {
         let path = url.path().trim_end_matches('/');
         Some(Self {
             origin: Origin::of_url(url)?,

@@ -1,20 +1,21 @@
-//! What the proxy notes about the manifests and blobs that registries gave.
+//! What a node notes about the manifests and blobs that registries gave.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dfnode_http::origin::Origin;
 use dfnode_node::notes::Note;
 use dfnode_node::ops::{Operation, Right};
 use hyper::Request;
 use hyper::header::ACCEPT;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::ContentPath;
 use crate::image::DOCKER_HUB;
-use crate::origin::Origin;
-use crate::recent::Recent;
-use crate::registry::credential::route_of;
-use crate::registry::path::ContentPath;
+use crate::image::manifest::Manifest;
+use crate::upstream::Recent;
+use crate::upstream::credential::route_of;
 
 /// The name of the note that says only that a registry has notes.
 pub(crate) const REGISTRY_NOTE: &str = "";
@@ -33,8 +34,9 @@ const MAX_BURST: usize = 8192;
 
 /// A manifest or blob.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Content {
-    pub(crate) digest: String,
+pub struct Content {
+    /// Its digest.
+    pub digest: String,
     pub(crate) length: u64,
     /// Empty for a blob.
     pub(crate) media_type: String,
@@ -149,8 +151,8 @@ fn part(origin: &Origin, path: ContentPath<'_>, digest: &str) -> Part {
     (origin.clone(), repository, digest.to_owned())
 }
 
-/// The proxy's short-lived knowledge of images. The lasting part is in the node's notes.
-pub(crate) struct Images {
+/// A client's short-lived knowledge of images. The lasting part is in the node's notes.
+pub struct Images {
     /// A registry is listed while a task notes its sightings.
     waiting: Mutex<BTreeMap<Origin, Vec<Sighting>>>,
     roots: Recent<Part, Root>,
@@ -178,7 +180,7 @@ impl Images {
 
     /// Queues a sighting. Returns whether the caller must start to [`take`](Self::take) the registry's.
     pub(crate) fn add(&self, origin: &Origin, sighting: Sighting) -> bool {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let total: usize = waiting.values().map(Vec::len).sum();
         if let Some(queue) = waiting.get_mut(origin) {
             if queue.len() < MAX_WAITING || total < MAX_BURST {
@@ -191,7 +193,7 @@ impl Images {
 
     /// Takes a registry's sightings. After `None` the caller must stop.
     pub(crate) fn take(&self, origin: &Origin) -> Option<Vec<Sighting>> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let taken = std::mem::take(waiting.get_mut(origin)?);
         if taken.is_empty() {
             waiting.remove(origin);
@@ -201,34 +203,14 @@ impl Images {
     }
 
     /// Attributes the manifest at `path`, and what its `bytes` list, to the image that is being pulled.
-    pub(crate) fn attribute(
-        &self,
-        origin: &Origin,
-        path: ContentPath<'_>,
-        digest: &str,
-        bytes: &[u8],
-    ) {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Manifest {
-            config: Option<Listed>,
-            layers: Vec<Listed>,
-            manifests: Vec<Listed>,
-        }
-        #[derive(Deserialize)]
-        struct Listed {
-            digest: String,
-        }
+    pub fn attribute(&self, origin: &Origin, path: ContentPath<'_>, digest: &str, bytes: &[u8]) {
         let root = self.root_of(origin, path).unwrap_or_else(|| Root {
             digest: digest.to_owned(),
             tag: path.is_tag().then(|| path.reference.to_owned()),
         });
-        let manifest: Manifest = serde_json::from_slice(bytes).unwrap_or_default();
-        let parts = manifest.config.iter().chain(&manifest.layers);
-        let parts = parts
-            .chain(&manifest.manifests)
-            .map(|part| part.digest.as_str());
-        let parts = parts
+        let manifest = Manifest::parse(bytes).unwrap_or_default();
+        let parts = manifest
+            .digests()
             .filter(|part| part.len() == digest.len())
             .take(MAX_PARTS);
         for digest in parts.chain([digest]) {
@@ -264,10 +246,6 @@ impl Images {
     fn root_of(&self, origin: &Origin, path: ContentPath<'_>) -> Option<Root> {
         self.roots.get(&part(origin, path, path.reference))
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Origin, Vec<Sighting>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Asks a node with a proxy which images its manifests and layers last came with.
@@ -300,7 +278,8 @@ pub struct ImagePart {
 
 impl ImagePart {
     /// The parts that `notes` name, in order.
-    pub(crate) fn all_of(notes: Vec<Note>) -> Vec<Self> {
+    #[doc(hidden)]
+    pub fn all_of(notes: Vec<Note>) -> Vec<Self> {
         let parts = notes.into_iter().filter_map(|note| {
             let Record { content, public_in } = Record::of(&note)?;
             let Content { digest, length, .. } = content.filter(|_| !note.label.is_empty())?;
@@ -357,7 +336,7 @@ mod tests {
                 };
                 images.add(&origin, sighting);
             }
-            assert_eq!(images.lock()[&origin].len(), kept);
+            assert_eq!(images.waiting.lock()[&origin].len(), kept);
         }
     }
 

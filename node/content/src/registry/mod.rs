@@ -1,9 +1,47 @@
-//! What the proxy knows about registries: their paths, credentials, authorizations and tokens.
+//! Asks registries for manifests and blobs. Pulls and preheats both use this, so they have the same tasks and notes.
 
-pub(crate) mod authorization_cache;
-pub(crate) mod base;
-pub(crate) mod credential;
-pub(crate) mod images;
-pub(crate) mod path;
-pub(crate) mod sha512;
-pub(crate) mod token_state;
+#![expect(
+    clippy::missing_errors_doc,
+    reason = "the error types describe each failure"
+)]
+
+pub mod anonymous;
+pub mod authorization_cache;
+pub mod authorize;
+mod base;
+pub mod images;
+pub mod manifest;
+pub mod outage;
+mod path;
+pub mod question;
+pub mod witness;
+
+use std::sync::Arc;
+
+use self::authorization_cache::{AuthorizationCache, Key};
+pub use self::base::Base;
+use self::images::Images;
+pub use self::path::{ContentPath, is_image_content, tasks_at};
+use crate::upstream::{Client, KeyedLocks};
+
+/// What one [`Client`] has lately learned from registries.
+pub struct Registries {
+    pub(crate) client: Arc<Client>,
+    /// The blobs that they gave to each caller.
+    pub authorizations: AuthorizationCache,
+    authorizing: KeyedLocks<Key>,
+    /// The images that are being pulled.
+    pub images: Images,
+}
+
+impl Registries {
+    /// Starts without any knowledge.
+    pub fn new(client: Arc<Client>) -> Arc<Self> {
+        Arc::new(Self {
+            authorizations: AuthorizationCache::new(client.node.metrics().clone()),
+            authorizing: KeyedLocks::default(),
+            images: Images::new(),
+            client,
+        })
+    }
+}

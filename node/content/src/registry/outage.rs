@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_http::Body;
+use dfnode_http::origin::Origin;
 use dfnode_node::OutagePulls;
 use dfnode_node::notes::{Found, Reach};
 use hyper::header::{
@@ -14,16 +16,10 @@ use tokio::time::timeout;
 use tracing::warn;
 use url::Url;
 
-use crate::body::{self, Body};
-use crate::origin::Origin;
-use crate::registry::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
-use crate::registry::path::ContentPath;
-use crate::serve::anonymous;
-use crate::serve::download::set;
-use crate::serve::question::{Answered, DIGEST};
-use crate::serve::witness;
-use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, is_unavailable};
+use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
+use super::question::{Answered, DIGEST};
+use super::{ContentPath, Registries, anonymous, witness};
+use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 
 /// How long members may delay the challenge of a registry that is up.
 const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
@@ -34,15 +30,17 @@ const NOT_NOTED: &str = "the cluster does not stand in: the image is not known t
 
 /// Marks a request that goes to another upstream if this one is down or busy.
 #[derive(Clone, Copy)]
-pub(crate) struct HasAlternative;
+pub struct HasAlternative;
 
 /// Marks a request to the mirror, where no client pushes.
 #[derive(Clone, Copy)]
-pub(crate) struct IsPull;
+pub struct IsPull;
 
 /// Who responds to a request.
-pub(crate) enum Asked {
+pub enum Asked {
+    /// The registry, or its failure.
     Registry(Box<Answered>),
+    /// The notes, with this content.
     Notes(Content),
 }
 
@@ -55,8 +53,8 @@ enum Health {
 }
 
 /// Waits for the registry's response to a `request` for `/v2/`, a manifest or a blob. If it is down, looks for a note.
-pub(crate) async fn ask(
-    shared: &Arc<ProxyContext>,
+pub async fn ask(
+    registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
     asking: impl Future<Output = Answered>,
@@ -64,15 +62,15 @@ pub(crate) async fn ask(
     let (mut asking, host) = (pin!(asking), &origin.authority);
     // The stand-in's `/v2/` has no challenge, without which docker never sends its login.
     let is_ping = ContentPath::of(request.uri().path()).is_none();
-    let mut patience = shared.timeouts.response;
+    let mut patience = registries.client.config.response_timeout;
     if !is_ping {
-        patience = shared.upstream.patience(host, patience);
+        patience = registries.client.connections.patience(host, patience);
     }
     let answered = timeout(patience, &mut asking).await.ok();
     let health = if let Some(answered) = &answered {
-        observe(shared, origin, request, answered)
+        observe(registries, origin, request, answered)
     } else {
-        shared.upstream.note_timeout(host);
+        registries.client.connections.note_timeout(host);
         Health::Down
     };
     let is_down = matches!(health, Health::Down);
@@ -81,14 +79,15 @@ pub(crate) async fn ask(
         Health::Down if request.extensions().get::<HasAlternative>().is_some() => {
             return Asked::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
         }
-        Health::Down => recall(shared, origin, request, Reach::Wide).await,
+        Health::Down => recall(registries, origin, request, Reach::Wide).await,
         Health::AsksForToken(url) => {
-            let recalling = recall(shared, origin, request, Reach::Keepers);
-            let has_no_tokens = async || match anonymous::fetch_token(shared, &url).await {
-                // It may still serve logins.
-                Err(UpstreamError::Busy(_)) => !is_ping,
-                fetched => fetched.is_err_and(|error| error.is_outage()),
-            };
+            let recalling = recall(registries, origin, request, Reach::Keepers);
+            let has_no_tokens =
+                async || match anonymous::fetch_token(&registries.client, &url).await {
+                    // It may still serve logins.
+                    Err(UpstreamError::Busy(_)) => !is_ping,
+                    fetched => fetched.is_err_and(|error| error.is_outage()),
+                };
             match timeout(CHALLENGE_DELAY, recalling).await {
                 Ok(Some(content)) if has_no_tokens().await => Some(content),
                 _ => None,
@@ -96,7 +95,7 @@ pub(crate) async fn ask(
         }
     };
     if let Some(path) = ContentPath::of(request.uri().path()).filter(|path| path.is_manifest) {
-        let image = shared.images.name_of(origin, path);
+        let image = registries.images.name_of(origin, path);
         match noted.as_ref().map(|content| &content.digest) {
             Some(digest) => warn!(
                 image,
@@ -108,7 +107,7 @@ pub(crate) async fn ask(
     }
     match (noted, answered) {
         (Some(content), _) => {
-            shared.stats.outage_responses.add(1);
+            registries.client.report(Event::OutageResponse);
             Asked::Notes(content)
         }
         (None, Some(answered)) => Asked::Registry(Box::new(answered)),
@@ -118,7 +117,7 @@ pub(crate) async fn ask(
 
 /// Judges a response, and has a refusal noted.
 fn observe(
-    shared: &Arc<ProxyContext>,
+    registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
     answered: &Answered,
@@ -131,10 +130,12 @@ fn observe(
         Err(error) if error.is_outage() => return Health::Down,
         Err(_) => return Health::Up,
     };
-    let challenging = &shared.images.challenging;
+    let challenging = &registries.images.challenging;
     if request.headers().contains_key(AUTHORIZATION) {
         challenging.remove(origin);
-    } else if let Some(url) = anonymous::token_url(shared, answer.status(), answer.headers()) {
+    } else if let Some(url) =
+        anonymous::token_url(&registries.client, answer.status(), answer.headers())
+    {
         // The token server is tried only after a client has failed to come back, which spares all other pulls.
         if challenging.has(origin) {
             return Health::AsksForToken(url);
@@ -144,34 +145,44 @@ fn observe(
     }
     let is_content = ContentPath::of(request.uri().path()).is_some();
     if is_content && matches!(answer.status().as_u16(), 401 | 403 | 404) {
-        witness::saw(shared, origin, request, None);
+        witness::saw(registries, origin, request, None);
     }
     Health::Up
 }
 
 /// Whether the proxy can stand in for some of the images of `origin`.
-pub(crate) async fn has_notes(shared: &ProxyContext, origin: &Origin) -> bool {
-    if shared.images.unnoted.has(origin) {
+pub async fn has_notes(registries: &Registries, origin: &Origin) -> bool {
+    if registries.images.unnoted.has(origin) {
         return false;
     }
-    let noted = recall(shared, origin, &Request::new(()), Reach::Wide).await;
+    let noted = recall(registries, origin, &Request::new(()), Reach::Wide).await;
     if noted.is_none() {
-        shared.images.unnoted.insert(origin.clone(), ());
+        registries.images.unnoted.insert(origin.clone(), ());
     }
     noted.is_some()
 }
 
 async fn recall(
-    shared: &ProxyContext,
+    registries: &Registries,
     origin: &Origin,
     request: &Request<()>,
     reach: Reach,
 ) -> Option<Content> {
-    let (mode, topic) = (shared.node.settings().outage_pulls(), origin.url("/")?);
+    let (mode, topic) = (
+        registries.client.node.settings().outage_pulls(),
+        origin.url("/")?,
+    );
     if mode == OutagePulls::Off {
         return None;
     }
-    let find = async |name, reach| shared.node.find_notes(&topic, &[name], reach).await.pop();
+    let find = async |name, reach| {
+        registries
+            .client
+            .node
+            .find_notes(&topic, &[name], reach)
+            .await
+            .pop()
+    };
     let Some(path) = ContentPath::of(request.uri().path()) else {
         return allowed(&find(REGISTRY_NOTE.to_owned(), reach).await?, mode, false);
     };
@@ -241,7 +252,7 @@ fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 }
 
 /// The head that the registry would send for `content`.
-pub(crate) fn head_of(content: &Content) -> Response<Body> {
+pub fn head_of(content: &Content) -> Response<Body> {
     let mut answer = Response::new(body::empty());
     *answer.status_mut() = StatusCode::OK;
     let headers = answer.headers_mut();

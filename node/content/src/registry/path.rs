@@ -1,11 +1,11 @@
 //! Parses registry paths of the distribution specification.
 
 use dfnode_node::get::ContentName;
-use dfnode_tracker::Digest;
+use dfnode_tracker::{Digest, TaskId};
 use hyper::HeaderMap;
 use url::Url;
 
-use crate::registry::credential::route_of;
+use crate::upstream::credential::route_of;
 
 /// Maximum length of a repository name.
 const MAX_NAME_BYTES: usize = 512;
@@ -14,19 +14,21 @@ const MAX_TAG_BYTES: usize = 128;
 
 /// The parts of `PREFIX/v2/NAME/blobs/DIGEST` or `PREFIX/v2/NAME/manifests/REFERENCE`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ContentPath<'a> {
+pub struct ContentPath<'a> {
     /// The path below which the registry is served; mostly empty.
-    pub(crate) prefix: &'a str,
-    pub(crate) repository: &'a str,
-    pub(crate) is_manifest: bool,
+    pub prefix: &'a str,
+    /// The name.
+    pub repository: &'a str,
+    /// Whether it is under `manifests`.
+    pub is_manifest: bool,
     /// A digest, or a manifest's tag.
-    pub(crate) reference: &'a str,
+    pub reference: &'a str,
 }
 
 impl<'a> ContentPath<'a> {
     /// Rejects paths that registries could interpret differently. Authorization applies to the whole path; the digest
     /// identifies the content.
-    pub(crate) fn of(path: &'a str) -> Option<Self> {
+    pub fn of(path: &'a str) -> Option<Self> {
         let (prefix, rest) = path.split_once("/v2/")?;
         let (rest, reference) = rest.rsplit_once('/')?;
         let (repository, kind) = rest.rsplit_once('/')?;
@@ -44,19 +46,20 @@ impl<'a> ContentPath<'a> {
         })
     }
 
-    pub(crate) fn is_tag(&self) -> bool {
+    /// Whether the reference is a tag.
+    pub fn is_tag(&self) -> bool {
         !self.reference.contains(':')
     }
 
     /// The digest, if the node can name content by it.
-    pub(crate) fn digest(&self) -> Option<Digest> {
+    pub fn digest(&self) -> Option<Digest> {
         let is_sha256 = self.reference.starts_with("sha256:");
         is_sha256.then(|| self.reference.parse().ok())?
     }
 
     /// Names the content at `url`. A prefix or an unknown header may lead to another registry, so each makes an
     /// authority of its own.
-    pub(crate) fn content(&self, digest: Digest, url: &Url, headers: &HeaderMap) -> ContentName {
+    pub fn content(&self, digest: Digest, url: &Url, headers: &HeaderMap) -> ContentName {
         let mut content = ContentName::new(digest, url);
         content.authority.extend([self.prefix, &route_of(headers)]);
         content
@@ -64,7 +67,7 @@ impl<'a> ContentPath<'a> {
 }
 
 /// Whether the path is of a blob, an upload or a manifest by digest, which clients request after a pull or push began.
-pub(crate) fn is_image_content(path: &str) -> bool {
+pub fn is_image_content(path: &str) -> bool {
     path.contains("/v2/") && (path.contains("/blobs/") || path.contains("/manifests/sha"))
 }
 
@@ -96,6 +99,13 @@ fn is_repository(name: &str) -> bool {
                 .all(|byte| is_word(byte) || matches!(byte, b'.' | b'_' | b'-'))
     };
     name.len() <= MAX_NAME_BYTES && name.split('/').all(is_part)
+}
+
+/// The tasks that may hold the manifest or blob at `url`: that of its digest, and that of its authority alone.
+pub fn tasks_at(url: &Url) -> Option<[TaskId; 2]> {
+    let path = ContentPath::of(url.path())?;
+    let content = path.content(path.digest()?, url, &HeaderMap::new());
+    Some([TaskId::of_digest(&content.digest), content.own_task()])
 }
 
 #[cfg(test)]

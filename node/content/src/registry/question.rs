@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
-use dfnode_http::{HttpError, drain};
+use dfnode_http::{Body, HttpError, drain};
 use dfnode_node::ambient;
 use dfnode_node::source::{Held, held};
 use hyper::header::{
@@ -13,15 +13,15 @@ use hyper::header::{
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::time::{Instant, sleep};
 
-use crate::body::Body;
-use crate::registry::images::Content;
-use crate::registry::path::ContentPath;
-use crate::serve::redirect::FinalResponse;
+use super::ContentPath;
+use super::images::Content;
+use crate::upstream::redirect::FinalResponse;
 use crate::upstream::{UpstreamError, head};
 
-pub(crate) const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
+/// The header in which a registry names a digest.
+pub const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 /// The size that registries must accept. A manifest is held in memory, to be verified before it is sent.
-pub(crate) const MAX_MANIFEST_BYTES: u64 = 4 * 1024 * 1024;
+pub const MAX_MANIFEST_BYTES: u64 = 4 * 1024 * 1024;
 /// Backoff between retries. The proxy retries because engines abort a pull at the first 5xx on a blob.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(330), Duration::from_secs(1));
 const MAX_RETRIES: usize = 2;
@@ -31,7 +31,7 @@ const MAX_BUSY_TIME: Duration = Duration::from_secs(20);
 const JITTER_MS: Range<u64> = 100..600;
 
 /// How a registry responded.
-pub(crate) type Answered = Result<FinalResponse, UpstreamError>;
+pub type Answered = Result<FinalResponse, UpstreamError>;
 
 /// A HEAD for a manifest. For a blob, a GET of its first byte: some registries treat HEAD differently, and a refusal
 /// needs its body.
@@ -49,7 +49,7 @@ pub(crate) fn about(request: &Request<()>, path: ContentPath<'_>) -> Request<()>
 }
 
 /// The content that the response to a question grants. A login page has status 200 too, but names no digest.
-pub(crate) fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content> {
+pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content> {
     if !path.is_manifest {
         let is_given = matches!(
             answer.status(),
@@ -74,20 +74,20 @@ pub(crate) fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<
 }
 
 /// Returns the resource's length from the response to a first-byte request, if given.
-pub(crate) fn length_of(answer: &Response<Body>) -> Option<u64> {
+pub fn length_of(answer: &Response<Body>) -> Option<u64> {
     let held = held(answer.status(), answer.headers());
     let begins = matches!(held, Held::Whole { .. } | Held::Part { first: 0, .. });
     held.total().filter(|_| begins)
 }
 
 /// Until when a client that comes now may wait for a busy registry.
-pub(crate) fn busy_deadline() -> Instant {
+pub fn busy_deadline() -> Instant {
     Instant::now() + MAX_BUSY_TIME
 }
 
 /// Runs `ask` again after a passing failure, and waits for a busy registry, because the cluster may have the content.
 /// Without a `deadline` it asks once.
-pub(crate) async fn insist<F: Future<Output = Answered>>(
+pub async fn insist<F: Future<Output = Answered>>(
     deadline: Option<Instant>,
     ask: impl Fn() -> F,
 ) -> Answered {

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_http::copy;
+use dfnode_http::origin::Origin;
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::{OutagePulls, ambient};
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -13,15 +15,12 @@ use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
 use tokio::time::sleep;
 
-use crate::origin::Origin;
-use crate::registry::credential::remove_login;
-use crate::registry::images::{
+use super::images::{
     Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note, for_all_note,
 };
-use crate::registry::path::ContentPath;
-use crate::serve::{anonymous, question, redirect};
-use crate::shared::ProxyContext;
-use crate::upstream::{copy, head};
+use super::{ContentPath, Registries, anonymous, question};
+use crate::upstream::credential::remove_login;
+use crate::upstream::{head, redirect};
 
 /// How many questions one registry gets at once.
 const MAX_QUESTIONS: usize = 4;
@@ -30,8 +29,8 @@ const SPREAD_MS_PER_PEER: u64 = 10;
 const MAX_SPREAD_MS: u64 = 3000;
 
 /// Has it noted that the registry responded to `request` with `given`, or refused it.
-pub(crate) fn saw(
-    shared: &Arc<ProxyContext>,
+pub fn saw(
+    registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
     given: Option<Content>,
@@ -49,11 +48,13 @@ pub(crate) fn saw(
         place,
         request,
         had_login,
-        is_for_all: shared.node.settings().outage_pulls() == OutagePulls::All,
+        is_for_all: registries.client.node.settings().outage_pulls() == OutagePulls::All,
         given,
     };
-    if shared.images.add(origin, sighting) {
-        shared.spawn(Box::pin(note_all(Arc::clone(shared), origin.clone())));
+    if registries.images.add(origin, sighting) {
+        registries
+            .client
+            .spawn(Box::pin(note_all(Arc::clone(registries), origin.clone())));
     }
 }
 
@@ -68,16 +69,16 @@ pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<(
     Some(request)
 }
 
-async fn note_all(shared: Arc<ProxyContext>, origin: Origin) {
-    let peers = u64::from(shared.node.status().await.peers);
+async fn note_all(registries: Arc<Registries>, origin: Origin) {
+    let peers = u64::from(registries.client.node.status().await.peers);
     let spread = (peers * SPREAD_MS_PER_PEER).min(MAX_SPREAD_MS);
     sleep(Duration::from_millis(ambient::seed() % (spread + 1))).await;
-    while let Some(sightings) = shared.images.take(&origin) {
-        note(&shared, &origin, sightings).await;
+    while let Some(sightings) = registries.images.take(&origin) {
+        note(&registries, &origin, sightings).await;
     }
 }
 
-async fn note(shared: &Arc<ProxyContext>, origin: &Origin, sightings: Vec<Sighting>) {
+async fn note(registries: &Arc<Registries>, origin: &Origin, sightings: Vec<Sighting>) {
     let Some(topic) = origin.url("/") else { return };
     let mut latest = BTreeMap::new();
     for sighting in sightings {
@@ -87,10 +88,14 @@ async fn note(shared: &Arc<ProxyContext>, origin: &Origin, sightings: Vec<Sighti
         }
     }
     let names: Vec<_> = latest.keys().cloned().collect();
-    let found = shared.node.find_notes(&topic, &names, Reach::Keepers).await;
+    let found = registries
+        .client
+        .node
+        .find_notes(&topic, &names, Reach::Keepers)
+        .await;
     let mut judging = Vec::new();
     for (sighting, found) in latest.values().zip(found) {
-        judging.push(judge(shared, origin, sighting, found).boxed());
+        judging.push(judge(registries, origin, sighting, found).boxed());
     }
     let judged = stream::iter(judging).buffered(MAX_QUESTIONS);
     let mut notes = judged.concat().boxed().await;
@@ -104,7 +109,7 @@ async fn note(shared: &Arc<ProxyContext>, origin: &Origin, sightings: Vec<Sighti
         (note.age, note.travels) = (age, true);
         notes.push((REGISTRY_NOTE.to_owned(), note));
     }
-    shared.node.write_notes(&topic, notes).await;
+    registries.client.node.write_notes(&topic, notes).await;
 }
 
 /// What a repository does with a request for some content that has no login.
@@ -118,14 +123,14 @@ enum Access {
 
 /// Returns this host's new notes, with their names.
 async fn judge(
-    shared: &Arc<ProxyContext>,
+    registries: &Arc<Registries>,
     origin: &Origin,
     sighting: &Sighting,
     found: Found,
 ) -> Vec<(String, Note)> {
     let (request, place) = (&sighting.request, &sighting.place);
     let (mode, is_given) = (
-        shared.node.settings().outage_pulls(),
+        registries.client.node.settings().outage_pulls(),
         sighting.given.is_some(),
     );
     let known = found.youngest.as_ref().and_then(Record::of);
@@ -140,7 +145,7 @@ async fn judge(
     let old = found.youngest.filter(|_| was_public);
     let is_fresh = old.as_ref().is_some_and(|note| note.age < RECHECK_AGE);
     let repository = (origin.clone(), place.repository.clone());
-    let was_closed = shared.images.closed.has(&repository);
+    let was_closed = registries.images.closed.has(&repository);
     let access = if is_given && is_fresh {
         Access::Unknown
     } else if is_given && !sighting.had_login {
@@ -149,18 +154,18 @@ async fn judge(
         Access::Unknown
     } else if was_closed {
         Access::WantsLogin
-    } else if is_given && shared.images.is_open(origin, path, place) {
+    } else if is_given && registries.images.is_open(origin, path, place) {
         Access::Given
     } else {
-        ask(shared, origin, request, path, &content).await
+        ask(registries, origin, request, path, &content).await
     };
     let is_confirmed = is_given && is_fresh && was_public_here;
     if path.is_manifest && (access == Access::Given || is_confirmed) {
-        shared.images.open(origin, path, place, &content.digest);
+        registries.images.open(origin, path, place, &content.digest);
     }
     let mut notes = Vec::new();
     if access == Access::WantsLogin && !was_closed {
-        shared.images.closed.insert(repository, ());
+        registries.images.closed.insert(repository, ());
         let mut note = Record::default().to_note();
         note.travels = true;
         notes.push((closed_note(&place.repository), note));
@@ -168,7 +173,8 @@ async fn judge(
     // Another repository's refusal withdraws nothing.
     let withdraws = was_public_here && matches!(access, Access::WantsLogin | Access::Missing);
     if withdraws && !is_given && path.is_tag() {
-        by_digest(request, &content.digest).inspect(|request| saw(shared, origin, request, None));
+        by_digest(request, &content.digest)
+            .inspect(|request| saw(registries, origin, request, None));
     }
     let is_for_all = is_given && sighting.is_for_all && mode == OutagePulls::All;
     let old = old.filter(|_| access != Access::Given && !withdraws);
@@ -190,7 +196,7 @@ async fn judge(
         note
     });
     if is_given || withdraws {
-        note.label = shared.images.name_of(origin, path);
+        note.label = registries.images.name_of(origin, path);
         notes.push((place.name.clone(), note));
     }
     notes
@@ -198,7 +204,7 @@ async fn judge(
 
 /// Asks the registry for `content` without a login.
 async fn ask(
-    shared: &ProxyContext,
+    registries: &Registries,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
@@ -210,10 +216,10 @@ async fn ask(
         question.headers_mut().append(ACCEPT, media_type);
     }
     let send = |question: Request<()>| async move {
-        let last = redirect::send(shared, origin, copy(&question)).await?;
+        let last = redirect::send(&registries.client, origin, copy(&question)).await?;
         Ok(last.answer)
     };
-    let Ok(answer) = anonymous::send(shared, origin, &question, send).await else {
+    let Ok(answer) = anonymous::send(&registries.client, origin, &question, send).await else {
         return Access::Unknown;
     };
     match answer.status() {

@@ -3,12 +3,12 @@
 //! A folder is a [`List`] and its *parts*. A large file is a part of its own. Small files lie together in *packs*,
 //! because a task and a descriptor for each would cost more than their bytes.
 //!
-//! The sharer turns a [`Tree`] into parts. A receiver fills the draft of a [`Target`], and [`Unpacker`]s write the
+//! The sharer turns a [`Tree`] into parts. A receiver fills the draft of an [`OutputFolder`], and [`Unpacker`]s write the
 //! small files while their packs arrive.
 
 mod list;
+mod output;
 mod received;
-mod target;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -18,7 +18,7 @@ use std::io;
 use std::path::Path;
 
 pub use self::list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
-pub use self::target::Target;
+pub use self::output::OutputFolder;
 pub use self::tree::{Group, Source, Tree, open_file};
 pub use self::unpack::Unpacker;
 

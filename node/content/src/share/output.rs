@@ -31,7 +31,7 @@ const OWNER_BITS: u32 = 0o700;
 
 /// A folder that this process alone writes. Dropping it removes the draft.
 #[derive(Debug)]
-pub struct Target {
+pub struct OutputFolder {
     path: PathBuf,
     /// The owner of the folder above could replace this one with a link.
     side: HeldPath,
@@ -76,7 +76,7 @@ impl Place {
     }
 }
 
-impl Target {
+impl OutputFolder {
     /// Takes the folder at `path`, which need not exist and must not be a link. Returns `None` while another process has it.
     ///
     /// # Errors
@@ -272,7 +272,7 @@ impl Target {
     }
 }
 
-impl Drop for Target {
+impl Drop for OutputFolder {
     fn drop(&mut self) {
         // The next download clears what is left.
         if self.read_list(NEXT).is_none() {

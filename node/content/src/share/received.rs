@@ -5,7 +5,7 @@ use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::target::stamp_of;
+use super::output::stamp_of;
 use super::{File, List, at, invalid};
 use crate::destination::HeldPath;
 use crate::stamp;

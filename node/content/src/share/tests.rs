@@ -51,8 +51,8 @@ impl Scene {
 
     /// Returns the paths that had to be written. Each pack arrives backwards, after a false start.
     fn receive(&self, list: &List) -> io::Result<Vec<String>> {
-        let target = Target::open(&self.path("out"))?.ok_or(io::ErrorKind::WouldBlock)?;
-        assert!(Target::open(&self.path("out"))?.is_none());
+        let target = OutputFolder::open(&self.path("out"))?.ok_or(io::ErrorKind::WouldBlock)?;
+        assert!(OutputFolder::open(&self.path("out"))?.is_none());
         let missing = target.begin(list)?;
         for (index, part) in list.parts.iter().enumerate() {
             let files: Vec<_> = missing
@@ -89,7 +89,7 @@ fn a_folder_arrives_with_modes_and_links() {
     assert_eq!(fs::metadata(scene.path("out/a")).unwrap().mode(), 0o100_700);
     assert!(scene.path("out/sub/empty").is_dir());
     assert!(
-        Target::open(&scene.path("out"))
+        OutputFolder::open(&scene.path("out"))
             .unwrap()
             .unwrap()
             .holds(&list)
@@ -146,7 +146,7 @@ fn a_death_after_the_exchange_is_repaired() {
     scene.receive(&second).unwrap();
     fs::write(scene.path(".out.dfnode/next"), second.encode()).unwrap();
     fs::write(scene.path(".out.dfnode/list"), first.encode()).unwrap();
-    let target = Target::open(&scene.path("out")).unwrap().unwrap();
+    let target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
     assert!(target.holds(&second));
 }
 
@@ -166,7 +166,7 @@ fn files_written_during_the_exchange_are_kept() {
         fs::rename(scene.path("first"), scene.path(replaced)).unwrap();
         fs::write(scene.path(".out.dfnode/next"), second.encode()).unwrap();
         fs::write(scene.path(".out.dfnode/list"), first.encode()).unwrap();
-        let target = Target::open(&scene.path("out")).unwrap().unwrap();
+        let target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
         assert!(target.holds(&second));
         let is_kept =
             ["sub/b", "mine", "a", "sub/empty"].map(|it| target.kept()[0].join(it).exists());
@@ -179,7 +179,7 @@ fn a_file_written_during_the_download_stays() {
     let mut scene = Scene::new();
     let list = scene.share(None).unwrap();
     scene.receive(&list).unwrap();
-    let target = Target::open(&scene.path("out")).unwrap().unwrap();
+    let target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
     assert!(target.begin(&list).unwrap().is_empty());
     fs::write(scene.path("out/a"), "my own").unwrap();
     assert!(target.switch(&list).is_err());
@@ -191,7 +191,7 @@ fn a_file_written_during_the_download_stays() {
 fn a_replaced_hidden_folder_is_not_followed() {
     let mut scene = Scene::new();
     let list = scene.share(None).unwrap();
-    let target = Target::open(&scene.path("out")).unwrap().unwrap();
+    let target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
     fs::create_dir_all(scene.path("other/draft")).unwrap();
     fs::rename(scene.path(".out.dfnode"), scene.path("moved")).unwrap();
     symlink("other", scene.path(".out.dfnode")).unwrap();

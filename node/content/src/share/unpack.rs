@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::sync::Arc;
 
 use super::at;
-use super::target::Place;
+use super::output::Place;
 
 const BUFFER_BYTES: u64 = 1024 * 1024;
 

@@ -1,35 +1,28 @@
 //! A common body type for requests and responses.
 
-use std::error::Error;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
+use dfnode_http::{Body, BodyError};
 use futures::{StreamExt as _, stream};
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, BodyStream, Empty, Full, StreamBody};
 use hyper::body::{Frame, Incoming, SizeHint};
 
-/// An error while streaming a body.
-pub(crate) type BodyError = Box<dyn Error + Send + Sync>;
-
-/// A boxed body.
-pub(crate) type Body = UnsyncBoxBody<Bytes, BodyError>;
-
 /// Returns an empty body.
-pub(crate) fn empty() -> Body {
+pub fn empty() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Returns a body of `bytes`.
-pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
+pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into())
         .map_err(|never| match never {})
         .boxed_unsync()
 }
 
 /// Wraps a received body without buffering it.
-pub(crate) fn incoming(body: Incoming) -> Body {
+pub fn incoming(body: Incoming) -> Body {
     Received { body, error: None }.boxed_unsync()
 }
 
@@ -70,7 +63,7 @@ impl hyper::body::Body for Received {
 }
 
 /// Reads a whole body. If it is longer than `limit` or breaks off, returns a body that does the same.
-pub(crate) async fn within(mut body: Body, limit: usize) -> Result<Bytes, Body> {
+pub async fn within(mut body: Body, limit: usize) -> Result<Bytes, Body> {
     let (mut read, mut error) = (BytesMut::new(), None);
     while error.is_none() && read.len() <= limit {
         match body.frame().await {
@@ -84,7 +77,7 @@ pub(crate) async fn within(mut body: Body, limit: usize) -> Result<Bytes, Body> 
 }
 
 /// Tells `count` the length of each piece of `body`.
-pub(crate) fn counting(body: Body, count: impl FnMut(u64) + Send + 'static) -> Body {
+pub fn counting(body: Body, count: impl FnMut(u64) + Send + 'static) -> Body {
     let count = Box::new(count);
     Counted { body, count }.boxed_unsync()
 }
@@ -119,11 +112,26 @@ impl hyper::body::Body for Counted {
 }
 
 /// Keeps `guard` until `body` is dropped.
-pub(crate) fn holding(body: Body, guard: impl Send + 'static) -> Body {
+pub fn holding(body: Body, guard: impl Send + 'static) -> Body {
     // Unlike `map_frame`, `map_err` keeps the body's length.
     let holder = move |error: BodyError| {
         let _held = &guard;
         error
     };
     body.map_err(holder).boxed_unsync()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn oversized_bodies_are_relayed_intact() {
+        let long = full(vec![7; 100]);
+        let Err(more) = within(long, 10).await else {
+            panic!("too long")
+        };
+        assert_eq!(more.collect().await.unwrap().to_bytes().len(), 100);
+        assert!(matches!(within(full("abc"), 10).await, Ok(all) if all == "abc"));
+    }
 }

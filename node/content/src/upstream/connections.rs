@@ -1,9 +1,10 @@
-//! Requests to upstreams.
+//! The connections to upstreams, and how they fail.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_http::Http2Link;
+use dfnode_http::origin::{Authority, Origin, Scheme};
+use dfnode_http::{Body, Http2Link};
 use dfnode_node::outbound::lookup::LookupError;
 use dfnode_node::outbound::{
     DialConfig, DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust,
@@ -12,11 +13,7 @@ use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::time::timeout;
 
-use crate::body::Body;
-use crate::origin::{Authority, Origin, Scheme};
-use crate::recent::Recent;
-
-pub(crate) use dfnode_node::outbound::copy;
+use super::Recent;
 
 /// DNS timeout for upstreams. Container engines wait 15 s for a registry's first response, which must also cover
 /// connecting and the handshake.
@@ -31,29 +28,35 @@ const SHORT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Why an upstream request failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UpstreamError {
+pub enum UpstreamError {
+    /// No connection came about.
     #[error(transparent)]
     Dial(#[from] DialError),
+    /// TLS or HTTP failed.
     #[error(transparent)]
     Http(#[from] HttpError),
+    /// The request is unusable.
     #[error("{0}")]
     Broken(String),
+    /// This host timed out.
     #[error("{0} does not answer in time")]
     Silent(String),
+    /// This host is down or busy.
     #[error("{0} is down or busy")]
     Down(String),
+    /// This host limits its rate.
     #[error("{0} limits its rate")]
     Busy(String),
 }
 
 impl UpstreamError {
     /// Whether the upstream was reached but TLS failed.
-    pub(crate) const fn is_tls(&self) -> bool {
+    pub const fn is_tls(&self) -> bool {
         matches!(self, Self::Http(HttpError::Tls(_)))
     }
 
     /// Whether no connection came about, so that another request would fail too.
-    pub(crate) fn is_unreachable(&self) -> bool {
+    pub fn is_unreachable(&self) -> bool {
         matches!(
             self,
             Self::Dial(_) | Self::Http(HttpError::Dial(_)) | Self::Down(_)
@@ -61,17 +64,17 @@ impl UpstreamError {
     }
 
     /// Whether pods may not reach the upstream. That is no outage.
-    pub(crate) fn is_forbidden(&self) -> bool {
+    pub fn is_forbidden(&self) -> bool {
         matches!(self, Self::Dial(error) | Self::Http(HttpError::Dial(error)) if error.is_forbidden())
     }
 
     /// Whether the node rejects the upstream's certificate.
-    pub(crate) fn is_untrusted(&self) -> bool {
+    pub fn is_untrusted(&self) -> bool {
         matches!(self, Self::Http(HttpError::Tls(error)) if error.is_untrusted())
     }
 
     /// Whether the upstream is down, and not merely unusable for this node.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         match self {
             Self::Dial(error) | Self::Http(HttpError::Dial(error)) => {
                 !error.is_final() && !matches!(error, DialError::Loop(_))
@@ -100,7 +103,7 @@ impl UpstreamError {
 }
 
 /// Whether a status says that the upstream is down or busy.
-pub(crate) fn is_unavailable(status: StatusCode) -> bool {
+pub fn is_unavailable(status: StatusCode) -> bool {
     status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
 }
 
@@ -114,12 +117,12 @@ pub(crate) fn dial_config() -> DialConfig {
 
 /// The HTTP client for all upstreams. Clones share their connections.
 #[derive(Debug, Clone)]
-pub(crate) struct Upstream {
+pub struct Connections {
     client: HttpClient,
     timed_out: Arc<Recent<Authority>>,
 }
 
-impl Upstream {
+impl Connections {
     pub(crate) fn new(dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
         Self {
             client: HttpClient::new(dialer, trust),
@@ -127,13 +130,13 @@ impl Upstream {
         }
     }
 
-    /// Checks that the clients of this proxy may reach `origin`. Every connection is checked again.
-    pub(crate) async fn check(&self, origin: &Origin) -> Result<(), DialError> {
+    /// Checks that its callers may reach `origin`. Every connection is checked again.
+    pub async fn check(&self, origin: &Origin) -> Result<(), DialError> {
         self.client.dialer().check(origin, CHECK_LIMIT).await
     }
 
     /// How long to wait for `authority`, which is the `usual` time unless it has timed out lately.
-    pub(crate) fn patience(&self, authority: &Authority, usual: Duration) -> Duration {
+    pub fn patience(&self, authority: &Authority, usual: Duration) -> Duration {
         let short = self
             .timed_out
             .get(authority)
@@ -142,7 +145,7 @@ impl Upstream {
     }
 
     /// Missing the short limit prolongs nothing, so a slow upstream gets its usual time again.
-    pub(crate) fn note_timeout(&self, authority: &Authority) {
+    pub fn note_timeout(&self, authority: &Authority) {
         if !self.timed_out.has(authority) {
             self.timed_out.insert(authority.clone(), ());
         }
@@ -169,7 +172,7 @@ impl Upstream {
     }
 
     /// Opens a raw byte stream to `authority` for a CONNECT with these headers.
-    pub(crate) async fn tunnel(
+    pub async fn tunnel(
         &self,
         authority: &Authority,
         client: &HeaderMap,
@@ -181,7 +184,7 @@ impl Upstream {
     }
 
     /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.
-    pub(crate) async fn handshake(&self, authority: &Authority) -> Result<(), UpstreamError> {
+    pub async fn handshake(&self, authority: &Authority) -> Result<(), UpstreamError> {
         let origin = Origin {
             scheme: Scheme::Https,
             authority: authority.clone(),
@@ -191,7 +194,7 @@ impl Upstream {
     }
 
     /// Sends a request whose URI is absolute, over its [`Http2Link`] if it has one.
-    pub(crate) async fn send(
+    pub async fn send(
         &self,
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, UpstreamError> {
@@ -218,11 +221,6 @@ impl Upstream {
     }
 }
 
-/// Copies a request's head, for use after its body has been moved.
-pub(crate) fn head<B>(request: &Request<B>) -> Request<()> {
-    copy(request).map(drop)
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::time::{Instant, advance};
@@ -232,7 +230,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_timeout_shortens_the_wait_for_a_while() {
         let dialer = Arc::new(Dialer::new(dial_config()));
-        let upstream = Upstream::new(dialer, TlsTrust::new([]).unwrap());
+        let upstream = Connections::new(dialer, TlsTrust::new([]).unwrap());
         let host = Authority::parse("silent.example", Some(443)).unwrap();
         let wait = async || {
             let (began, never) = (

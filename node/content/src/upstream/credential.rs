@@ -5,36 +5,19 @@ use hyper::header::{
     ACCEPT, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, USER_AGENT,
 };
 
-use crate::bypass::Bypass;
-
 /// The usual credential headers.
 const CREDENTIAL_HEADERS: &[HeaderName] = &[AUTHORIZATION, COOKIE];
 
 /// Headers that mark a request as made on behalf of a third party.
 const FORWARDING_HEADERS: &[&str] = &["forwarded", "x-forwarded-for"];
 
-/// Words in the names of headers with which gateways rewrite a request, such as `X-Original-URL` and `X-Forwarded-Host`.
-/// The registry would then authorize another resource.
-const REWRITING_WORDS: &[&str] = &[
-    "forwarded",
-    "host",
-    "method",
-    "original",
-    "override",
-    "path",
-    "prefix",
-    "rewrite",
-    "uri",
-    "url",
-];
-
 /// A keyed hash of a client's credentials. The key is per process, so the hash is useless elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Credential([u8; 32]);
+pub struct Credential([u8; 32]);
 
 impl Credential {
     /// Hashes the headers that may identify the client.
-    pub(crate) fn of(headers: &HeaderMap, key: &[u8; 32]) -> Self {
+    pub fn of(headers: &HeaderMap, key: &[u8; 32]) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(key);
         let mut names: Vec<_> = headers.keys().filter(|name| may_identify(name)).collect();
         names.sort_unstable_by_key(|name| name.as_str());
@@ -55,7 +38,7 @@ impl Credential {
 }
 
 /// Whether the upstream may tell clients apart by this header. That holds for every unknown one.
-pub(crate) fn may_identify(name: &HeaderName) -> bool {
+pub fn may_identify(name: &HeaderName) -> bool {
     HeaderRole::of(name.as_str()) == HeaderRole::Credential
         || FORWARDING_HEADERS.contains(&name.as_str())
 }
@@ -63,29 +46,14 @@ pub(crate) fn may_identify(name: &HeaderName) -> bool {
 /// Whether the proxy understands every header.
 ///
 /// An unknown header could make the upstream respond with other content for a URL.
-pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
+pub fn is_plain(headers: &HeaderMap) -> bool {
     let mut names = headers.keys();
     names.all(|name| CREDENTIAL_HEADERS.contains(name) || !may_identify(name))
 }
 
-/// Checks that a request for content by digest can be shared. Unknown headers cannot change such content.
-pub(crate) fn check_for_content(headers: &HeaderMap) -> Result<(), Bypass> {
-    for name in headers.keys().filter(|name| may_identify(name)) {
-        let name = name.as_str();
-        if name.starts_with("if-") {
-            return Err(Bypass::Condition);
-        }
-        let rewrites = |word| REWRITING_WORDS.contains(&word);
-        if name != "x-forwarded-for" && name.split(['-', '_']).any(rewrites) {
-            return Err(Bypass::OtherTarget);
-        }
-    }
-    Ok(())
-}
-
 /// A hash of the unknown headers that is equal on all hosts, or nothing if there are none. A gateway may choose the
 /// registry by them, so they are part of the authority.
-pub(crate) fn route_of(headers: &HeaderMap) -> String {
+pub fn route_of(headers: &HeaderMap) -> String {
     let mut unknown = headers.clone();
     for name in CREDENTIAL_HEADERS {
         unknown.remove(name);
@@ -99,7 +67,7 @@ pub(crate) fn route_of(headers: &HeaderMap) -> String {
 }
 
 /// Removes the headers that [may identify](may_identify) a client, and returns whether there were any.
-pub(crate) fn remove_login(headers: &mut HeaderMap) -> bool {
+pub fn remove_login(headers: &mut HeaderMap) -> bool {
     let names = headers.keys().filter(|name| may_identify(name));
     let names: Vec<_> = names.cloned().collect();
     for name in &names {
@@ -109,7 +77,7 @@ pub(crate) fn remove_login(headers: &mut HeaderMap) -> bool {
 }
 
 /// Returns the headers that the node may send on this client's behalf.
-pub(crate) fn for_source(headers: &HeaderMap) -> Vec<(String, String)> {
+pub fn for_source(headers: &HeaderMap) -> Vec<(String, String)> {
     let is_kept = |name: &&HeaderName| {
         [ACCEPT, ACCEPT_LANGUAGE, USER_AGENT].contains(name) || may_identify(name)
     };
@@ -142,22 +110,6 @@ mod tests {
         assert_ne!(of(&[("authorization", "a")]), of(&[("cookie", "a")]));
         assert_ne!(of(&[("authorization", "a")]), of(&[]));
         assert_ne!(of(&[("x-tenant", "a")]), of(&[("x-tenant", "b")]));
-    }
-
-    #[test]
-    fn only_conditions_and_rewrites_keep_content_unshared() {
-        for (name, expected) in [
-            ("x-meta-source-client", Ok(())),
-            ("x-forwarded-for", Ok(())),
-            ("host", Ok(())),
-            ("if-range", Err(Bypass::Condition)),
-            ("x-original-url", Err(Bypass::OtherTarget)),
-            ("x_forwarded_host", Err(Bypass::OtherTarget)),
-            ("x-http-method-override", Err(Bypass::OtherTarget)),
-        ] {
-            let found = check_for_content(&headers(&[(name, "1")]));
-            assert_eq!(found, expected, "{name}");
-        }
     }
 
     #[test]

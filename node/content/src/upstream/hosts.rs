@@ -1,15 +1,15 @@
-//! Tracks which hosts' TLS connections to intercept.
+//! Tracks which hosts are registries, and how TLS with them went. The proxy decides by this what it intercepts.
 
 use std::time::Duration;
 
+use dfnode_http::origin::Authority;
 use dfnode_node::outbound::HostPattern;
 use hyper::StatusCode;
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::origin::Authority;
-use crate::recent::Recent;
+use super::Recent;
 
 /// Public registries and their token servers.
 const PUBLIC: &[&str] = &[
@@ -47,7 +47,7 @@ const HANDSHAKE_AGE: Duration = Duration::from_mins(10);
 
 /// Whether a host is a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The host is listed, is a registry's token server, or responded like a registry.
     Registry,
     /// The host did not respond like a registry.
@@ -58,7 +58,7 @@ pub(crate) enum Verdict {
 
 /// Listed registries and cached probe results.
 #[derive(Debug)]
-pub(crate) struct Hosts {
+pub struct Hosts {
     listed: watch::Sender<Vec<HostPattern>>,
     /// The hubs, stores and package servers.
     of_tools: watch::Sender<Vec<HostPattern>>,
@@ -69,7 +69,7 @@ pub(crate) struct Hosts {
 
 impl Hosts {
     /// Lists the public registries and the hosts in `further`.
-    pub(crate) fn new(further: &[HostPattern]) -> Self {
+    pub fn new(further: &[HostPattern]) -> Self {
         let hosts = Self {
             listed: watch::Sender::default(),
             of_tools: watch::Sender::default(),
@@ -82,40 +82,41 @@ impl Hosts {
     }
 
     /// Replaces the hosts that are listed besides the public registries.
-    pub(crate) fn list(&self, further: &[HostPattern]) {
+    pub fn list(&self, further: &[HostPattern]) {
         let public = PUBLIC.iter().filter_map(|host| host.parse().ok());
         self.listed
             .send_replace(public.chain(further.iter().cloned()).collect());
     }
 
     /// Replaces the hosts that are intercepted although they are no registries.
-    pub(crate) fn list_for_tools(&self, hosts: Vec<HostPattern>) {
+    pub fn list_for_tools(&self, hosts: Vec<HostPattern>) {
         self.of_tools.send_replace(hosts);
     }
 
     /// Whether the host is built in or configured.
-    pub(crate) fn is_listed(&self, host: &Authority) -> bool {
+    pub fn is_listed(&self, host: &Authority) -> bool {
         [&self.listed, &self.of_tools]
             .into_iter()
             .any(|list| list.borrow().iter().any(|pattern| pattern.matches(host)))
     }
 
     /// Whether the host has recently asked for a client's certificate.
-    pub(crate) fn wants_certificate(&self, host: &Authority) -> bool {
+    pub fn wants_certificate(&self, host: &Authority) -> bool {
         self.certificate_requests.has(host)
     }
 
     /// Lists the hosts that have.
-    pub(crate) fn wanting_certificates(&self) -> Vec<Authority> {
+    pub fn wanting_certificates(&self) -> Vec<Authority> {
         self.certificate_requests.keys()
     }
 
-    pub(crate) fn record_certificate_request(&self, host: Authority) {
+    /// Records that the host has asked for a client's certificate.
+    pub fn record_certificate_request(&self, host: Authority) {
         self.certificate_requests.insert(host, ());
     }
 
     /// Returns the host's classification, or `None` if it must be probed.
-    pub(crate) fn verdict(&self, host: &Authority) -> Option<Verdict> {
+    pub fn verdict(&self, host: &Authority) -> Option<Verdict> {
         if self.is_listed(host) {
             return Some(Verdict::Registry);
         }
@@ -129,24 +130,24 @@ impl Hosts {
     }
 
     /// Records a host's classification.
-    pub(crate) fn set_verdict(&self, host: Authority, verdict: Verdict) {
+    pub fn set_verdict(&self, host: Authority, verdict: Verdict) {
         self.verdicts.insert(host, (Instant::now(), verdict));
     }
 
     /// Whether a TLS handshake with the host succeeded recently.
-    pub(crate) fn has_recent_handshake(&self, host: &Authority) -> bool {
+    pub fn has_recent_handshake(&self, host: &Authority) -> bool {
         self.handshakes.has(host)
     }
 
     /// Records a successful TLS handshake.
-    pub(crate) fn record_handshake(&self, host: Authority) {
+    pub fn record_handshake(&self, host: Authority) {
         self.handshakes.insert(host, ());
     }
 }
 
 /// Whether the status and body of `GET /v2/` identify a registry: an empty document, or an error from the distribution
 /// specification.
-pub(crate) fn is_registry_response(status: StatusCode, body: &[u8]) -> bool {
+pub fn is_registry_response(status: StatusCode, body: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Errors {
         errors: Vec<Error>,

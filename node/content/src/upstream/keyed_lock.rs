@@ -1,17 +1,18 @@
 //! Per-key async locks. Duplicate requests wait for the first one and then find its result in a cache.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// One lock per key. There are never more keys than requests in progress.
 #[derive(Debug)]
-pub(crate) struct KeyedLocks<K: Ord>(Mutex<BTreeMap<K, Arc<AsyncMutex<()>>>>);
+pub struct KeyedLocks<K: Ord>(Mutex<BTreeMap<K, Arc<AsyncMutex<()>>>>);
 
 /// Holds a key's lock until dropped.
 #[derive(Debug)]
-pub(crate) struct KeyGuard<'a, K: Ord> {
+pub struct KeyGuard<'a, K: Ord> {
     locks: &'a KeyedLocks<K>,
     key: K,
     turn: Option<OwnedMutexGuard<()>>,
@@ -25,8 +26,8 @@ impl<K: Ord> Default for KeyedLocks<K> {
 
 impl<K: Ord + Clone> KeyedLocks<K> {
     /// Acquires the lock for `key`.
-    pub(crate) async fn enter(&self, key: K) -> KeyGuard<'_, K> {
-        let turn = Arc::clone(self.lock().entry(key.clone()).or_default());
+    pub async fn enter(&self, key: K) -> KeyGuard<'_, K> {
+        let turn = Arc::clone(self.0.lock().entry(key.clone()).or_default());
         let mut guard = KeyGuard {
             locks: self,
             key,
@@ -36,19 +37,15 @@ impl<K: Ord + Clone> KeyedLocks<K> {
         guard
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<K, Arc<AsyncMutex<()>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     #[cfg(test)]
     fn len(&self) -> usize {
-        self.lock().len()
+        self.0.lock().len()
     }
 }
 
 impl<K: Ord> Drop for KeyGuard<'_, K> {
     fn drop(&mut self) {
-        let mut locks = self.locks.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.0.lock();
         drop(self.turn.take());
         // If the map holds the only reference, there are no waiters.
         if locks

@@ -1,9 +1,9 @@
 //! A bounded map whose entries expire.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Maximum number of entries. The oldest is evicted first.
@@ -11,35 +11,40 @@ const MAX_ENTRIES: usize = 4096;
 
 /// What was learned within a fixed time.
 #[derive(Debug)]
-pub(crate) struct Recent<K, V = ()> {
+pub struct Recent<K, V = ()> {
     lifetime: Duration,
     entries: Mutex<BTreeMap<K, (Instant, V)>>,
 }
 
 impl<K: Ord + Clone, V: Clone> Recent<K, V> {
-    pub(crate) const fn new(lifetime: Duration) -> Self {
+    /// Creates a map whose entries last for `lifetime`.
+    pub const fn new(lifetime: Duration) -> Self {
         let entries = Mutex::new(BTreeMap::new());
         Self { lifetime, entries }
     }
 
-    pub(crate) fn get(&self, key: &K) -> Option<V> {
-        let entries = self.lock();
+    /// Returns an entry unless it has expired.
+    pub fn get(&self, key: &K) -> Option<V> {
+        let entries = self.entries.lock();
         let (at, value) = entries.get(key)?;
         (at.elapsed() < self.lifetime).then(|| value.clone())
     }
 
-    pub(crate) fn has(&self, key: &K) -> bool {
+    /// Whether there is such an entry.
+    pub fn has(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
 
-    pub(crate) fn keys(&self) -> Vec<K> {
-        let mut keys: Vec<K> = self.lock().keys().cloned().collect();
+    /// The keys that have not expired.
+    pub fn keys(&self) -> Vec<K> {
+        let mut keys: Vec<K> = self.entries.lock().keys().cloned().collect();
         keys.retain(|key| self.has(key));
         keys
     }
 
-    pub(crate) fn insert(&self, key: K, value: V) {
-        let mut entries = self.lock();
+    /// Adds or renews an entry.
+    pub fn insert(&self, key: K, value: V) {
+        let mut entries = self.entries.lock();
         if entries.len() >= MAX_ENTRIES && !entries.contains_key(&key) {
             let oldest = entries.iter().min_by_key(|(_, (at, _))| *at);
             if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
@@ -50,17 +55,14 @@ impl<K: Ord + Clone, V: Clone> Recent<K, V> {
     }
 
     /// Removes an entry, and returns it unless it has expired.
-    pub(crate) fn take(&self, key: &K) -> Option<V> {
-        let (at, value) = self.lock().remove(key)?;
+    pub fn take(&self, key: &K) -> Option<V> {
+        let (at, value) = self.entries.lock().remove(key)?;
         (at.elapsed() < self.lifetime).then_some(value)
     }
 
-    pub(crate) fn remove(&self, key: &K) {
-        self.lock().remove(key);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<K, (Instant, V)>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Removes an entry.
+    pub fn remove(&self, key: &K) {
+        self.entries.lock().remove(key);
     }
 }
 

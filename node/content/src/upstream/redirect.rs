@@ -1,30 +1,27 @@
 //! Sends a request on a client's behalf and follows its redirects.
 
-use dfnode_http::{RedirectChain, RedirectPolicy};
+use dfnode_http::origin::Origin;
+use dfnode_http::{Body, RedirectChain, RedirectPolicy, copy};
 use hyper::header::HOST;
 use hyper::{Request, Response, Uri};
 use tracing::debug;
 use url::{Position, Url};
 
-use crate::body::Body;
-use crate::origin::Origin;
-use crate::serve::relay;
-use crate::shared::ProxyContext;
-use crate::upstream::{UpstreamError, copy};
+use super::{Client, UpstreamError};
 
 /// The end of a redirect chain.
-pub(crate) struct FinalResponse {
+pub struct FinalResponse {
     /// The last response. It is a redirect if that could not be followed.
-    pub(crate) answer: Response<Body>,
+    pub answer: Response<Body>,
     /// Whether a redirect was followed.
-    pub(crate) was_redirected: bool,
+    pub was_redirected: bool,
     /// Whether it is a redirect to a host that is down.
     pub(crate) leads_to_outage: bool,
 }
 
 impl FinalResponse {
     /// The response to a first request.
-    pub(crate) const fn first(answer: Response<Body>) -> Self {
+    pub const fn first(answer: Response<Body>) -> Self {
         Self {
             answer,
             was_redirected: false,
@@ -34,13 +31,13 @@ impl FinalResponse {
 }
 
 /// Sends a request without a body and follows redirects. Each hop has a timeout.
-pub(crate) async fn send(
-    shared: &ProxyContext,
+pub async fn send(
+    client: &Client,
     origin: &Origin,
     mut request: Request<Body>,
 ) -> Result<FinalResponse, UpstreamError> {
     request.headers_mut().remove(HOST);
-    let mut last = FinalResponse::first(relay::send_in_time(shared, origin, copy(&request)).await?);
+    let mut last = FinalResponse::first(client.send_in_time(origin, copy(&request)).await?);
     let path = request.uri().path_and_query();
     let Some(url) = origin.url(path.map_or("/", |path| path.as_str())) else {
         return Ok(last);
@@ -52,7 +49,7 @@ pub(crate) async fn send(
     {
         *request.uri_mut() = uri;
         *request.headers_mut() = chain.headers();
-        match relay::send_in_time(shared, &origin, copy(&request)).await {
+        match client.send_in_time(&origin, copy(&request)).await {
             Ok(answer) => (last.answer, last.was_redirected) = (answer, true),
             Err(error) => {
                 debug!(host = %origin.authority, %error, "cannot follow a redirect");

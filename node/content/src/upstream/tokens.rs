@@ -1,22 +1,22 @@
 //! Tracks token endpoints and the token requests in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_http::origin::{Authority, Origin, Scheme};
 use dfnode_node::ambient;
 use hyper::Request;
 use hyper::header::{
     CONNECTION, HeaderMap, HeaderName, HeaderValue, TE, USER_AGENT, WWW_AUTHENTICATE,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use url::Url;
 
-use crate::intercept::hosts::{Hosts, Verdict};
-use crate::keyed_lock::KeyedLocks;
-use crate::origin::{Authority, Origin, Scheme};
-use crate::recent::Recent;
+use super::hosts::{Hosts, Verdict};
+use super::{KeyedLocks, Recent};
 
 /// Maximum number of token endpoints remembered.
 const MAX_REALMS: usize = 256;
@@ -29,16 +29,18 @@ const IGNORED_HEADERS: &[HeaderName] = &[CONNECTION, TE, USER_AGENT];
 
 /// A buffered token response.
 #[derive(Debug, Clone)]
-pub(crate) struct Token {
-    pub(crate) head: Arc<hyper::http::response::Parts>,
-    pub(crate) body: Bytes,
+pub struct Token {
+    /// Its status and headers.
+    pub head: Arc<hyper::http::response::Parts>,
+    /// Its body.
+    pub body: Bytes,
 }
 
 type Awaited = watch::Receiver<Option<Token>>;
 
 /// Known token endpoints (realms) and token requests in flight.
 #[derive(Debug)]
-pub(crate) struct Tokens {
+pub struct Tokens {
     key: [u8; 32],
     realms: Mutex<BTreeSet<(Origin, String)>>,
     in_flight: Mutex<BTreeMap<[u8; 32], Awaited>>,
@@ -47,8 +49,8 @@ pub(crate) struct Tokens {
     pub(crate) fetching: KeyedLocks<(Origin, String)>,
 }
 
-impl Tokens {
-    pub(crate) fn new() -> Self {
+impl Default for Tokens {
+    fn default() -> Self {
         Self {
             key: ambient::random_bytes(),
             realms: Mutex::default(),
@@ -57,18 +59,20 @@ impl Tokens {
             fetching: KeyedLocks::default(),
         }
     }
+}
 
+impl Tokens {
     /// Whether this is a known token endpoint.
-    pub(crate) fn is_realm(&self, origin: &Origin, path: &str) -> bool {
+    pub fn is_realm(&self, origin: &Origin, path: &str) -> bool {
         let place = (origin.clone(), path.to_owned());
-        lock(&self.realms).contains(&place)
+        self.realms.lock().contains(&place)
     }
 
     /// Learns token endpoints from a registry's challenge and marks their hosts for interception.
     ///
     /// The endpoint must be in the registry's domain unless the registry is listed, so that an unknown registry cannot
     /// cause arbitrary hosts to be intercepted.
-    pub(crate) fn learn(&self, hosts: &Hosts, from: &Origin, headers: &HeaderMap) {
+    pub fn learn(&self, hosts: &Hosts, from: &Origin, headers: &HeaderMap) {
         let values = headers.get_all(WWW_AUTHENTICATE).iter();
         for realm in values.filter_map(|value| realm_of(value.to_str().ok()?)) {
             let Some(origin) = Origin::of_url(&realm) else {
@@ -84,7 +88,7 @@ impl Tokens {
             {
                 hosts.set_verdict(origin.authority.clone(), Verdict::Registry);
             }
-            let mut realms = lock(&self.realms);
+            let mut realms = self.realms.lock();
             if realms.len() >= MAX_REALMS {
                 realms.pop_first();
             }
@@ -93,7 +97,7 @@ impl Tokens {
     }
 
     /// Hashes every part of a request that could affect its response.
-    pub(crate) fn name(&self, origin: &Origin, request: &Request<Bytes>) -> [u8; 32] {
+    pub fn name(&self, origin: &Origin, request: &Request<Bytes>) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let mut field = |bytes: &[u8]| {
             hasher.update(&(bytes.len() as u64).to_le_bytes());
@@ -123,8 +127,8 @@ impl Tokens {
     }
 
     /// Joins an identical request in flight. If there is none, returns `Err` and the caller must fetch the token.
-    pub(crate) fn join(&self, name: [u8; 32]) -> Result<Awaited, Leader<'_>> {
-        let mut in_flight = lock(&self.in_flight);
+    pub fn join(&self, name: [u8; 32]) -> Result<Awaited, Leader<'_>> {
+        let mut in_flight = self.in_flight.lock();
         if let Some(awaited) = in_flight.get(&name) {
             return Ok(awaited.clone());
         }
@@ -139,7 +143,7 @@ impl Tokens {
 }
 
 /// The request that fetches a token for its waiters. If it is dropped without a result, they fetch their own.
-pub(crate) struct Leader<'a> {
+pub struct Leader<'a> {
     tokens: &'a Tokens,
     name: [u8; 32],
     sender: watch::Sender<Option<Token>>,
@@ -147,23 +151,19 @@ pub(crate) struct Leader<'a> {
 
 impl Leader<'_> {
     /// Sends the token to all waiters.
-    pub(crate) fn publish(&self, token: Token) {
+    pub fn publish(&self, token: Token) {
         self.sender.send_replace(Some(token));
     }
 }
 
 impl Drop for Leader<'_> {
     fn drop(&mut self) {
-        lock(&self.tokens.in_flight).remove(&self.name);
+        self.tokens.in_flight.lock().remove(&self.name);
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns the realm URL of a Bearer challenge.
-pub(crate) fn realm_of(challenge: &str) -> Option<Url> {
+pub fn realm_of(challenge: &str) -> Option<Url> {
     let (scheme, rest) = challenge.trim().split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("bearer") {
         return None;
@@ -178,7 +178,7 @@ pub(crate) fn parameter_of<'a>(challenge: &'a str, name: &str) -> Option<&'a str
 }
 
 /// Whether two hosts are equal or have the same registrable domain, according to the Public Suffix List.
-pub(crate) fn is_same_domain(one: &Authority, two: &Authority) -> bool {
+pub fn is_same_domain(one: &Authority, two: &Authority) -> bool {
     owner(one) == owner(two)
 }
 
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn foreign_realms_require_a_listed_registry() {
-        let tokens = Tokens::new();
+        let tokens = Tokens::default();
         let hosts = Hosts::new(&["listed.example".parse().unwrap()]);
         let challenge = |realm: &str| {
             let mut headers = HeaderMap::new();

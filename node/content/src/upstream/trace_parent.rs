@@ -7,12 +7,13 @@ tokio::task_local! {
     static CURRENT: Option<TraceParent>;
 }
 
-pub(crate) fn of(headers: &HeaderMap) -> Option<TraceParent> {
+/// The span that a request names.
+pub fn of(headers: &HeaderMap) -> Option<TraceParent> {
     TraceParent::parse(headers.get(TraceParent::HEADER)?.to_str().ok()?)
 }
 
 /// Runs the handler of a request, for which [`current`] is `parent`.
-pub(crate) fn within<F: Future>(
+pub fn within<F: Future>(
     parent: Option<TraceParent>,
     handler: F,
 ) -> impl Future<Output = F::Output> {
@@ -20,6 +21,6 @@ pub(crate) fn within<F: Future>(
 }
 
 /// The span of the request that is being handled.
-pub(crate) fn current() -> Option<TraceParent> {
+pub fn current() -> Option<TraceParent> {
     CURRENT.try_with(|parent| *parent).ok().flatten()
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
+use dfnode_http::{Body, BodyError};
 use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::store::{SpaceWatch, WORTH_BYTES};
 use dfnode_tracker::{TaskId, VersionId};
@@ -26,7 +27,6 @@ use tracing::{info, warn};
 use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
 use self::whole_file::WholeFile;
-use crate::body::{Body, BodyError};
 use crate::origin::Origin;
 use crate::s3::is_signed;
 use crate::shared::ProxyContext;
@@ -398,7 +398,12 @@ impl FailoverBody {
             return Ok(());
         }
         let remaining = Some((self.at, Some(self.end - 1)));
-        match source.shared.download(source.get.clone(), remaining).await {
+        match source
+            .shared
+            .client
+            .download(source.get.clone(), remaining)
+            .await
+        {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
                 if matches!(self.retry, Retry::FreeSpace(_)) {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
-use dfnode_http::{Resume, RetryPolicy};
+use dfnode_content::upstream::redirect;
+use dfnode_http::{Body, Resume, RetryPolicy, copy};
 use dfnode_node::source::{Held, held};
 use http_body_util::BodyExt as _;
 use hyper::header::{
@@ -16,10 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Source;
 use super::validator::Validator;
-use crate::body::Body;
 use crate::s3::is_signed;
-use crate::serve::redirect;
-use crate::upstream::copy;
 
 /// Six attempts within about six seconds, because a client waits and the node may still recover.
 const RETRIES: RetryPolicy = RetryPolicy::new(
@@ -160,7 +158,7 @@ impl Source {
             Validator::Date(date) => set(IF_UNMODIFIED_SINCE, date),
             Validator::Unknown => return Err(HasChanged),
         }
-        match redirect::send(&self.shared, &self.origin, request).await {
+        match redirect::send(&self.shared.client, &self.origin, request).await {
             // The validator came without a redirect, and says nothing about another URL.
             Ok(last) if last.was_redirected && self.validator != Validator::Digest => {
                 Err(HasChanged)
@@ -215,7 +213,7 @@ fn interpret(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::body;
+    use dfnode_content::upstream::body;
 
     const DATE: &str = "Wed, 21 Oct 2015 07:28:00 GMT";
 

@@ -1,11 +1,10 @@
 //! Checks that the node and the upstream deliver the same content.
 
+use dfnode_http::Body;
 use dfnode_node::get::{GetError, StreamError};
 use dfnode_node::source::held;
 use hyper::Response;
 use hyper::header::{CONTENT_ENCODING, ETAG, HeaderValue, LAST_MODIFIED};
-
-use crate::body::Body;
 
 /// Identifies the content that a response started with.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,0 +1,112 @@
+//! Lists folders as the user of a command: through the node or a helper, or on this host.
+
+use anyhow::anyhow;
+use dfnode_content::{Access, Selection, local};
+use dfnode_node::get::{Fetch, GetError};
+use dfnode_node::ops::{ListFolder, Page};
+use dfnode_source::Redacted;
+use dfnode_source::supply::FILE_SCHEME;
+use tokio::task::spawn_blocking;
+use url::Url;
+
+use super::opener::{helper_of, unreadable};
+use super::shared::Shared;
+use crate::exit::Failure;
+
+/// How many attempts in a row may end without progress, although something was corrected for each.
+pub(super) const MAX_CORRECTIONS: u32 = 3;
+
+/// A command's access to one folder.
+pub(super) struct Listing<'a> {
+    pub(super) shared: &'a Shared,
+    /// The request for the folder.
+    pub(super) base: &'a Fetch,
+    pub(super) selection: &'a Selection,
+    /// The paths in it that cannot be read.
+    pub(super) missing: Vec<(String, Failure)>,
+}
+
+impl Access for Listing<'_> {
+    type Error = Failure;
+
+    fn failed(&self, _: String, error: GetError) -> Failure {
+        // The source of an endless listing has not failed, so that has another exit code.
+        if let GetError::SourceFailed { what } = error {
+            return anyhow!(what).into();
+        }
+        error.into()
+    }
+
+    fn request(&self, _: &Url) -> Result<Fetch, Failure> {
+        Ok(self.base.clone())
+    }
+
+    async fn page(
+        &mut self,
+        path: &str,
+        request: Fetch,
+        cursor: Option<String>,
+    ) -> Result<Option<Page>, Failure> {
+        let page = if request.url.scheme() == FILE_SCHEME {
+            self.local_page(request.url.clone()).await
+        } else {
+            Box::pin(page(self.shared, request, cursor)).await
+        };
+        match page {
+            Ok(page) => Ok(Some(page)),
+            Err(failure) if path.is_empty() => {
+                let what = format!("cannot list {}", Redacted(&self.base.url));
+                Err(Failure::new(failure.exit, failure.error.context(what)))
+            }
+            Err(failure) => {
+                self.missing.push((path.to_owned(), failure));
+                Ok(None)
+            }
+        }
+    }
+}
+
+impl Listing<'_> {
+    async fn local_page(&mut self, url: Url) -> Result<Page, Failure> {
+        let top = self.base.url.clone();
+        let list = move || {
+            let listed = local::real_path(&top).and_then(|top| local::list(&url, &top));
+            listed.map_err(|error| unreadable(error, &url))
+        };
+        let (page, left_out) = spawn_blocking(list).await??;
+        for (path, why) in left_out {
+            if self.selection.takes(&path, &self.base.url) {
+                self.missing.push((path, anyhow!(why).into()));
+            }
+        }
+        Ok(page)
+    }
+}
+
+/// Has the node or a helper list a page.
+pub(super) async fn page(
+    shared: &Shared,
+    request: Fetch,
+    cursor: Option<String>,
+) -> Result<Page, Failure> {
+    if let Some(helper) = helper_of(&request.url) {
+        return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
+    }
+    let mut corrections = 0;
+    loop {
+        let opened = shared.opener.open(request.clone()).await?;
+        let errand = ListFolder {
+            request: opened.request.clone(),
+            cursor: cursor.clone(),
+        };
+        let listed = Box::pin(shared.finder.lock().await.run(&errand)).await?;
+        let failure = match listed? {
+            Ok(page) => return Ok(page),
+            Err(error) => Failure::from(error),
+        };
+        corrections += 1;
+        if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
+            return Err(opened.explain(failure).await);
+        }
+    }
+}

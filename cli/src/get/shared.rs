@@ -1,0 +1,86 @@
+//! The node, the credentials and the options that all downloads of one command use.
+
+use std::path::Path;
+
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+use url::Url;
+
+use super::node::NodeFinder;
+use super::opener::Opener;
+use super::progress::Progress;
+use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
+use crate::exit::{Exit, Failure};
+use crate::{config, print};
+
+/// What all downloads of one command use.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) finder: Mutex<NodeFinder>,
+    pub(super) opener: Opener,
+    pub(super) stop: CancellationToken,
+}
+
+impl Shared {
+    pub(super) fn new(
+        store: &StoreArgs,
+        node: &EmbeddedArgs,
+        options: &GetOptions,
+    ) -> Result<Self, Failure> {
+        let mut login = store.options();
+        login.instance_metadata = options.instance_metadata == Some(true);
+        // A pipe can be read only once, and the request needs it.
+        let cacert = options.cacert.as_deref().filter(|path| path.is_file());
+        let cacert = cacert.map(config::certificates).transpose();
+        let cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
+        Ok(Self {
+            finder: Mutex::new(NodeFinder::new(node.clone())),
+            opener: Opener::new(login, node.config.clone(), cacert),
+            stop: CancellationToken::new(),
+        })
+    }
+
+    /// Prints what is left to say about the node, then lets an embedded one linger for its peers and stops it.
+    pub(super) async fn end(
+        self,
+        options: &GetOptions,
+        progress: &Progress,
+        (url, failure): (&Url, Option<&Failure>),
+    ) {
+        let (mut finder, is_quiet) = (self.finder.into_inner(), options.quiet == Some(true));
+        if !is_quiet {
+            for note in finder.take_notes().await {
+                print::note(note);
+            }
+        }
+        let embedded = finder.into_embedded();
+        if !is_quiet
+            && options.json != Some(true)
+            && let Some(note) =
+                config::ProxyVariables::read().explain(url, embedded.is_some(), failure)
+        {
+            print::note(note);
+        }
+        if let Some(embedded) = embedded {
+            if failure.is_none() {
+                embedded
+                    .linger(options.linger.map(|span| span.0), progress)
+                    .await;
+            }
+            embedded.stop().await;
+        }
+    }
+}
+
+/// Merges the command-line options over the `[get]` table of the configuration file.
+pub(crate) fn options(args: &GetArgs) -> Result<GetOptions, Failure> {
+    over_file(&args.options, args.node.config.as_deref())
+}
+
+/// The same for any `given` options, and the file at `path` or else the default one.
+pub(super) fn over_file(given: &GetOptions, path: Option<&Path>) -> Result<GetOptions, Failure> {
+    let Some(file) = config::read_file(path)?.and_then(|file| file.get) else {
+        return Ok(given.clone());
+    };
+    config::overlay(config::table_of(&file)?, config::table_of(given)?)
+}

@@ -1,0 +1,264 @@
+//! Finds the files of a [`Target`], with the credentials of the caller.
+
+use std::sync::Arc;
+
+use dfnode_node::get::{Fetch, GetError};
+use dfnode_node::hooks::plain;
+use dfnode_source::share::Address;
+use dfnode_source::{Entry, Page, is_web};
+use url::Url;
+
+use crate::image::{ImageName, ImageReader, Part};
+use crate::walk::Walk;
+use crate::{Selection, Target};
+
+/// How one caller reaches sources: a command through its node's socket, or a job inside the daemon.
+#[expect(
+    async_fn_in_trait,
+    reason = "callers are concrete, so `Send` is inferred"
+)]
+#[expect(clippy::missing_errors_doc, reason = "each caller has its own errors")]
+pub trait Access {
+    /// The caller's kind of error.
+    type Error;
+
+    /// Describes a failure to resolve `name`.
+    fn failed(&self, name: String, error: GetError) -> Self::Error;
+
+    /// The request for the target's URL, with the caller's credentials.
+    fn request(&self, url: &Url) -> Result<Fetch, Self::Error>;
+
+    /// Lists a page of the folder at `path` below the target. `None` leaves the rest of that folder out.
+    async fn page(
+        &mut self,
+        path: &str,
+        request: Fetch,
+        cursor: Option<String>,
+    ) -> Result<Option<Page>, Self::Error>;
+
+    /// A reader with the caller's login, if the caller takes images.
+    fn image(&self, name: &ImageName) -> Result<ImageReader, Self::Error> {
+        let what = "this command takes no image".to_owned();
+        Err(self.failed(name.to_string(), GetError::Usage { what }))
+    }
+
+    /// The parts of a share, if the caller has the cluster's record.
+    async fn share(&self, url: &Url) -> Result<Contents, Self::Error> {
+        let what = "only a daemon knows the parts of a share".to_owned();
+        Err(self.failed(plain(url), GetError::Usage { what }))
+    }
+}
+
+/// The selected files of one version of a target.
+#[derive(Default)]
+pub struct Contents {
+    /// The commit of a hub's repository, or the digest of an image.
+    pub version: Option<String>,
+    /// The files.
+    pub files: Vec<File>,
+    /// The paths that cannot be written, and why.
+    pub unusable: Vec<(String, &'static str)>,
+}
+
+/// A file of a target.
+pub struct File {
+    /// Its path in a folder, which has no empty, `.` or `..` part. Other files have none.
+    pub path: String,
+    /// What its source says of it.
+    pub entry: Entry,
+    /// The shared file of which it is the next version.
+    pub base: Option<Address>,
+    source: Source,
+}
+
+enum Source {
+    /// The request for the file or its folder.
+    Url(Arc<Fetch>),
+    /// A part of the image with this name.
+    Image(String, Arc<ImageReader>, Part),
+}
+
+impl File {
+    /// The file that `request` names.
+    pub fn of(request: Fetch) -> Self {
+        let entry = Entry::new("", request.url.clone());
+        Self::new(String::new(), entry, Source::Url(Arc::new(request)))
+    }
+
+    const fn new(path: String, entry: Entry, source: Source) -> Self {
+        Self {
+            path,
+            entry,
+            base: None,
+            source,
+        }
+    }
+
+    /// The name that an error shows.
+    pub fn name(&self) -> String {
+        match &self.source {
+            Source::Url(_) => plain(&self.entry.url),
+            Source::Image(name, ..) => name.clone(),
+        }
+    }
+
+    /// The part of an image that it is, if any.
+    pub const fn part(&self) -> Option<&Part> {
+        match &self.source {
+            Source::Url(_) => None,
+            Source::Image(.., part) => Some(part),
+        }
+    }
+
+    /// The request that downloads it, with the caller's credentials.
+    ///
+    /// # Errors
+    /// If an image's registry fails or refuses. It is asked each time, because its tokens expire.
+    pub async fn request(&self) -> Result<Fetch, GetError> {
+        match &self.source {
+            Source::Url(base) => Ok(moved(base, self.entry.url.clone())),
+            Source::Image(_, reader, part) => Ok(Box::pin(reader.request(part)).await?.0),
+        }
+    }
+}
+
+/// Finds the files of `target` that `selection` takes. A folder is listed page by page, and `access` can stop at each.
+///
+/// # Errors
+/// If the source fails or refuses, or `access` does.
+pub async fn resolve<A: Access>(
+    target: &Target,
+    selection: &Selection,
+    access: &mut A,
+) -> Result<Contents, A::Error> {
+    match target {
+        Target::File(url) => Ok(Contents {
+            files: vec![File::of(access.request(url)?)],
+            ..Contents::default()
+        }),
+        Target::Folder(url) | Target::Model(url) => {
+            folder(access.request(url)?, selection, access).await
+        }
+        Target::Image(name) => {
+            let reading = Box::pin(image(name, access.image(name)?, &selection.platforms));
+            let contents = reading.await;
+            contents.map_err(|error| access.failed(name.to_string(), error))
+        }
+        Target::Share(url) => access.share(url).await,
+    }
+}
+
+async fn folder<A: Access>(
+    mut base: Fetch,
+    selection: &Selection,
+    access: &mut A,
+) -> Result<Contents, A::Error> {
+    if !base.url.path().ends_with('/') {
+        let path = format!("{}/", base.url.path());
+        base.url.set_path(&path);
+    }
+    let mut walk = Walk::new(base.url.clone(), selection);
+    while let Some((path, url, cursor)) = walk.next_page() {
+        match access.page(&path, moved(&base, url), cursor).await? {
+            Some(page) => walk
+                .add(page)
+                .map_err(|what| access.failed(plain(&base.url), GetError::SourceFailed { what }))?,
+            None => walk.skip(),
+        }
+    }
+    let (listed, base) = (walk.finish(), Arc::new(base));
+    let file = |(path, entry)| File::new(path, entry, Source::Url(Arc::clone(&base)));
+    Ok(Contents {
+        version: listed.commit,
+        files: listed.found.into_iter().map(file).collect(),
+        unusable: listed.unusable,
+    })
+}
+
+async fn image(
+    name: &ImageName,
+    reader: ImageReader,
+    platforms: &[String],
+) -> Result<Contents, GetError> {
+    let (parts, reader) = (reader.parts(platforms).await?, Arc::new(reader));
+    let file = |part: Part| {
+        let mut entry = Entry::new("", reader.url(&part)?);
+        entry.length = Some(part.length);
+        let source = Source::Image(name.to_string(), Arc::clone(&reader), part);
+        Ok::<_, GetError>(File::new(String::new(), entry, source))
+    };
+    Ok(Contents {
+        version: parts.first().map(|named| named.digest.to_string()),
+        files: parts.into_iter().map(file).collect::<Result<_, _>>()?,
+        unusable: Vec::new(),
+    })
+}
+
+/// Returns `base` for a `url` from its listing. A web server may have redirected to another, which gets no credential.
+pub fn moved(base: &Fetch, url: Url) -> Fetch {
+    let mut request = base.clone();
+    if is_web(&url) {
+        return request.with_url(url);
+    }
+    request.url = url;
+    request
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A server with two pages, a file on another host, and a folder that cannot be listed.
+    struct Server;
+
+    impl Access for Server {
+        type Error = GetError;
+
+        fn failed(&self, _: String, error: GetError) -> GetError {
+            error
+        }
+
+        fn request(&self, url: &Url) -> Result<Fetch, GetError> {
+            let mut request = Fetch::new(url.clone());
+            request.headers.push(("cookie".into(), "mine".into()));
+            Ok(request)
+        }
+
+        async fn page(
+            &mut self,
+            path: &str,
+            request: Fetch,
+            cursor: Option<String>,
+        ) -> Result<Option<Page>, GetError> {
+            let entry = |path, url| Entry::new(path, request.url.join(url).unwrap());
+            let page = match cursor {
+                None => Page::new(
+                    vec![entry("a", "a"), entry("closed/", "closed/")],
+                    Some("2".into()),
+                ),
+                Some(_) => Page::new(vec![entry("b", "//other/b"), entry("../c", "c")], None),
+            };
+            Ok(path.is_empty().then_some(page))
+        }
+    }
+
+    #[tokio::test]
+    async fn credentials_reach_only_the_targets_server() {
+        for (is_recursive, expected, unusable) in [
+            (false, &["https://h/d 1"][..], 0),
+            (true, &["https://h/d/a 1", "https://other/b 0"], 1),
+        ] {
+            let target = Target::of_url(&"https://h/d".parse().unwrap(), is_recursive);
+            let contents = resolve(&target, &Selection::default(), &mut Server)
+                .await
+                .unwrap();
+            let mut found = Vec::new();
+            for file in &contents.files {
+                let request = file.request().await.unwrap();
+                found.push(format!("{} {}", request.url, request.headers.len()));
+            }
+            assert_eq!(found, expected);
+            assert_eq!(contents.unusable.len(), unusable);
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Anything that a user can name, with its one parser and its one printed form.
+
+use std::fmt;
+use std::str::FromStr;
+
+use dfnode_node::hooks::plain;
+use dfnode_source::hubs::Place;
+use dfnode_source::is_web;
+use dfnode_source::share::is_share;
+use url::Url;
+
+use crate::image::ImageName;
+
+/// What a name means. It is printed without login and query, and an image in full.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// One file, which may be in a model.
+    File(Url),
+    /// All files below a URL.
+    Folder(Url),
+    /// A whole repository of a hub.
+    Model(Url),
+    /// A container image.
+    Image(ImageName),
+    /// The address or the name of a shared file or folder.
+    Share(Url),
+}
+
+impl Target {
+    /// What `url` means to a command that takes no images. With `is_recursive`, a file's URL means a folder.
+    pub fn of_url(url: &Url, is_recursive: bool) -> Self {
+        // Only a web server has a file at a URL that ends in `/`.
+        let is_folder = (url.path().is_empty() || url.path().ends_with('/')) && !is_web(url);
+        if is_share(url) {
+            Self::Share(url.clone())
+        } else if matches!(Place::of(url), Some(Ok(place)) if place.path.is_empty()) {
+            Self::Model(url.clone())
+        } else if is_recursive || is_folder {
+            Self::Folder(url.clone())
+        } else {
+            Self::File(url.clone())
+        }
+    }
+
+    /// Its URL, unless it is an image.
+    pub const fn url(&self) -> Option<&Url> {
+        match self {
+            Self::File(url) | Self::Folder(url) | Self::Model(url) | Self::Share(url) => Some(url),
+            Self::Image(_) => None,
+        }
+    }
+
+    /// Whether its spelling names a folder of files.
+    pub fn is_folder(&self) -> bool {
+        match self {
+            Self::Folder(_) | Self::Model(_) => true,
+            Self::Share(url) => url.path().is_empty() || url.path().ends_with('/'),
+            Self::File(_) | Self::Image(_) => false,
+        }
+    }
+}
+
+impl FromStr for Target {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_url =
+            text.contains("://") && !text.starts_with("docker:") && !text.starts_with("oci:");
+        match (text.parse(), text.parse()) {
+            (Ok(image), _) => Ok(Self::Image(image)),
+            (Err(error), _) if !is_url => Err(format!("{error}")),
+            (_, Ok(url)) => Ok(Self::of_url(&url, false)),
+            (_, Err(error)) => Err(format!("the URL is invalid: {error}")),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(url) | Self::Folder(url) | Self::Model(url) | Self::Share(url) => {
+                f.write_str(&plain(url))
+            }
+            Self::Image(image) => image.fmt(f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kind(target: &Target) -> String {
+        format!("{target:?}").split('(').take(1).collect()
+    }
+
+    #[test]
+    fn each_spelling_has_one_kind_and_form() {
+        for (text, expected, printed) in [
+            ("https://me:pw@h/a?sig=1#x", "File", "https://h/a"),
+            ("https://h/a/", "File", "https://h/a/"),
+            ("s3://b/key", "File", "s3://b/key"),
+            ("s3://b/key/", "Folder", "s3://b/key/"),
+            ("s3://b", "Folder", "s3://b"),
+            ("file:///a/", "Folder", "file:///a/"),
+            ("hf://a/b", "Model", "hf://a/b"),
+            ("hf://datasets/a/b/", "Model", "hf://datasets/a/b/"),
+            ("modelscope://a/b@v1", "Model", "modelscope://a/b@v1"),
+            ("hf://a/b/onnx/", "Folder", "hf://a/b/onnx/"),
+            ("hf://a/b/c.json", "File", "hf://a/b/c.json"),
+            ("alpine", "Image", "docker.io/library/alpine:latest"),
+            ("oci://r.lan/a:1", "Image", "r.lan/a:1"),
+            ("https://r.lan/v2/a/manifests/1", "Image", "r.lan/a:1"),
+            ("dfnode://team/model", "Share", "dfnode://team/model"),
+            ("dfnode://blake3/ab/?key=1", "Share", "dfnode://blake3/ab/"),
+        ] {
+            for text in [text, printed] {
+                let target: Target = text.parse().unwrap();
+                assert_eq!(kind(&target), expected, "{text}");
+                assert_eq!(target.to_string(), printed);
+            }
+        }
+    }
+
+    #[test]
+    fn recursion_turns_only_files_into_folders() {
+        for (url, expected) in [
+            ("https://h/v2/a/manifests/1", ["File", "Folder"]),
+            ("hf://a/b", ["Model", "Model"]),
+            ("dfnode://a/b", ["Share", "Share"]),
+        ] {
+            let of = |is_recursive| kind(&Target::of_url(&url.parse().unwrap(), is_recursive));
+            assert_eq!([false, true].map(of), expected);
+        }
+    }
+
+    #[test]
+    fn errors_describe_the_kind_that_was_meant() {
+        for (text, start) in [
+            ("App", "an image"),
+            ("docker://App", "an image"),
+            ("https://", "the URL"),
+        ] {
+            let error = text.parse::<Target>().unwrap_err();
+            assert!(error.starts_with(start), "{text}: {error}");
+        }
+    }
+}
