@@ -403,7 +403,7 @@ mod tests {
         let Command::Get(args) = Cli::try_parse_from(words).unwrap().command else {
             panic!("a get")
         };
-        let request = request::build(&args, &options(&args).unwrap()).unwrap();
+        let request = request::build(&args, &options(&args).unwrap(), &args.urls[0]).unwrap();
         let mut finder = NodeFinder::new(args.node);
         finder.had_daemon = true;
         let begins = tokio::spawn(async move { finder.run(&request).await });
