@@ -2,6 +2,7 @@
 //!
 //! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
+mod data_dir;
 mod doctor;
 mod examples;
 mod exec;
@@ -13,12 +14,14 @@ mod steer;
 mod view;
 pub(crate) mod warnings;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Parser, Subcommand};
 use dfnode_daemon::settings::{self, Filter, StatusAddr};
 use dfnode_engines::engine::{Engine, Mode};
 
+pub(crate) use data_dir::DataDirArgs;
 pub(crate) use dfnode_daemon::settings::{GetOptions, LogArgs, NodeArgs, ignore_empty_variables};
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use examples::with_examples;
@@ -51,7 +54,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Show a small cluster at work on this machine, with its console
-    Demo(crate::demo::DemoArgs),
+    Demo(DemoArgs),
     /// Run this host's node until it is stopped
     Run(Box<NodeArgs>),
     /// Download a URL
@@ -191,6 +194,14 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("man ~/.local/share/man/man1", "install the man pages for this user"),
 ];
 
+/// Arguments of `dfnode demo`.
+#[derive(Debug, Args)]
+pub(crate) struct DemoArgs {
+    /// Become `dfnode run` with these arguments, and end with the parent process
+    #[arg(long, hide = true, num_args = 1.., allow_hyphen_values = true)]
+    pub(crate) node: Vec<OsString>,
+}
+
 /// Subcommands of `dfnode key`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
@@ -306,14 +317,6 @@ pub(crate) struct ListArgs {
 
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
-}
-
-/// Selects a node on this host.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct DataDirArgs {
-    /// The node's data folder [default: the user's, then /var/lib/dfnode; env: `DFNODE_DATA`]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
 }
 
 /// Arguments of `dfnode rm`.

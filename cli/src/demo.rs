@@ -4,13 +4,11 @@ mod nodes;
 mod source;
 
 use std::convert::Infallible;
-use std::ffi::OsString;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use clap::Args;
 use futures::future::try_join_all;
 use tokio::time::sleep;
 
@@ -39,14 +37,6 @@ const PATHS: [&str; 4] = [
     "datasets/train-#.parquet",
     "images/base-#.qcow2",
 ];
-
-/// Arguments of `dfnode demo`.
-#[derive(Debug, Args)]
-pub(crate) struct DemoArgs {
-    /// Become `dfnode run` with these arguments, and end with the parent process
-    #[arg(long, hide = true, num_args = 1.., allow_hyphen_values = true)]
-    pub(crate) node: Vec<OsString>,
-}
 
 /// Runs the demo until a signal ends it, and removes all that it made.
 pub(crate) async fn command() -> Result<Exit, Failure> {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use self::variables::Plan;
 use crate::args::{DataDirArgs, ExecArgs};
 use crate::exit::{Exit, Failure};
-use crate::{list, print};
+use crate::{client, print};
 
 /// How long a node may take to answer before the program runs without it.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,7 +51,7 @@ pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
 /// Returns what the node's proxy offers, or why it cannot be used.
 async fn ask_node(data_dir: &DataDirArgs) -> Result<ToolsView, String> {
     let asking = async {
-        let node = list::node(data_dir).await;
+        let node = client::node(data_dir).await;
         let (_, mut client) = node.map_err(|failure| format!("{:#}", failure.error))?;
         let mut request = ShowTools::default();
         request.wants_authority = true;
@@ -72,7 +72,7 @@ async fn ask_node(data_dir: &DataDirArgs) -> Result<ToolsView, String> {
 
 async fn usage(data_dir: &DataDirArgs) -> Option<Usage> {
     let asking = async {
-        let (_, mut client) = list::node(data_dir).await.ok()?;
+        let (_, mut client) = client::node(data_dir).await.ok()?;
         client.call(&ShowUsage::default()).await.ok()?.ok()
     };
     timeout(NODE_TIMEOUT, asking).await.ok()?

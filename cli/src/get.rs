@@ -2,10 +2,8 @@
 //! and lists, and `share` for what users have shared.
 
 pub(crate) mod batch;
-mod checksum;
 mod embedded;
 mod file;
-mod interrupt;
 mod keep;
 mod listed;
 mod listing;
@@ -32,7 +30,6 @@ use dfnode_content::destination::Destination;
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};
 
-pub(crate) use checksum::Checksum;
 pub(crate) use shared::options;
 
 /// Downloads what `args` name.

@@ -4,10 +4,7 @@ mod removal;
 pub(crate) mod table;
 pub(crate) mod view;
 
-use std::path::Path;
-
 use anyhow::anyhow;
-use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
 use dfnode_node::ops::ListTasksAfter;
@@ -15,12 +12,11 @@ use dfnode_source::hubs::Place;
 use dfnode_tracker::TaskId;
 
 use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
-use crate::data_dir::{DataDir, Search};
+use crate::client::{Steer, node};
 use crate::exit::{Exit, Failure};
-use crate::get::opener::{Opener, helper_of};
+use crate::get::opener::Opener;
 use crate::print;
-use crate::steer::Steer;
-use crate::value_parsers::RemoveTarget;
+use crate::value_parsers::{RemoveTarget, helper_of};
 
 /// `dfnode status`.
 pub(crate) async fn status(args: &SteerArgs) -> Result<Exit, Failure> {
@@ -126,38 +122,6 @@ fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
             "the ids of several tasks begin with {id}; `dfnode tasks --json` shows the full ids"
         ))),
     }
-}
-
-/// Connects to the running node.
-pub(crate) async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failure> {
-    node_of(args, None).await
-}
-
-/// Like [`node`], with this configuration file instead of the default one.
-pub(crate) async fn node_of(
-    args: &DataDirArgs,
-    config: Option<&Path>,
-) -> Result<(DataDir, Client), Failure> {
-    let missed = match Search::of(args.data.as_deref(), config)?.find().await {
-        Ok(found) => return Ok(found),
-        Err(missed) => missed,
-    };
-    let looked: Vec<_> = missed
-        .into_iter()
-        .map(|(data_dir, error)| {
-            let folder = data_dir.folder().display();
-            if matches!(error, ClientError::Absent) {
-                folder.to_string()
-            } else {
-                format!("{folder} ({:#})", anyhow!(error))
-            }
-        })
-        .collect();
-    let what = format!(
-        "no node runs here (looked in {}); start one with `dfnode run`",
-        looked.join(", ")
-    );
-    Err(Failure::new(Exit::Other, anyhow!(what)))
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 mod args;
 mod ca;
+mod checksum;
+mod client;
 mod config_command;
 mod data_dir;
 mod demo;
@@ -9,6 +11,7 @@ mod dfget;
 mod doctor;
 mod exec;
 mod get;
+mod interrupt;
 mod key;
 mod list;
 mod manual;

@@ -5,11 +5,11 @@ use dfnode_node::get::Role;
 
 use crate::args::ListArgs;
 use crate::exit::{Exit, Failure};
-use crate::{list, print};
+use crate::{client, print};
 
 /// `dfnode reload`.
 pub(crate) async fn command(args: &ListArgs) -> Result<Exit, Failure> {
-    let (_, mut client) = list::node(&args.data_dir).await?;
+    let (_, mut client) = client::node(&args.data_dir).await?;
     if client.status().await?.role == Role::Embedded {
         let what = "the node belongs to a download and ends with it; only `dfnode run` reloads";
         return Err(Failure::new(Exit::Other, anyhow::anyhow!(what)));

@@ -4,14 +4,13 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
+use dfnode_content::helper::Helper;
 use dfnode_daemon::settings::{ValueError, wrong};
 use dfnode_node::source::check_scheme;
 use dfnode_source::is_web;
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::supply::helper::program_name;
 use url::Url;
-
-use crate::get::opener::helper_of;
 
 /// A header for the source. Its value may be a secret and is shown nowhere.
 #[derive(Clone, PartialEq, Eq)]
@@ -112,6 +111,13 @@ impl FromStr for RemoveTarget {
 /// Reads a pattern for the paths below a folder.
 pub(crate) fn pattern(text: &str) -> Result<glob::Pattern, glob::PatternError> {
     text.trim_start_matches("./").parse()
+}
+
+/// The program that reads `url`, unless dfnode does.
+pub(crate) fn helper_of(url: &Url) -> Option<Helper> {
+    check_scheme(url)
+        .err()
+        .and_then(|_| Helper::find(url.scheme()))
 }
 
 /// Reads a URL that can be downloaded.

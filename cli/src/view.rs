@@ -18,10 +18,10 @@ use serde_json::json;
 
 pub(crate) use self::overview::{cache_text, state_text};
 use crate::args::{LsArgs, SteerArgs, ViewCommand};
+use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::list::table::table;
-use crate::steer::Steer;
-use crate::{list, print};
+use crate::{client, print};
 
 /// How many hosts a row of `ls` names.
 const NAMED_HOLDERS: usize = 3;
@@ -90,7 +90,7 @@ async fn ls(args: LsArgs) -> Result<Exit, Failure> {
     let is_local = args.host.is_none() && !args.all;
     let host = match args.host {
         None if is_local => Some(
-            list::node(&args.common.data_dir)
+            client::node(&args.common.data_dir)
                 .await?
                 .1
                 .status()

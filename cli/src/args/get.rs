@@ -11,8 +11,8 @@ use dfnode_node::source::known_schemes;
 use glob::Pattern;
 use url::Url;
 
+use crate::checksum::Checksum;
 use crate::exit;
-use crate::get::Checksum;
 use crate::value_parsers::{self, Range};
 
 /// What to download, and how.

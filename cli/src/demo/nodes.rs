@@ -21,9 +21,9 @@ use tokio::time::sleep;
 use url::Url;
 
 use crate::args::{DataDirArgs, KeyArg};
+use crate::client::Steer;
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
-use crate::steer::Steer;
 
 /// The hosts' names and labels. The first serves the console.
 const HOSTS: [(&str, &str); 6] = [

@@ -12,8 +12,8 @@ use indicatif::HumanDuration;
 
 use super::page::{Check, list};
 use crate::args::DoctorArgs;
+use crate::client::Steer;
 use crate::exit::Failure;
-use crate::steer::Steer;
 use crate::view;
 
 /// This many blobs in a row that go past the cluster are a failure, even if earlier ones were shared.
@@ -26,7 +26,7 @@ const LOOK_THERE: &str = "run `sudo dfnode doctor` on that host, which also make
 
 /// `dfnode doctor --all`: one line for each host.
 pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<Vec<Check>, Failure> {
-    let (_, mut client) = crate::list::node_of(&args.data_dir, args.config.as_deref()).await?;
+    let (_, mut client) = crate::client::node_of(&args.data_dir, args.config.as_deref()).await?;
     let steer = Steer::of_anybody(&args.data_dir, args.config.as_deref()).await?;
     let request = SurveyPulls::default();
     let (survey, hosts) = tokio::join!(client.call(&request), Box::pin(view::all_hosts(&steer)));

@@ -16,7 +16,6 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
 
-use super::interrupt::{interrupted, interruptible};
 use super::keep::Keep;
 use super::opener::is_hub_branch;
 use super::output::{hold, is_stdout};
@@ -28,6 +27,7 @@ use super::shared::{Shared, options};
 use super::{listed, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
+use crate::interrupt::{interrupted, interruptible};
 use crate::{print, text_file, value_parsers};
 
 /// The default number of files at once.

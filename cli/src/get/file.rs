@@ -4,7 +4,6 @@ use dfnode_content::destination::Destination;
 use dfnode_source::share::Address;
 use url::Url;
 
-use super::interrupt::interruptible;
 use super::output::{self, is_stdout};
 use super::progress::Progress;
 use super::report::Report;
@@ -14,6 +13,7 @@ use super::shared::{Shared, options};
 use super::sums_place::SumsPlace;
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};
+use crate::interrupt::interruptible;
 use crate::print;
 
 /// Downloads the file at `url`, which may be the successor of the share `base`.

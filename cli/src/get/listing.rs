@@ -9,9 +9,10 @@ use dfnode_source::supply::FILE_SCHEME;
 use tokio::task::spawn_blocking;
 use url::Url;
 
-use super::opener::{helper_of, unreadable};
+use super::opener::unreadable;
 use super::shared::Shared;
 use crate::exit::Failure;
+use crate::value_parsers::helper_of;
 
 /// How many attempts in a row may end without progress, although something was corrected for each.
 pub(super) const MAX_CORRECTIONS: u32 = 3;

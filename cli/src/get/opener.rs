@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_content::helper::Helper;
 use dfnode_content::local;
 use dfnode_credentials::{Environment, Login, Options};
 use dfnode_node::get::{Auth, Fetch, GetError, Role};
@@ -24,6 +23,7 @@ use url::Url;
 
 use crate::config::{Settings, routes};
 use crate::exit::{Exit, Failure};
+use crate::value_parsers::helper_of;
 
 /// The status with which the node says that the caller's file has changed.
 const GONE: u16 = 410;
@@ -143,13 +143,6 @@ impl Opener {
         }
         Ok(opened)
     }
-}
-
-/// The program that reads `url`, unless dfnode does.
-pub(crate) fn helper_of(url: &Url) -> Option<Helper> {
-    check_scheme(url)
-        .err()
-        .and_then(|_| Helper::find(url.scheme()))
 }
 
 impl Opened {

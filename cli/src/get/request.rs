@@ -11,9 +11,9 @@ use dfnode_source::share::Address;
 use dfnode_source::supply::FILE_SCHEME;
 use url::Url;
 
-use super::checksum::Checksum;
 use super::netrc::{self, Login};
 use crate::args::{GetArgs, GetOptions, NetrcArgs, StoreArgs};
+use crate::checksum::Checksum;
 use crate::config::certificates;
 use crate::exit::{Exit, Failure};
 use crate::text_file;

@@ -22,8 +22,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
-use super::checksum::Checksum;
-use super::interrupt::interrupted;
 use super::keep::Keep;
 use super::listing::MAX_CORRECTIONS;
 use super::node::{ActiveDownload, DownloadError};
@@ -34,7 +32,9 @@ use super::report::Report;
 use super::shared::Shared;
 use super::sums_place::SumsPlace;
 use super::{listed, request};
+use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
+use crate::interrupt::interrupted;
 
 /// How many nodes may be lost in a row without progress.
 const MAX_LOST: u32 = 8;

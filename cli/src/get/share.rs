@@ -23,8 +23,8 @@ use super::name;
 use super::output::is_stdout;
 use super::shared::Shared;
 use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
+use crate::client::Steer;
 use crate::exit::{Exit, Failure};
-use crate::steer::Steer;
 use crate::{print, signals};
 
 /// The pauses after failures while a name is watched.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::checksum::{Algorithm, Checksum};
+use crate::checksum::{Algorithm, Checksum};
 
 /// The most bytes that are read of such a file.
 pub(super) const MAX_SUMS_BYTES: u64 = 16 * 1024 * 1024;

@@ -8,10 +8,10 @@ use dfnode_tracker::TaskId;
 use serde_json::{Value, json};
 
 use super::view;
+use crate::client::Steer;
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::print;
-use crate::steer::Steer;
 
 /// What each member did. It is unknown unless the members were asked.
 type Hosts = Option<Vec<HostReply<Removed>>>;

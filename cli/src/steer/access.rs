@@ -7,8 +7,9 @@ use dfnode_base::{ambient, private_file};
 use dfnode_cluster::commands::access::{Adopt, GrantRole, ListRoles, Resigned, RevokeRole};
 use dfnode_cluster::{Role, SecretKey, Signer as _};
 
-use super::{Steer, read_key, table_or, time};
+use super::{table_or, time};
 use crate::args::{AccessCommand, GrantedRole};
+use crate::client::{Steer, read_key};
 use crate::config::absolute;
 use crate::exit::{Exit, Failure};
 use crate::print;

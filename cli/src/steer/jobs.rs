@@ -7,8 +7,9 @@ use dfnode_cluster::jobs::{CancelJob, Has, ListJobs, Prepared, ShowJob, StartJob
 use dfnode_content::Target;
 use dfnode_content::image::{RegistryLogin, stored_login};
 
-use super::{Steer, progress, table_or, time, warn_of_old_hosts};
+use super::{progress, table_or, time};
 use crate::args::{JobArgs, JobsArgs, SteerArgs};
+use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::{get, print, value_parsers};

@@ -7,7 +7,8 @@ use anyhow::anyhow;
 use dfnode_cluster::jobs::{HostProgress, JobState, JobView, ShowJob};
 use tokio::time::{Instant, sleep};
 
-use super::{Steer, table_or};
+use super::table_or;
+use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::{print, signals};

@@ -5,8 +5,9 @@ use dfnode_cluster::commands::settings::{
     ClusterSettings, ListSettings, SetSetting, UnsetSetting, for_zone,
 };
 
-use super::{Steer, table_or};
+use super::table_or;
 use crate::args::{SettingArgs, SteerArgs};
+use crate::client::Steer;
 use crate::config::Settings;
 use crate::data_dir::{DataDir, connect_if_trusted};
 use crate::exit::{Exit, Failure};

@@ -18,8 +18,9 @@ use dfnode_node::control::Client;
 use dfnode_source::share::{Address, Key};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{Steer, progress, table_or, time};
+use super::{progress, table_or, time};
 use crate::args::{ShareArgs, SteerArgs};
+use crate::client::{Steer, refusal};
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::{get, print};
@@ -207,7 +208,7 @@ impl Sharer<'_> {
         self.is_fragile
             .update(|it| it || offered.as_ref().is_ok_and(|it| !it.is_lasting));
         offered.map_err(|error| {
-            let Failure { exit, error } = super::refusal(error);
+            let Failure { exit, error } = refusal(error);
             Failure::new(
                 exit,
                 error.context(format!("cannot share {}", path.display())),

@@ -13,8 +13,8 @@ use unicode_width::UnicodeWidthChar as _;
 
 use super::{download, line, overview, rate};
 use crate::args::SteerArgs;
+use crate::client::Steer;
 use crate::exit::{Exit, Failure};
-use crate::steer::Steer;
 use crate::{print, signals};
 
 const ENTER_SCREEN: &str = "\x1b[?1049h";

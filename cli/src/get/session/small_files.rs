@@ -10,8 +10,8 @@ use tokio::time::sleep;
 use url::Url;
 
 use super::{MAX_LOST, RETRY_DELAY, Session, interrupted, is_permanent, next_event};
+use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
-use crate::get::checksum::Checksum;
 use crate::get::name::unescape;
 use crate::get::node::DownloadError;
 use crate::get::sums::{MAX_SUMS_BYTES, find};

@@ -18,13 +18,13 @@ use tokio::time::{sleep, timeout};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::get::file::print_report;
-use crate::get::interrupt::{interrupted, interruptible};
 use crate::get::output::{Output, hold, is_stdout};
 use crate::get::progress::Progress;
 use crate::get::report::Report;
 use crate::get::request;
 use crate::get::session::{self, Session, exit_of};
 use crate::get::shared::{Shared, options};
+use crate::interrupt::{interrupted, interruptible};
 use crate::print;
 
 /// The default number of parts at once.

@@ -13,7 +13,7 @@ use crate::signals;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `work` until it ends or is interrupted.
-pub(super) async fn interruptible(
+pub(crate) async fn interruptible(
     stop: &CancellationToken,
     work: impl Future<Output = Result<Exit, Failure>>,
 ) -> Result<Exit, Failure> {
@@ -30,7 +30,7 @@ pub(super) async fn interruptible(
 }
 
 /// The failure for Ctrl-C.
-pub(super) fn interrupted() -> Failure {
+pub(crate) fn interrupted() -> Failure {
     let what = "interrupted; verified data is kept, and the same command resumes";
     Failure::new(Exit::Interrupted, anyhow!(what))
 }

@@ -12,14 +12,14 @@ use dfnode_tracker::Digest;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA384, SHA512};
 use tokio_util::sync::CancellationToken;
 
-use super::interrupt::interrupted;
 use crate::exit::Failure;
+use crate::interrupt::interrupted;
 
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// The supported algorithms, in order of preference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Algorithm {
+pub(crate) enum Algorithm {
     Sha256,
     Blake3,
     Sha512,
@@ -31,7 +31,7 @@ pub(super) enum Algorithm {
 
 impl Algorithm {
     /// Reads a name such as `sha256`, `SHA-256` or `SHA2_256`.
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         let name = name.trim().to_ascii_lowercase().replace(['-', '_'], "");
         Some(match name.strip_suffix("sum").unwrap_or(&name) {
             "sha256" | "sha2256" => Self::Sha256,
@@ -79,7 +79,7 @@ impl fmt::Display for Algorithm {
 /// The digest that a file must have.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Checksum {
-    pub(super) algorithm: Algorithm,
+    pub(crate) algorithm: Algorithm,
     /// Lowercase hexadecimal digits. A CRC may be decimal.
     value: String,
 }
@@ -117,7 +117,7 @@ impl fmt::Display for Checksum {
 
 impl Checksum {
     /// Reads a value in hexadecimal or base64.
-    pub(super) fn new(algorithm: Algorithm, value: &str) -> Option<Self> {
+    pub(crate) fn new(algorithm: Algorithm, value: &str) -> Option<Self> {
         // The `Repr-Digest` header has colons around the value.
         let value = value.trim().trim_matches(':');
         let value = if algorithm == Algorithm::Crc32 {
@@ -132,7 +132,7 @@ impl Checksum {
     }
 
     /// Reads hexadecimal digits, whose number tells the algorithm.
-    pub(super) fn bare(digits: &str) -> Option<Self> {
+    pub(crate) fn bare(digits: &str) -> Option<Self> {
         Self::new(Algorithm::with_digits(digits.len())?, digits)
     }
 
@@ -142,12 +142,12 @@ impl Checksum {
     }
 
     /// Returns the digest, if nodes compute its kind.
-    pub(super) fn for_node(&self) -> Option<Digest> {
+    pub(crate) fn for_node(&self) -> Option<Digest> {
         self.to_string().parse().ok()
     }
 
     /// Checks the first `length` bytes of `file`, for a kind that nodes do not compute. Blocks until done or stopped.
-    pub(super) fn verify(
+    pub(crate) fn verify(
         &self,
         file: &File,
         length: u64,
