@@ -50,6 +50,7 @@ fn value_of(key: &str, text: &str) -> Result<Value, String> {
 
 impl Settings {
     /// Adds the cluster's values for the keys that are not set. One that this release cannot use becomes a warning.
+    #[must_use]
     pub fn with_cluster(&self, cluster: &ClusterSettings) -> Self {
         let (mut merged, mut lower) = (self.clone(), Table::new());
         let Ok(own) = table_of(&self.values) else {
