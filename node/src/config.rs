@@ -15,6 +15,10 @@ use dfnode_transport::discovery::JoinTarget;
 
 use crate::faults::Fault;
 
+/// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
+pub(crate) const FOLDER_MODE: u32 = 0o711;
+/// The folder of the cache within the node's.
+pub(crate) const CACHE_FOLDER: &str = "cache";
 /// The port for peers, UDP and TCP.
 pub const PEER_PORT: u16 = 65000;
 /// The TCP port of the status page.

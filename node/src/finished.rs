@@ -8,8 +8,8 @@ use dfnode_source::Redacted;
 use serde_json::json;
 use tracing::{info, warn};
 
-use crate::handle::Handle;
 use crate::journal::Ticket;
+use crate::names::shorten;
 use crate::ops::Operations;
 
 const DURATION: Metric = Metric::new(
@@ -38,8 +38,6 @@ const SIZES: [(u64, &str); 5] = [
     (10 << 30, "1-10GiB"),
     (u64::MAX, "over-10GiB"),
 ];
-/// The limit on the characters of a URL or an error in a log line or a span.
-const MAX_TEXT_CHARS: usize = 1024;
 
 /// What is known about a download from its start.
 pub(crate) struct Begun {
@@ -56,7 +54,12 @@ pub(crate) struct Begun {
 }
 
 impl Begun {
-    pub(crate) fn new(node: &Handle, caller: Caller, request: &Fetch, ticket: Ticket) -> Self {
+    pub(crate) fn new(
+        node: &Arc<Operations>,
+        caller: Caller,
+        request: &Fetch,
+        ticket: Ticket,
+    ) -> Self {
         let is_background = request.is_background();
         let via = request.is_for_proxy().then_some("proxy");
         Self {
@@ -67,7 +70,7 @@ impl Begun {
             parent: request.trace_parent(),
             ticket,
             metrics: node.metrics.clone(),
-            ops: Arc::downgrade(&node.ops),
+            ops: Arc::downgrade(node),
         }
     }
 
@@ -177,8 +180,4 @@ pub(crate) fn show_failures(metrics: &Metrics) {
     for reason in GetError::REASONS {
         metrics.add(FAILURES, &[("reason", reason)], 0);
     }
-}
-
-pub(crate) fn shorten(text: &impl ToString) -> String {
-    text.to_string().chars().take(MAX_TEXT_CHARS).collect()
 }

@@ -21,7 +21,6 @@ use dfnode_tracker::{SourceFailure, TaskId};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use crate::Warning;
@@ -30,6 +29,7 @@ use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
 use crate::finished::Begun;
 use crate::hooks::Hooks;
+use crate::ops::row::Row;
 use crate::ops::shares::make_if_empty;
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
@@ -44,8 +44,6 @@ pub struct Handle {
     pub(crate) me: PeerId,
     pub(crate) activity: Arc<Activity>,
     pub(crate) space_watches: SpaceWatches,
-    pub(crate) joined: CancellationToken,
-    pub(crate) stopping: CancellationToken,
     pub(crate) metrics: Metrics,
     pub(crate) settings: watch::Sender<Settings>,
     pub(crate) routes: Arc<Routes>,
@@ -71,7 +69,7 @@ impl Handle {
     pub async fn fetch(&self, caller: Caller, mut request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
         let ticket = self.ops.news.journal.begin(caller, &request, &download);
-        let begun = Begun::new(self, caller, &request, ticket);
+        let begun = Begun::new(&self.ops, caller, &request, ticket);
         download.on_end(|ending| begun.finish(&ending));
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
@@ -181,7 +179,7 @@ impl Handle {
         who: Principal,
         request: O,
     ) -> Result<O::Reply, OpError> {
-        self.ops.call(who, request).await
+        self.ops.table.call(who, request).await
     }
 
     /// Sets the handler of an operation that the program performs. It runs only for principals with the right.
@@ -193,8 +191,16 @@ impl Handle {
     ) where
         F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
     {
-        self.ops
-            .offer(move |_, who, request: O| handler(who, request));
+        let row = Row::new(O::NAME, O::RIGHT, "");
+        self.offer_rows(vec![
+            row.handled_by(move |who, request| Ok(handler(who, request))),
+        ]);
+    }
+
+    /// Adds a crate's rows to the table of operations.
+    #[doc(hidden)]
+    pub fn offer_rows(&self, rows: Vec<Row>) {
+        self.ops.table.add(rows);
     }
 
     /// Offers an operation that asks every member for another, which `request` makes. That one needs the right `Member`.
@@ -203,8 +209,11 @@ impl Handle {
         A: Operation<Reply = Survey<O::Reply>>,
         O: Operation,
     {
-        self.ops
-            .offer(move |node, _, all: A| survey(node, request(all)));
+        let node = Arc::downgrade(&self.ops);
+        self.offer(move |_, all: A| {
+            let node = node.upgrade().ok_or_else(OpError::stopping);
+            async move { survey(node?, request(all)).await }
+        });
     }
 
     /// Looks up the [notes](crate::notes) of each name. This takes a few seconds if members are silent.
@@ -254,12 +263,12 @@ impl Handle {
 
     /// Returns the node's status, or the default value if the node is stopping.
     pub async fn status(&self) -> Status {
-        self.view(Principal::Program, ShowStatus).await
+        self.ops.view(Principal::Program, ShowStatus).await
     }
 
     /// Lists the node's current problems, such as a failing join.
     pub async fn warnings(&self) -> Vec<Warning> {
-        self.view(Principal::Program, ListWarnings).await
+        self.ops.view(Principal::Program, ListWarnings).await
     }
 
     /// Adds the program's own problems to [`warnings`](Self::warnings). Only the first call has an effect.
@@ -276,17 +285,18 @@ impl Handle {
 
     /// Waits until the node has had its first peer, which may be never.
     pub async fn joined(&self) {
-        self.joined.cancelled().await;
+        self.ops.joined.cancelled().await;
     }
 
     /// Lists all known peers.
     pub async fn peers(&self) -> Vec<PeerView> {
-        self.view(Principal::Program, ListPeers).await
+        self.ops.view(Principal::Program, ListPeers).await
     }
 
     /// Lists all stored or requested tasks, of all users.
     pub async fn tasks(&self) -> Vec<TaskView> {
-        self.view(Principal::Program, ListTasks { newest: None })
+        self.ops
+            .view(Principal::Program, ListTasks { newest: None })
             .await
     }
 
@@ -314,7 +324,7 @@ impl Handle {
 
     /// Makes `/readyz` report that the node is about to stop. It keeps serving until [`shutdown`](Self::shutdown).
     pub fn announce_stop(&self) {
-        self.stopping.cancel();
+        self.ops.stopping.cancel();
     }
 
     /// Starts a graceful shutdown, which notifies peers and flushes the store. Returns immediately.
@@ -346,15 +356,6 @@ impl Handle {
     pub const fn peer(&self) -> PeerId {
         self.me
     }
-
-    /// Runs an operation that only looks. Returns the default value if the node is stopping.
-    pub(crate) async fn view<O: Operation<Reply: Default>>(
-        &self,
-        who: Principal,
-        request: O,
-    ) -> O::Reply {
-        self.call(who, request).await.unwrap_or_default()
-    }
 }
 
 impl Service for Handle {
@@ -375,7 +376,7 @@ impl Service for Handle {
     }
 
     async fn warnings_for(&self, who: Principal) -> Vec<Warning> {
-        self.view(who, ListWarnings).await
+        self.ops.view(who, ListWarnings).await
     }
 
     async fn peers(&self) -> Vec<PeerView> {
@@ -395,11 +396,11 @@ impl Service for Handle {
     }
 
     async fn checkup(&self) -> Option<Checkup> {
-        self.view(Principal::Program, RunCheckup).await
+        self.ops.view(Principal::Program, RunCheckup).await
     }
 
     async fn perform(&self, who: Principal, call: Call) -> Result<Value, OpError> {
-        self.ops.perform(who, call).await
+        self.ops.table.perform(who, call).await
     }
 
     async fn shutdown(&self) {

@@ -3,13 +3,13 @@
 //! Their tasks carry a host marker, so that only nodes on the same host share them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_api::get::{GetRequest, TaskName};
 use dfnode_base::ambient;
 use dfnode_base::locality::{is_host_local, is_name_of_host};
 use dfnode_source::{Source, served_at};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use url::{Host, Url};
 
@@ -92,7 +92,7 @@ impl HostLocal {
     }
 
     async fn resolves_host_local(&self, name: &str, url: &Url) -> bool {
-        let before = self.lock().get(name).copied();
+        let before = self.known.lock().get(name).copied();
         if let Some((is_here, since)) = before
             && since.elapsed() < LOOKUP_TTL
         {
@@ -104,7 +104,7 @@ impl HostLocal {
             // If the lookup fails, keep the previous result.
             (None, before) => before.is_some_and(|(is_here, _)| is_here),
         };
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         if known.len() >= MAX_NAMES {
             known.retain(|_, (_, since)| since.elapsed() < LOOKUP_TTL);
         }
@@ -112,10 +112,6 @@ impl HostLocal {
             known.insert(name.to_owned(), (is_here, Instant::now()));
         }
         is_here
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (bool, Instant)>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -206,7 +202,7 @@ mod tests {
         let url: Url = "http://files.example/f".parse().unwrap();
         let note = |is_here| {
             let known = (is_here, Instant::now());
-            here.lock().insert("files.example".to_owned(), known);
+            here.known.lock().insert("files.example".to_owned(), known);
         };
         for is_here in [true, false] {
             note(is_here);

@@ -1,8 +1,7 @@
-//! What the program's steering needs of a node: its members, copies from peers, and a place in its HTTP server.
+//! What the program's steering needs of a node: its members, and copies from peers.
 //!
 //! This module is internal to dfnode and has no stable interface.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,14 +14,10 @@ pub use dfnode_api::own_listeners::{OwnListeners, leads_to};
 pub use dfnode_api::policy::{Blocked, Policy, block_rule, plain};
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
-use dfnode_http::Body;
 use dfnode_source::share::Key;
 use dfnode_store::Store;
 use dfnode_tracker::TaskId;
 use dfnode_transport::requests;
-use futures::future::BoxFuture;
-use hyper::body::Incoming;
-use hyper::{Request, Response};
 use tokio::time::Instant;
 
 use crate::driver::Command;
@@ -32,28 +27,6 @@ pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, HostReply, OpError, Operation, Principal, Removed};
 pub use crate::replica::{Replica, ReplicaName};
 use crate::{Handle, Warning};
-
-/// Further routes of the node's HTTP server.
-pub trait Api: Send + Sync {
-    /// Whether a path is one of them.
-    fn takes(&self, path: &str) -> bool;
-
-    /// Answers a request. A connection that has had a successful response may take long for later ones.
-    fn answer(
-        self: Arc<Self>,
-        request: Request<Incoming>,
-        client: ApiClient,
-    ) -> BoxFuture<'static, Response<Body>>;
-}
-
-/// The other end of a connection to the HTTP server.
-#[derive(Debug, Clone, Copy)]
-pub struct ApiClient {
-    /// Its address.
-    pub addr: SocketAddr,
-    /// Whether the connection is encrypted.
-    pub has_tls: bool,
-}
 
 /// A connection to a member that runs, for one operation.
 #[derive(Debug)]
@@ -87,11 +60,6 @@ impl<'a> Hooks<'a> {
         self.0.store.upgrade().map(|store| Store::clone(&store))
     }
 
-    /// Adds routes to the HTTP server while `api` lives. Only the first call has an effect.
-    pub fn serve_api(self, api: &Arc<dyn Api>) {
-        let _ = self.0.ops.api.set(Arc::downgrade(api));
-    }
-
     /// Ends the wait of a node that [answers later](crate::StartOptions::answers_later).
     pub fn start_answering(self) {
         self.0.ops.started.cancel();
@@ -112,7 +80,7 @@ impl<'a> Hooks<'a> {
 
     /// The node's problems, in the words that anybody may see.
     pub async fn public_warnings(self) -> Vec<Warning> {
-        self.0.view(Principal::Viewer, ops::ListWarnings).await
+        self.0.ops.view(Principal::Viewer, ops::ListWarnings).await
     }
 
     /// Replaces what this node says about itself.

@@ -1,7 +1,7 @@
 //! Keeps the running downloads and the last ones that ended, so that an operator can ask about them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::get::{
@@ -13,8 +13,9 @@ use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
 use dfnode_source::{Redacted, is_web};
 use dfnode_tracker::TaskId;
+use parking_lot::{Mutex, MutexGuard};
 
-use crate::finished::shorten;
+use crate::names::shorten;
 
 /// The limit on ended downloads. Failures have their own, so that successes do not push them out.
 const MAX_ENDED: usize = 256;
@@ -151,7 +152,7 @@ impl Journal {
             }),
             readings: Mutex::new([(Clock::now(), [0; 3]); 2]),
         };
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.last_number += 1;
         let number = state.last_number;
         state.running.insert(number, Arc::new(running));
@@ -160,14 +161,14 @@ impl Journal {
 
     /// Notes the request for a store, a hub or a file, once the node has given it its credentials.
     pub(crate) fn prepared(&self, ticket: Ticket, request: &Fetch) {
-        if let Some(running) = lock(&self.0).running.get(&ticket.0) {
-            let Request { url, caller, .. } = &mut *lock(&running.request);
+        if let Some(running) = self.0.lock().running.get(&ticket.0) {
+            let Request { url, caller, .. } = &mut *running.request.lock();
             url.set_audience(Audience::of_request(request, caller.uid));
         }
     }
 
     pub(crate) fn end(&self, ticket: Ticket, ending: &Ending) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let Some(running) = state.running.remove(&ticket.0) else {
             return;
         };
@@ -216,7 +217,7 @@ impl Journal {
 
     /// The running downloads, and the last ones that ended.
     pub fn records(&self) -> Vec<Record> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let mut all: Vec<_> = state.ended.iter().chain(&state.failed).cloned().collect();
         all.extend(running_records(state));
         all
@@ -224,7 +225,7 @@ impl Journal {
 
     /// The bytes that callers have got since the node started, apart from jobs. Call it every few seconds, for the rates.
     pub fn delivered(&self) -> u64 {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let ended = state.delivered;
         running_records(state).fold(ended, |sum, it| sum.saturating_add(delivered(&it)))
     }
@@ -241,7 +242,7 @@ impl Running {
     fn record(&self, ending: &Ending) -> Record {
         let summary = &ending.summary;
         Record {
-            request: lock(&self.request).clone(),
+            request: self.request.lock().clone(),
             task: ending.task,
             began_unix_ms: self.began_unix_ms,
             end: None,
@@ -257,7 +258,7 @@ impl Running {
     /// Returns `None` if it has just ended.
     fn look(&self) -> Option<Record> {
         let (so_far, now, cell) = (self.watch.so_far()?, Clock::now(), self.watch.wait_reason());
-        let (mut record, mut readings) = (self.record(&so_far), lock(&self.readings));
+        let (mut record, mut readings) = (self.record(&so_far), self.readings.lock());
         if now - readings[1].0 >= RATE_WINDOW {
             *readings = [readings[1], (now, record.bytes)];
         }
@@ -289,10 +290,6 @@ fn rate(bytes: u64, time: Duration) -> u64 {
 }
 
 /// No critical section leaves its data half changed, so poisoning is ignored.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use dfnode_api::get::{DownloadSender, GetError, GetEvent, GetSummary};

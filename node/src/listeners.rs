@@ -11,11 +11,11 @@ use dfnode_api::get::{Caller, Role};
 use dfnode_base::folder;
 use futures::FutureExt as _;
 
-use crate::config::Config;
+use crate::config::{Config, FOLDER_MODE};
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
 use crate::driver::DriverContext;
 use crate::handle::Handle;
-use crate::node::{FOLDER_MODE, StartOptions};
+use crate::node::StartOptions;
 use crate::ops::serve_peers;
 use crate::start_error::StartError;
 use crate::web::StatusPage;
@@ -46,10 +46,9 @@ impl Listeners {
         let control = self.control.into_iter().map(|listener| {
             control::serve(listener, Caller { uid }, handle.clone(), stop.clone()).boxed()
         });
-        let data = context.data.as_path().into();
         let page = self
             .page
-            .map(|page| page.serve(handle.clone(), data, stop.clone()).boxed());
+            .map(|page| page.serve(Arc::clone(ops), stop.clone()).boxed());
         for server in control.chain(page).chain([members]) {
             let (started, stop) = (ops.started.clone(), stop.clone());
             context.tasks.spawn(async move {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use dfnode_credentials::user_name;
 use dfnode_gossip::PeerId;
+use parking_lot::Mutex;
 
 /// The limit on users whose names are remembered.
 const MAX_USERS: usize = 1024;
@@ -29,7 +30,7 @@ impl Names {
 
     /// A user's name, or else the number.
     pub(crate) fn user(&self, uid: u32) -> String {
-        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut users = self.users.lock();
         if users.len() >= MAX_USERS {
             users.clear();
         }
@@ -42,4 +43,11 @@ impl fmt::Debug for Names {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Names")
     }
+}
+
+/// The limit on the characters of a URL or an error in a log line or a span.
+const MAX_TEXT_CHARS: usize = 1024;
+
+pub(crate) fn shorten(text: &impl ToString) -> String {
+    text.to_string().chars().take(MAX_TEXT_CHARS).collect()
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dfnode_api::get::Role;
@@ -30,7 +30,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::checkup::Checker;
-use crate::config::Config;
+use crate::config::{CACHE_FOLDER, Config, FOLDER_MODE};
 use crate::driver::{
     Activity, COMMANDS_AHEAD, Driver, DriverContext, GENERATION_FILE, Inputs, Joining, Limits,
     NodeInfo, Stats, next_generation,
@@ -45,10 +45,6 @@ use crate::ops::{self, Operations};
 use crate::settings::Settings;
 use crate::start_error::StartError;
 
-/// Other users can reach the socket in the node's folder but cannot list the folder or read keys and cache.
-pub(crate) const FOLDER_MODE: u32 = 0o711;
-/// The folder of the cache within the node's.
-pub(crate) const CACHE_FOLDER: &str = "cache";
 /// Key derivation context for hashing credentials.
 const CREDENTIAL_PURPOSE: &str = "dfnode 1 credential hash";
 /// Key derivation context for hashing URLs.
@@ -190,7 +186,7 @@ impl Node {
         let (found, layers) = watch::channel(ops::Layers::default());
         let ops = Arc::new(Operations {
             layers,
-            rows: RwLock::default(),
+            table: ops::Table::default(),
             commands,
             checker: Checker::new(&config, settings.subscribe()),
             parents: context.parents.clone(),
@@ -209,20 +205,21 @@ impl Node {
             policy: Arc::clone(&context.policy),
             news: Arc::clone(&context.news),
             traces: Arc::clone(&context.traces),
-            api: OnceLock::new(),
+            data: config.data.clone(),
+            metrics: context.metrics.clone(),
+            joined: context.joined.clone(),
+            stopping: CancellationToken::new(),
             started: CancellationToken::new(),
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
             further_warnings: OnceLock::new(),
         });
-        ops::install(&ops);
+        ops.table.add(ops::rows(&Arc::downgrade(&ops)));
         let handle = Handle {
-            stopping: CancellationToken::new(),
             ops,
             me: context.me,
             activity: Arc::clone(&context.activity),
             space_watches: context.store.space_watches(),
-            joined: context.joined.clone(),
             metrics: context.metrics.clone(),
             settings,
             routes: Arc::clone(&options.routes),
@@ -386,6 +383,7 @@ impl Resources {
         settings: watch::Receiver<Settings>,
     ) -> DriverContext {
         let metrics = Metrics::new();
+        crate::finished::show_failures(&metrics);
         let read = settings.clone();
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         DriverContext {

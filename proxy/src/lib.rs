@@ -24,6 +24,7 @@ pub mod fuzzing;
 mod hub;
 mod intercept;
 mod long_notes;
+mod ops;
 mod proxy;
 mod pulls;
 mod s3;

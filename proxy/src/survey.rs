@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dfnode_content::upstream::Unshared;
 use dfnode_node::Handle;
-use dfnode_node::ops::{Operation, Right, Survey};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -37,32 +36,14 @@ pub struct HostPulls {
 #[non_exhaustive]
 pub struct ShowPulls;
 
-impl Operation for ShowPulls {
-    const NAME: &'static str = "proxy-pulls";
-    const RIGHT: Right = Right::Use;
-    type Reply = HostPulls;
-}
-
 /// Has a node ask all members the same.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SurveyPulls;
 
-impl Operation for SurveyPulls {
-    const NAME: &'static str = "survey-pulls";
-    const RIGHT: Right = Right::Use;
-    type Reply = Survey<HostPulls>;
-}
-
 /// One member's part of the survey.
 #[derive(Serialize, Deserialize)]
-struct MemberPulls;
-
-impl Operation for MemberPulls {
-    const NAME: &'static str = "member-pulls";
-    const RIGHT: Right = Right::Member;
-    type Reply = HostPulls;
-}
+pub(crate) struct MemberPulls;
 
 /// Makes a node without a proxy take part in [`SurveyPulls`]. Otherwise it counts as too old.
 pub fn answer_without_proxy(node: &Handle) {

@@ -9,7 +9,7 @@ use dfnode_content::upstream::body;
 use dfnode_http::Body;
 use dfnode_node::Handle;
 use dfnode_node::get::GetProgress;
-use dfnode_node::ops::{Operation, Principal, Right};
+use dfnode_node::ops::Principal;
 use hyper::Response;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -30,12 +30,6 @@ const MAX_ROWS: usize = 64;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ShowUsage;
-
-impl Operation for ShowUsage {
-    const NAME: &'static str = "proxy-usage";
-    const RIGHT: Right = Right::Use;
-    type Reply = Usage;
-}
 
 /// One user's totals.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 mod running;
 
 use dfnode_node::Handle;
-use dfnode_node::ops::{OpError, Operation, Right};
+use dfnode_node::ops::OpError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
@@ -17,10 +17,8 @@ pub(crate) type Outcome = Result<Changes, String>;
 #[derive(Serialize, Deserialize)]
 pub struct Reload;
 
-impl Operation for Reload {
-    const NAME: &'static str = "reload";
-    const RIGHT: Right = Right::Manage;
-    type Reply = Outcome;
+dfnode_node::operations! {
+    "reload": Reload => Outcome, Manage;
 }
 
 /// Offers the operation on `node`. Each request arrives as the channel for its reply.
@@ -32,9 +30,7 @@ pub(crate) fn requests(node: &Handle) -> mpsc::Receiver<oneshot::Sender<Outcome>
             let (reply, outcome) = oneshot::channel();
             // A failed send drops `reply`.
             let _ = requests.send(reply).await;
-            outcome
-                .await
-                .map_err(|_| OpError::failed("the node is stopping"))
+            outcome.await.map_err(|_| OpError::stopping())
         }
     });
     received

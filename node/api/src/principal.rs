@@ -32,6 +32,15 @@ pub enum Right {
     Manage,
     /// To ask this node for its part in an operation on the cluster.
     Member,
+    /// To read the cluster's record. This right and the next two belong to a key, not to a principal.
+    #[doc(hidden)]
+    ViewerRole,
+    /// To change what the cluster holds, blocks and sets.
+    #[doc(hidden)]
+    OperatorRole,
+    /// To give roles, and to control any host.
+    #[doc(hidden)]
+    AdminRole,
 }
 
 impl Principal {
@@ -69,6 +78,7 @@ impl Right {
             Self::Use => "users of this host",
             Self::Manage => "root and the user that the node runs as",
             Self::Member => "members of the cluster",
+            Self::ViewerRole | Self::OperatorRole | Self::AdminRole => "keys with a role",
         }
     }
 }

@@ -27,6 +27,15 @@ enum Front {
     Api(SocketAddr),
 }
 
+/// The lowest role with which a key has `right`.
+pub(crate) const fn role_for(right: Right) -> Role {
+    match right {
+        Right::View | Right::Use | Right::ViewerRole => Role::Viewer,
+        Right::OperatorRole => Role::Operator,
+        Right::AdminRole | Right::Manage | Right::Member | _ => Role::Admin,
+    }
+}
+
 impl Actor {
     pub(crate) const fn local(who: Principal, key: Option<SecretKey>) -> Self {
         Self {
@@ -76,6 +85,15 @@ impl Actor {
         let upstreams = || cx.config.borrow().upstreams.clone();
         self.is_remote()
             .then(|| Arc::new(Allowlist::for_api(upstreams())))
+    }
+
+    /// Checks the right to the operation `name`, for the control socket and HTTP alike. A token must always be valid.
+    pub(crate) fn admit(&self, store: &RecordStore, right: Right, name: &str) -> Result<(), Error> {
+        match (self.front, right) {
+            (Front::Socket(who), Right::View | Right::Use) if who.has(right) => Ok(()),
+            (Front::Api(_), Right::View) if self.key.is_none() => Ok(()),
+            _ => self.require(store, role_for(right), name),
+        }
     }
 
     /// Checks that the actor has `role`. A refusal of `what` goes into the audit log.

@@ -17,7 +17,7 @@ use dfnode_gossip::PeerId;
 use dfnode_http::{Body, BodyError};
 use dfnode_node::get::{ContentName, Fetch};
 use dfnode_record::Role;
-use dfnode_source::parent::protocol::{REFUSAL, ROUTE, Reason, etag_of};
+use dfnode_source::parent::protocol::{REFUSAL, Reason, etag_of};
 use dfnode_tracker::{Digest, Selector, TaskId, VersionId};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -87,13 +87,12 @@ impl Children {
         }
     }
 
-    /// Answers a GET of [`ROUTE`].
+    /// Answers a viewer's request for content.
     pub(crate) async fn respond(
         &self,
         actor: &Actor,
         head: &Parts,
     ) -> Result<Response<Body>, Error> {
-        actor.require(&self.jobs.record, Role::Viewer, "content")?;
         let field = |name| {
             let mut query = form_urlencoded::parse(head.uri.query()?.as_bytes());
             let (_, value) = query.find(|(key, _)| key == name)?;
@@ -276,9 +275,9 @@ fn empty() -> Body {
 }
 
 /// The route's path, and its operation in `OpenAPI`.
-pub(crate) fn describe() -> (&'static str, Value) {
+pub(crate) fn describe() -> Value {
     let parameter = |name, place, what| json!({"name": name, "in": place, "description": what, "schema": {"type": "string"}});
-    let operation = json!({
+    json!({
         "operationId": "content",
         "summary": "Sends a range of a file to a node of a child cluster.",
         "description": format!("Needs the role {}.", Role::Viewer),
@@ -294,8 +293,7 @@ pub(crate) fn describe() -> (&'static str, Value) {
             "206": {"description": "The bytes. `ETag` holds the id of their version.", "content": {"application/octet-stream": {}}},
             "409": {"description": "Refused; the header `Dfnode-Refusal` names the reason."},
         },
-    });
-    (ROUTE, operation)
+    })
 }
 
 /// Reads the lines of a URL, a range and a digest as a child's request. Returns the URL and range if it is taken.

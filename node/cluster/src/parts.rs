@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::jobs::Jobs;
+use crate::parent::Children;
 use crate::record::RecordStore;
 use crate::shares::Shares;
 use crate::view::View;
@@ -13,6 +14,7 @@ pub(crate) struct Parts {
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) shares: Arc<Shares>,
     pub(crate) view: Arc<View>,
+    pub(crate) children: Children,
 }
 
 /// The first argument of a handler.

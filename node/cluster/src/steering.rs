@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::hooks::Api;
 use dfnode_node::identity::{Identity, IdentityError};
 use dfnode_node::ops::Principal;
 use dfnode_node::{Handle, Warning};
@@ -14,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::actor::Actor;
-use crate::api::Routes;
 use crate::commands;
 use crate::context::{Config, Context};
 use crate::entries::setting::{self, ClusterSettings};
 use crate::members::Members;
+use crate::parent::Children;
 use crate::parts::Parts;
 use crate::record::saved::Saved;
 use crate::record::{self, RecordStore, sync};
@@ -34,8 +33,6 @@ pub struct Steering {
     parts: Arc<Parts>,
     changes: watch::Receiver<()>,
     settings: ClusterSettings,
-    /// The node serves the routes while this lives.
-    _api: Arc<dyn Api>,
 }
 
 impl Steering {
@@ -59,18 +56,16 @@ impl Steering {
         let parts = Arc::new(Parts {
             shares: shares::start(&jobs),
             view: View::start(&jobs, data),
+            children: Children::new(Arc::clone(&jobs)),
             jobs,
             record,
         });
-        commands::offer_all(&parts);
-        let api: Arc<dyn Api> = Arc::new(Routes::new(Arc::clone(&parts)));
-        cx.node.hooks().serve_api(&api);
+        cx.node.offer_rows(commands::rows(&Arc::downgrade(&parts)));
         Ok(Self {
             cx,
             parts,
             changes,
             settings,
-            _api: api,
         })
     }
 

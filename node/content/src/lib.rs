@@ -15,6 +15,7 @@ pub mod helper;
 pub mod hub_cache;
 pub mod image;
 pub mod local;
+mod ops;
 pub mod registry;
 mod resolve;
 mod selection;

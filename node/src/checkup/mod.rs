@@ -98,7 +98,7 @@ impl Checker {
         let data = self.data.clone();
         let floor_bytes = self.settings.borrow().store().free_floor_bytes;
         let test = spawn_blocking(move || match write_test_file(&data.join(TEST_FILE)) {
-            Ok(()) => Disk::of(&data.join(crate::node::CACHE_FOLDER), floor_bytes),
+            Ok(()) => Disk::of(&data.join(crate::config::CACHE_FOLDER), floor_bytes),
             Err(error) => Disk::failed(&error),
         });
         match timeout(DISK_TIMEOUT, test).await {

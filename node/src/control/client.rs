@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::path::Path;
+use std::pin::Pin;
 use std::time::Duration;
 
 use dfnode_api::get::{
@@ -13,6 +14,7 @@ use dfnode_api::get::{
     TaskView,
 };
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
@@ -32,6 +34,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The delay between connection attempts while the node's listen backlog is full.
 const RETRY_CONNECT: Duration = Duration::from_millis(10);
+
+type Called = Result<Result<Value, OpError>, ClientError>;
 
 /// A failure to communicate with the node, as opposed to a failure of the requested operation.
 #[derive(Debug, thiserror::Error)]
@@ -122,23 +126,36 @@ impl Client {
         file: Option<&File>,
     ) -> Result<Result<O::Reply, OpError>, ClientError> {
         let call = Call::of(request).map_err(|error| ClientError::Refused(error.message))?;
-        let kind = file.map_or(Request::Call as fn(_) -> _, |_| Request::CallWithFile);
-        let mut reply = self.ask(&kind(call)).await?;
-        loop {
-            match (&reply, file) {
-                (Reply::Working, _) => {}
-                (Reply::WantsDescriptor, Some(file)) => self.send_file(file).await,
-                _ => break,
-            }
-            reply = read_reply(&mut self.channel).await?;
-        }
-        if matches!(&reply, Reply::Refused(why) if why.starts_with(NO_SUCH_REQUEST)) {
-            return Ok(Err(OpError::too_old(O::NAME)));
-        }
-        let Reply::Called(outcome) = reply else {
-            return Err(unexpected(reply));
-        };
+        let outcome = self.call_json(O::NAME, call, file).await?;
         Ok(outcome.and_then(|reply| Ok(serde_json::from_value(reply)?)))
+    }
+
+    /// The part of a call that is compiled once for all operations.
+    fn call_json<'a>(
+        &'a mut self,
+        name: &'a str,
+        call: Call,
+        file: Option<&'a File>,
+    ) -> Pin<Box<dyn Future<Output = Called> + Send + Sync + 'a>> {
+        Box::pin(async move {
+            let kind = file.map_or(Request::Call as fn(_) -> _, |_| Request::CallWithFile);
+            let mut reply = self.ask(&kind(call)).await?;
+            loop {
+                match (&reply, file) {
+                    (Reply::Working, _) => {}
+                    (Reply::WantsDescriptor, Some(file)) => self.send_file(file).await,
+                    _ => break,
+                }
+                reply = read_reply(&mut self.channel).await?;
+            }
+            if matches!(&reply, Reply::Refused(why) if why.starts_with(NO_SUCH_REQUEST)) {
+                return Ok(Err(OpError::too_old(name)));
+            }
+            let Reply::Called(outcome) = reply else {
+                return Err(unexpected(reply));
+            };
+            Ok(outcome)
+        })
     }
 
     /// Returns the node's status.

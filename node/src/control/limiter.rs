@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use dfnode_api::get::Caller;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// A semaphore that also limits the permits of each user.
@@ -29,17 +30,13 @@ impl Limiter {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, usize>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes a permit unless a limit is reached. Trusted callers are exempt from the per-user limit.
     pub(super) fn take(
         self: &Arc<Self>,
         caller: Caller,
         is_trusted: bool,
     ) -> Option<ConnectionPermit> {
-        let mut taken = self.lock();
+        let mut taken = self.taken.lock();
         let all: usize = taken.values().sum();
         let own = taken.entry(caller.uid).or_default();
         if all >= self.max_permits || !is_trusted && *own >= self.max_permits_per_user {
@@ -79,7 +76,7 @@ pub(super) struct ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut taken = self.limiter.lock();
+        let mut taken = self.limiter.taken.lock();
         if let Some(own) = taken.get_mut(&self.uid) {
             *own -= 1;
             if *own == 0 {

@@ -52,7 +52,6 @@ impl Stats {
         for why in Separation::ALL {
             metrics.add(SEPARATIONS, &[("reason", why.label())], 0);
         }
-        crate::finished::show_failures(metrics);
         stats
     }
 }

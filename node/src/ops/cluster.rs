@@ -8,8 +8,10 @@ use dfnode_api::principal::Principal;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_transport::Transport;
 use dfnode_transport::requests::{self, RequestError};
+use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::dispatch::Operations;
@@ -77,7 +79,7 @@ pub(crate) async fn ask_all<O: Operation>(
     }
     let others = stream::iter(asks).buffer_unordered(MAX_ASKED);
     let others = others.collect::<Vec<_>>().boxed();
-    let own = node.call(Principal::Peer(view.me.peer), request);
+    let own = node.table.call(Principal::Peer(view.me.peer), request);
     let (own, mut hosts) = tokio::join!(own, others);
     hosts.sort_by_key(|host| (host.addr, host.peer));
     hosts.insert(0, HostReply::of(&view.me, own));
@@ -90,18 +92,34 @@ pub(crate) async fn ask<O: Operation>(
     call: &Call,
     deadline: Instant,
 ) -> HostReply<O::Reply> {
-    let asking = Box::pin(requests::ask(transport, member.peer, &member.addrs, call));
-    let reply = timeout_at(deadline, asking).await;
-    let reply = match reply.unwrap_or(Err(RequestError::Silent)) {
-        Ok(Ok(reply)) => Ok(reply),
-        Ok(Err(error)) => Err(printable(error)),
-        Err(RequestError::TooOld) => Err(OpError::too_old(O::NAME)),
-        Err(error @ RequestError::Silent) => {
-            Err(OpError::new(OpErrorKind::Silent, error.to_string()))
+    let malformed = |_| OpError::failed(RequestError::Malformed.to_string());
+    let reply = ask_json(transport, &member, call, deadline).await;
+    HostReply::of(
+        &member,
+        reply.and_then(|it| serde_json::from_value(it).map_err(malformed)),
+    )
+}
+
+/// The part of [`ask`] that is compiled once for all operations.
+fn ask_json<'a>(
+    transport: &'a Transport,
+    member: &'a Member,
+    call: &'a Call,
+    deadline: Instant,
+) -> BoxFuture<'a, Result<Value, OpError>> {
+    Box::pin(async move {
+        let asking = Box::pin(requests::ask(transport, member.peer, &member.addrs, call));
+        let reply = timeout_at(deadline, asking).await;
+        match reply.unwrap_or(Err(RequestError::Silent)) {
+            Ok(Ok(reply)) => Ok(reply),
+            Ok(Err(error)) => Err(printable(error)),
+            Err(RequestError::TooOld) => Err(OpError::too_old(&call.name)),
+            Err(error @ RequestError::Silent) => {
+                Err(OpError::new(OpErrorKind::Silent, error.to_string()))
+            }
+            Err(error) => Err(OpError::failed(error.to_string())),
         }
-        Err(error) => Err(OpError::failed(error.to_string())),
-    };
-    HostReply::of(&member, reply)
+    })
 }
 
 /// Makes a member's message fit for a terminal.
@@ -115,7 +133,7 @@ fn printable(mut error: OpError) -> OpError {
 pub(crate) async fn serve_peers(node: Arc<Operations>, transport: Transport) {
     let perform = move |peer, call: Call| {
         let node = Arc::clone(&node);
-        async move { node.perform(Principal::Peer(peer), call).await }
+        async move { node.table.perform(Principal::Peer(peer), call).await }
     };
     requests::serve(transport, perform).await;
 }

@@ -1,7 +1,8 @@
 //! The table of everything that a node can be asked to do, apart from downloads, which are streams.
 //!
 //! The control socket, the HTTP server, the [`Handle`](crate::Handle) and requests of peers are fronts: each names a
-//! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a handler and a row here.
+//! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a handler and a row. The
+//! node's own rows are here, and a program adds others with [`Handle::offer`](crate::Handle::offer).
 
 mod cluster;
 mod dispatch;
@@ -12,7 +13,12 @@ mod local;
 mod notes;
 mod operation;
 mod removal;
+#[doc(hidden)]
+pub mod row;
 pub(crate) mod shares;
+mod table;
+
+use std::sync::{Arc, Weak};
 
 pub use self::cluster::{HostReply, Survey};
 pub(crate) use self::cluster::{ask, ask_all, serve_peers, survey};
@@ -32,51 +38,80 @@ pub(crate) use self::notes::Topic;
 use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
+use self::row::Row;
+pub(crate) use self::table::Table;
 use crate::Warning;
 use crate::checkup::Checkup;
+use crate::traces::{self, TraceUploads};
+use crate::web::pages;
+#[doc(hidden)]
+pub use crate::web::pages::answer;
 pub use dfnode_api::principal::{Principal, Right};
 pub use dfnode_source::{Entry, Page};
 pub use dfnode_store::containerd::Layers;
 
-/// Defines operations from rows of the form `name: request => reply, right, handler;`.
-macro_rules! operations {
-    ($($name:literal: $request:ty => $reply:ty, $right:ident, $handler:path;)*) => {
-        $(impl Operation for $request {
-            const NAME: &'static str = $name;
-            const RIGHT: Right = Right::$right;
-            type Reply = $reply;
-        })*
+// Other releases read these names and the JSON of these types, so a released row never changes.
+crate::operations! {
+    pub(crate) fn rows(Weak<Operations>);
 
-        /// Gives a node the handlers of the table.
-        pub(crate) fn install(node: &Operations) {
-            $(node.offer::<$request, _>($handler);)*
-        }
-
-        /// The names of the operations that `who` may ask for.
-        #[cfg(test)]
-        fn allowed(who: Principal) -> Vec<&'static str> {
-            [$(may::<$request>(who).ok().map(|()| $name)),*].into_iter().flatten().collect()
-        }
-    };
+    with_node {
+        "status":            ShowStatus       => Status,                              View,   local::status;
+        "warnings":          ListWarnings     => Vec<Warning>,                        View,   local::warnings;
+        "peers":             ListPeers        => Vec<PeerView>,                       View,   local::peers;
+        "tasks":             ListTasks        => Vec<TaskView>,                       View,   local::tasks;
+        "tasks-after":       ListTasksAfter   => Vec<TaskView>,                       View,   local::tasks_after;
+        "checkup":           RunCheckup       => Option<Checkup>,                     Use,    local::checkup;
+        "stop":              Stop             => (),                                  Manage, local::stop;
+        "remove":            Remove           => Result<RemoveOutcome, RemoveError>,  Use,    removal::remove;
+        "announce-removal":  AnnounceRemoval  => Result<RemoveOutcome, RemoveError>,  Manage, removal::announce;
+        "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
+        "layers":            ShowLayers       => Layers,                              Use,    layers::show;
+        "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
+        "remove-copies":     RemoveCopies     => Removed,                             Member, everywhere::remove_copies;
+        "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
+        "keep-notes":        KeepNotes        => (),                                  Member, notes::keep_here;
+        "trace-uploads":     TraceUploads     => (),                                  Member, traces::answer;
+    }
+    pages::page {
+        "console",      View, pages::console,   GET "/";
+        "console-file", View, pages::console,   GET "/console/{*file}";
+        /// Succeeds while the node runs.
+        "health",       View, pages::health,    GET "/healthz";
+        /// Succeeds if the node has found its cluster and is not stopping.
+        "readiness",    View, pages::readiness, GET "/readyz";
+        /// The node's metrics, as OpenMetrics text.
+        "metrics",      View, pages::metrics,   GET "/metrics";
+        /// The node's status.
+        "status-page",  View, pages::status,    GET "/api/v1/status";
+        /// The node's peers.
+        "peers-page",   View, pages::peers,     GET "/api/v1/peers";
+        /// The node's public tasks.
+        "tasks-page",   View, pages::tasks,     GET "/api/v1/tasks";
+    }
 }
 
-// Other releases read these names and the JSON of these types, so a released row never changes.
-operations! {
-    "status":           ShowStatus      => Status,                             View,   local::status;
-    "warnings":         ListWarnings    => Vec<Warning>,                       View,   local::warnings;
-    "peers":            ListPeers       => Vec<PeerView>,                      View,   local::peers;
-    "tasks":            ListTasks       => Vec<TaskView>,                      View,   local::tasks;
-    "tasks-after":      ListTasksAfter  => Vec<TaskView>,                      View,   local::tasks_after;
-    "checkup":          RunCheckup      => Option<Checkup>,                    Use,    local::checkup;
-    "stop":             Stop            => (),                                 Manage, local::stop;
-    "remove":           Remove          => Result<RemoveOutcome, RemoveError>, Use,    removal::remove;
-    "announce-removal": AnnounceRemoval => Result<RemoveOutcome, RemoveError>, Manage, removal::announce;
-    "list-folder":      ListFolder      => Result<Page, GetError>,             Use,    folders::list;
-    "layers":           ShowLayers      => Layers,                             Use,    layers::show;
-    "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
-    "remove-copies": RemoveCopies => Removed, Member, everywhere::remove_copies;
-    "find-notes": FindNotes => Vec<SentNote>, Member, notes::find_here;
-    "keep-notes": KeepNotes => (), Member, notes::keep_here;
+/// The node's own rows without a node, for descriptions.
+#[doc(hidden)]
+pub fn own_rows() -> Vec<Row> {
+    rows(&Weak::new())
+}
+
+fn with_node<O: Operation, F>(
+    row: Row,
+    node: &Weak<Operations>,
+    handler: fn(Arc<Operations>, Principal, O) -> F,
+) -> Row
+where
+    F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
+{
+    let node = Weak::clone(node);
+    row.handled_by(move |who, request| {
+        Ok(handler(
+            node.upgrade().ok_or_else(OpError::stopping)?,
+            who,
+            request,
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -85,6 +120,13 @@ mod tests {
 
     use super::*;
     use dfnode_api::get::Caller;
+
+    /// The names of the operations that `who` may ask for.
+    fn allowed(who: Principal) -> Vec<&'static str> {
+        let mut rows = own_rows();
+        rows.retain(|row| row.handler.is_some() && who.has(row.right_of_principal()));
+        rows.iter().map(|row| row.name).collect()
+    }
 
     #[test]
     fn untrusted_principals_get_only_these_operations() {
@@ -96,7 +138,10 @@ mod tests {
             [&views[..], &["checkup", "remove", "list-folder", "layers"]].concat()
         );
         let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
-        assert_eq!(peer, ["remove-copies", "find-notes", "keep-notes"]);
+        assert_eq!(
+            peer,
+            ["remove-copies", "find-notes", "keep-notes", "trace-uploads"]
+        );
     }
 
     #[test]

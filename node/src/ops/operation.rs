@@ -30,10 +30,14 @@ pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
 ///
 /// [`OpErrorKind::Forbidden`], with a message that says who may.
 pub fn may<O: Operation>(who: Principal) -> Result<(), OpError> {
-    if who.has(O::RIGHT) {
+    require(who, O::RIGHT)
+}
+
+pub(super) fn require(who: Principal, right: Right) -> Result<(), OpError> {
+    if who.has(right) {
         return Ok(());
     }
-    let message = format!("only {} may do this", O::RIGHT.holders());
+    let message = format!("only {} may do this", right.holders());
     Err(OpError::new(OpErrorKind::Forbidden, message))
 }
 
@@ -104,7 +108,9 @@ impl OpError {
         Self::new(OpErrorKind::TooOld, message)
     }
 
-    pub(crate) fn stopping() -> Self {
+    /// The error of a handler whose owner is gone.
+    #[doc(hidden)]
+    pub fn stopping() -> Self {
         Self::failed("the node is stopping")
     }
 }

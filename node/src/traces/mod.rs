@@ -6,23 +6,27 @@
 //! This module is internal to dfnode and has no stable interface.
 
 mod activity;
+mod requests;
 mod suppliers;
 
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use dfnode_api::get::Ending;
 pub use dfnode_api::get::TraceParent;
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_gossip::Now;
 use dfnode_tracker::{SourceFailure, TaskId};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 pub(crate) use self::activity::Flow;
 use self::activity::{Activity, Moved};
+pub(crate) use self::requests::answer;
+pub use self::requests::start;
 use self::suppliers::Inquiry;
-pub use self::suppliers::start;
-use crate::finished::shorten;
+pub(crate) use self::suppliers::TraceUploads;
+use crate::names::shorten;
 
 /// Counts the spans that no receiver got.
 pub const DROPPED: Metric = Metric::new(
@@ -133,7 +137,7 @@ impl Traces {
                 bytes,
                 failure: why.map(shorten),
             };
-            tracer.activity().add(task, flow, moved);
+            tracer.activity.lock().add(task, flow, moved);
         }
     }
 
@@ -163,10 +167,6 @@ impl Traces {
 }
 
 impl Tracer {
-    fn activity(&self) -> MutexGuard<'_, Activity> {
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn emit(&self, span: Span) {
         if self.spans.try_send(span).is_err() {
             self.metrics.add(DROPPED, &[], 1);

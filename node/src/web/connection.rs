@@ -1,20 +1,18 @@
 //! Serves one connection of the HTTP server, with or without TLS.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
-use std::path::Path;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use dfnode_http::Body;
-use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HOST};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -22,9 +20,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
-use super::{answer, elsewhere, names_this_host};
-use crate::handle::Handle;
-use crate::hooks::ApiClient;
+use super::pages;
+use crate::ops::Operations;
+use crate::ops::row::{HttpCall, HttpClient};
 
 /// A connection takes requests for this long.
 const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
@@ -33,10 +31,14 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_hours(1);
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
 
+/// A connection with or without TLS, so that hyper's server is compiled once.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
 /// What all connections share.
 pub(super) struct Server {
-    pub(super) handle: Handle,
-    pub(super) data: Arc<Path>,
+    pub(super) node: Arc<Operations>,
     pub(super) tls: Option<TlsAcceptor>,
     /// On other addresses than loopback, the legitimate host names are unknown.
     pub(super) takes_any_host: bool,
@@ -50,18 +52,18 @@ impl Server {
         };
         let tls = self.tls.as_ref().filter(|_| first == [TLS_HANDSHAKE]);
         let has_tls = tls.is_some();
-        let client = ApiClient { addr, has_tls };
+        let client = HttpClient { addr, has_tls };
         let Some(tls) = tls else {
-            return self.serve_http(stream, client).await;
+            return self.serve_http(Box::new(stream), client).await;
         };
         match timeout(CONNECTION_TIMEOUT, tls.accept(stream)).await {
-            Ok(Ok(stream)) => Box::pin(self.serve_http(stream, client)).await,
+            Ok(Ok(stream)) => self.serve_http(Box::new(stream), client).await,
             Ok(Err(error)) => debug!(%error, %addr, "a TLS handshake with the status page failed"),
             Err(_) => {}
         }
     }
 
-    async fn serve_http(&self, stream: impl AsyncRead + AsyncWrite + Unpin, client: ApiClient) {
+    async fn serve_http(&self, stream: Box<dyn Stream>, client: HttpClient) {
         let has_token = AtomicBool::new(false);
         let service = service_fn(|request| async {
             Ok::<_, Infallible>(Box::pin(self.route(request, client, &has_token)).await)
@@ -80,24 +82,88 @@ impl Server {
     async fn route(
         &self,
         request: Request<Incoming>,
-        client: ApiClient,
+        client: HttpClient,
         has_token: &AtomicBool,
     ) -> Response<Body> {
-        let api = self.handle.ops.api.get().and_then(std::sync::Weak::upgrade);
         // A page from another site cannot rebind a name for which this host has a certificate.
         let is_meant =
             self.takes_any_host || client.has_tls || names_this_host(request.headers().get(HOST));
-        let answer = if !is_meant {
-            elsewhere()
-        } else if let Some(api) = api.filter(|api| api.takes(request.uri().path())) {
-            let is_public = request.uri().path().ends_with("/openapi.json")
-                || !request.headers().contains_key(AUTHORIZATION);
-            let answer = api.answer(request, client).await;
-            has_token.fetch_or(answer.status().is_success() && !is_public, Relaxed);
+        if !is_meant {
+            return pages::line(StatusCode::FORBIDDEN, "this page is for this host alone");
+        }
+        let method = request.method().clone();
+        let shows_token = request.headers().contains_key(AUTHORIZATION);
+        if let Some((row, fields)) = self.node.table.route(method.as_str(), request.uri().path())
+            && let Some(respond) = &row.responder
+            && let Some(answering) = respond(
+                &row,
+                HttpCall {
+                    request,
+                    fields,
+                    client,
+                },
+            )
+        {
+            let answer = answering.await;
+            has_token.fetch_or(
+                row.takes_key && shows_token && answer.status().is_success(),
+                Relaxed,
+            );
             return answer;
-        } else {
-            answer(&request, &self.handle, &self.data).await
-        };
-        answer.map(|body| body.map_err(|never| match never {}).boxed_unsync())
+        }
+        pages::refusal(&method)
+    }
+}
+
+/// Whether the `Host` header names loopback. This guards against DNS rebinding.
+fn names_this_host(host: Option<&HeaderValue>) -> bool {
+    let Some(host) = host.and_then(|host| host.to_str().ok()) else {
+        return false;
+    };
+    if let Ok(addr) = host.parse::<SocketAddr>() {
+        return addr.ip().is_loopback();
+    }
+    let name = host
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok())
+        .map_or(host, |(name, _)| name);
+    let name = name.trim_start_matches('[').trim_end_matches(']');
+    name.eq_ignore_ascii_case("localhost")
+        || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_of_this_host_are_answered() {
+        for host in [
+            "localhost",
+            "localhost:65002",
+            "127.0.0.1",
+            "127.0.0.1:1",
+            "[::1]:65002",
+            "[::1]",
+            "LOCALHOST",
+        ] {
+            assert!(
+                names_this_host(Some(&HeaderValue::from_static(host))),
+                "{host}"
+            );
+        }
+        for host in [
+            "example.com",
+            "example.com:65002",
+            "10.0.0.1:65002",
+            "",
+            "localhost.example.com",
+        ] {
+            assert!(
+                !names_this_host(Some(&HeaderValue::from_static(host))),
+                "{host}"
+            );
+        }
+        assert!(!names_this_host(None));
     }
 }

@@ -1,12 +1,9 @@
 //! The console: the files of the folder `console`, which show the JSON API in a browser.
 
 use bytes::Bytes;
-use http_body_util::Full;
 use hyper::Response;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
 use hyper::header::{REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
-
-use super::Answer;
 
 /// The page loads only its own files, talks only to its node, parses no string as HTML, and stands in no frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -48,7 +45,7 @@ const FILES: &[(&str, &str)] = files![
 ];
 
 /// The response for `path`, if that is the console's.
-pub(super) fn file(path: &str) -> Option<Answer> {
+pub(super) fn file(path: &str) -> Option<Response<Bytes>> {
     let mut all = FILES.iter().chain(&[("/", PAGE)]);
     let &(_, content) = all.find(|(name, _)| *name == path)?;
     let kind = match path.rsplit('.').next() {
@@ -57,7 +54,7 @@ pub(super) fn file(path: &str) -> Option<Answer> {
         Some("svg") => "image/svg+xml",
         _ => "text/html; charset=utf-8",
     };
-    let mut answer = Response::new(Full::new(Bytes::from_static(content.as_bytes())));
+    let mut answer = Response::new(Bytes::from_static(content.as_bytes()));
     for (name, value) in [
         (CONTENT_TYPE, kind),
         (CACHE_CONTROL, "no-store"),

@@ -1,9 +1,7 @@
 //! The gauges that each scrape takes from the node's status.
 
 use dfnode_api::get::Status;
-use dfnode_base::metrics::Metric;
-
-use crate::handle::Handle;
+use dfnode_base::metrics::{Metric, Metrics};
 
 const JOIN_FAILED: Metric = Metric::new(
     "join_failed",
@@ -14,8 +12,7 @@ const JOIN_FAILED: Metric = Metric::new(
 type Row<T> = (&'static str, &'static str, T);
 
 /// Renders the current values.
-pub(super) fn render(status: &Status, has_failed_to_join: bool, handle: &Handle) -> String {
-    let metrics = handle.metrics();
+pub(super) fn render(status: &Status, has_failed_to_join: bool, metrics: &Metrics) -> String {
     metrics.set(JOIN_FAILED, &[], has_failed_to_join.into());
     for (name, help, value) in gauges(status) {
         metrics.set(Metric::new(name, help), &[], value);

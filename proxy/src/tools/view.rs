@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use dfnode_node::ops::{OpError, Operation, Principal, Right};
+use dfnode_node::ops::{OpError, Principal};
 use serde::{Deserialize, Serialize};
 
 use crate::shared::ProxyContext;
@@ -16,12 +16,6 @@ pub struct ShowTools {
     /// Whether to create a missing certificate authority. That concerns all clients, so only root and the node's own
     /// user can have it done.
     pub wants_authority: bool,
-}
-
-impl Operation for ShowTools {
-    const NAME: &'static str = "proxy-tools";
-    const RIGHT: Right = Right::Use;
-    type Reply = ToolsView;
 }
 
 /// The settings of a proxy that matter to its clients.

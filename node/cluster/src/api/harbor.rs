@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use dfnode_record::Role;
-use hyper::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::Route;
 use crate::actor::Actor;
 use crate::error::Error;
 use crate::jobs::{self, HostProgress, JobState, JobView, Jobs, ShowJob, StartJob};
@@ -19,39 +16,13 @@ use crate::jobs::{self, HostProgress, JobState, JobView, Jobs, ShowJob, StartJob
 /// Harbor waits 30 s for a response.
 const START_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) fn routes() -> [Route; 3] {
-    [
-        Route::new(
-            "harbor-health",
-            Method::GET,
-            "/healthy",
-            Role::Operator,
-            health,
-        ),
-        Route::new(
-            "harbor-preheat",
-            Method::POST,
-            "/oapi/v1/jobs",
-            Role::Operator,
-            preheat,
-        ),
-        Route::new(
-            "harbor-job",
-            Method::GET,
-            "/oapi/v1/jobs/{job}",
-            Role::Viewer,
-            show,
-        ),
-    ]
-}
-
 /// Harbor's test of the connection, which fails unless the token may preheat.
 #[derive(Deserialize, JsonSchema)]
-struct Health {}
+pub(crate) struct Health {}
 
 /// Starts a preheat in Dragonfly's terms. If the source refuses, the job has the state `FAILURE`.
 #[derive(Deserialize, JsonSchema)]
-struct Preheat {
+pub(crate) struct Preheat {
     /// `preheat`.
     r#type: String,
     args: Arguments,
@@ -78,7 +49,7 @@ struct Arguments {
 
 /// A job in Dragonfly's terms.
 #[derive(Serialize, JsonSchema)]
-struct Job {
+pub(crate) struct Job {
     id: u32,
     created_at: String,
     updated_at: String,
@@ -87,11 +58,11 @@ struct Job {
     result: Value,
 }
 
-async fn health(_: Arc<Jobs>, _: Actor, _: Health) -> Result<&'static str, Error> {
+pub(crate) async fn health(_: Arc<Jobs>, _: Actor, _: Health) -> Result<&'static str, Error> {
     Ok("OK")
 }
 
-async fn preheat(jobs: Arc<Jobs>, actor: Actor, request: Preheat) -> Result<Job, Error> {
+pub(crate) async fn preheat(jobs: Arc<Jobs>, actor: Actor, request: Preheat) -> Result<Job, Error> {
     if request.r#type != "preheat" {
         return Err(Error::Invalid(
             "the only type of job is `preheat`".to_owned(),
@@ -117,7 +88,7 @@ async fn preheat(jobs: Arc<Jobs>, actor: Actor, request: Preheat) -> Result<Job,
     Ok(Job::of(&view))
 }
 
-async fn show(jobs: Arc<Jobs>, actor: Actor, request: ShowJob) -> Result<Job, Error> {
+pub(crate) async fn show(jobs: Arc<Jobs>, actor: Actor, request: ShowJob) -> Result<Job, Error> {
     Ok(Job::of(&jobs::show(jobs, actor, request).await?))
 }
 

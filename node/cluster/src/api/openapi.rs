@@ -1,38 +1,27 @@
 //! Describes the HTTP API as `OpenAPI` 3.1, from the routes and their types.
 
-use hyper::Method;
+use dfnode_node::ops::Right;
+use dfnode_node::ops::row::Row;
+use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use super::{OPENAPI_PATH, Route};
+use crate::actor::role_for;
 
-/// The routes that take no token.
-const OPEN_ROUTES: &[(&str, &str)] = &[
-    ("/healthz", "Succeeds while the node runs."),
-    (
-        "/readyz",
-        "Succeeds if the node has found its cluster and is not stopping.",
-    ),
-    ("/metrics", "The node's metrics, as OpenMetrics text."),
-    ("/api/v1/status", "The node's status."),
-    ("/api/v1/peers", "The node's peers."),
-    ("/api/v1/tasks", "The node's public tasks."),
-    (OPENAPI_PATH, "This description."),
-];
+pub(crate) const PATH: &str = "/api/v1/openapi.json";
 
-pub(super) fn describe(routes: &[Route]) -> Value {
-    let settings = SchemaSettings::draft2020_12()
-        .with(|it| it.definitions_path = "/components/schemas".into());
+pub(crate) fn describe(rows: &[Row], mut settings: SchemaSettings) -> Value {
+    settings.definitions_path = "/components/schemas".into();
     let (mut generator, mut paths) = (settings.into_generator(), json!({}));
-    for (path, summary) in OPEN_ROUTES {
-        paths[*path]["get"] = json!({"summary": summary, "security": [], "responses": {"200": {"description": "Success."}}});
-    }
-    let (path, content) = crate::parent::describe();
-    paths[path]["get"] = content;
-    for route in routes {
-        let [request, reply] = (route.schemas)(&mut generator).map(Value::from);
-        paths[route.path][route.method.as_str().to_ascii_lowercase()] =
-            operation(route, request, &reply);
+    for (row, (method, path)) in rows.iter().filter_map(|row| Some((row, row.route?))) {
+        let operation = match row.describe {
+            Some(describe) => describe(row, &mut generator),
+            None if row.summary.is_empty() => continue,
+            None => {
+                json!({"summary": row.summary, "security": [], "responses": {"200": {"description": "Success."}}})
+            }
+        };
+        paths[path][method.to_ascii_lowercase()] = operation;
     }
     json!({
         "openapi": "3.1.0",
@@ -46,10 +35,12 @@ pub(super) fn describe(routes: &[Route]) -> Value {
     })
 }
 
-fn operation(route: &Route, mut request: Value, reply: &Value) -> Value {
+pub(crate) fn operation(row: &Row, request: Schema, reply: Schema) -> Value {
+    let ((method, path), role) = (row.route.unwrap_or_default(), role_for(row.right));
+    let mut request = Value::from(request);
     let content = |schema: &Value| json!({"application/json": {"schema": schema}});
     let error = json!({"type": "object", "properties": {"error": {"type": "string"}}});
-    let has_body = route.method == Method::POST || route.method == Method::PUT;
+    let has_body = matches!(method, "POST" | "PUT");
     let mut required = request["required"].as_array().cloned().unwrap_or_default();
     let (mut parameters, mut in_body) = (Vec::new(), Map::new());
     for (name, schema) in request["properties"]
@@ -57,7 +48,7 @@ fn operation(route: &Route, mut request: Value, reply: &Value) -> Value {
         .cloned()
         .unwrap_or_default()
     {
-        let is_in_path = route.path.contains(&format!("{{{name}}}"));
+        let is_in_path = path.contains(&format!("{{{name}}}"));
         if has_body && !is_in_path {
             in_body.insert(name, schema);
             continue;
@@ -66,17 +57,17 @@ fn operation(route: &Route, mut request: Value, reply: &Value) -> Value {
         parameters.push(json!({"name": name, "in": if is_in_path { "path" } else { "query" }, "required": is_required, "schema": schema}));
     }
     let mut operation = json!({
-        "operationId": route.name,
+        "operationId": row.name,
         "summary": request["description"],
-        "description": format!("Needs the role {}.", route.role),
+        "description": format!("Needs the role {role}."),
         "parameters": parameters,
         "responses": {
-            "200": {"description": "Success.", "content": content(reply)},
+            "200": {"description": "Success.", "content": content(&reply.into())},
             "default": {"description": "Nothing was changed.", "content": content(&error)},
         },
     });
-    if route.is_open() {
-        operation["description"] = json!(format!("Private names need the role {}.", route.role));
+    if row.right == Right::View {
+        operation["description"] = json!(format!("Private names need the role {role}."));
         operation["security"] = json!([{}, {"token": []}]);
     }
     if !in_body.is_empty() {
@@ -89,21 +80,32 @@ fn operation(route: &Route, mut request: Value, reply: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::typescript;
+    use crate::commands::all_rows;
+
+    fn assert_is_current(file: &str, text: &str) {
+        let file = format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"));
+        if std::env::var_os("DFNODE_WRITE_PAGE").is_some() {
+            std::fs::write(&file, text).unwrap();
+        }
+        let is_current = std::fs::read_to_string(file).unwrap() == text;
+        assert!(is_current, "run this test with DFNODE_WRITE_PAGE=1");
+    }
 
     #[test]
     fn the_page_is_the_description() {
-        let page = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../docs/reference/openapi.json"
-        );
-        let text = format!("{:#}\n", describe(&crate::api::all_routes()));
-        if std::env::var_os("DFNODE_WRITE_PAGE").is_some() {
-            std::fs::write(page, &text).unwrap();
-        }
-        assert!(
-            std::fs::read_to_string(page).unwrap() == text,
-            "run this test with DFNODE_WRITE_PAGE=1"
-        );
+        let api = describe(&all_rows(), SchemaSettings::draft2020_12());
+        let text = format!("{api:#}\n");
+        assert_is_current("docs/reference/openapi.json", &text);
         assert!(!text.contains("prepared") && !text.contains("\"summary\": null"));
+    }
+
+    #[test]
+    fn the_consoles_types_are_the_replies() {
+        let api = describe(&all_rows(), SchemaSettings::draft2020_12().for_serialize());
+        assert_is_current(
+            "node/src/web/console/replies.d.ts",
+            &typescript::declare(&api),
+        );
     }
 }

@@ -1,186 +1,124 @@
-//! The table of commands. The control socket and the HTTP API carry each, after the same check of its role.
+//! The cluster's rows of the node's table of operations. The control socket, the HTTP API, its `OpenAPI` description and
+//! the console's types follow from them.
 
 pub mod access;
 pub mod blocks;
+mod fronts;
 pub mod host;
 pub mod removal;
 pub mod settings;
 pub mod view;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::Weak;
 
-use dfnode_node::ops::{OpError, Operation, Principal, Right};
-use dfnode_record::{Role, SecretKey};
+use dfnode_node::ops::row::Row;
+use dfnode_node::ops::{Removed, own_rows};
+use dfnode_record::Page;
+use dfnode_source::parent::protocol::ROUTE as CONTENT_PATH;
+use dfnode_view::Summary;
 use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Overview};
-use hyper::Method;
-use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use self::access::{Adopt, GrantRole, Granted, KeyView, ListRoles, Resigned, RevokeRole};
 use self::blocks::{AddBlock, BlockView, ListBlocks, RemoveBlock};
+pub use self::fronts::WithKey;
 use self::host::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
-use self::removal::RemoveFile;
+use self::removal::{ObeyRemoval, RemoveFile};
 use self::settings::{ListSettings, SetSetting, SettingView, UnsetSetting};
 use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster};
-use crate::actor::Actor;
-use crate::api::Route;
+use crate::api::{self, harbor, openapi};
 use crate::error::Error;
-use crate::jobs::{self, CancelJob, Has, HasReply, JobView, ListJobs, ShowJob, StartJob};
-use crate::parts::{Part, Parts};
+use crate::jobs::{
+    self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, ShowJob, StartJob,
+};
+use crate::parts::Parts;
 pub use crate::record::Written;
 use crate::record::audit::AuditLine;
-use crate::record::sync;
+use crate::record::sync::{self, PullRecord};
 use crate::shares::{
-    self, FindShare, ListShares, Publish, Published, ShareVersion, ShareView, Unshare,
+    self, FindShare, ListShares, OfferFile, OfferedFile, Publish, Published, ShareVersion,
+    ShareView, Unshare,
 };
+use crate::view::{Summarize, summarize};
 
-/// A request of an operator or a program.
-pub trait Command: Serialize + DeserializeOwned + JsonSchema + Send + Sync + 'static {
-    /// The name under which it travels over the control socket.
-    const NAME: &'static str;
-    /// The role that it requires. Without one, any user of this host may ask, and over HTTP a viewer.
-    const ROLE: Option<Role>;
-    /// The reply.
-    type Reply: Serialize + DeserializeOwned + JsonSchema + Send + 'static;
+type Reply<T> = Result<T, Error>;
+
+// Other releases read these names and the JSON of these types, so a released row never changes. Over HTTP, `Use` needs a
+// viewer's token and `View` needs none.
+dfnode_node::operations! {
+    pub(crate) fn rows(Weak<Parts>);
+
+    fronts::with_key {
+        "start-job":      WithKey<StartJob>        => Reply<JobView>,           OperatorRole, jobs::start_job, POST "/api/v1/jobs";
+        "list-jobs":      WithKey<ListJobs>        => Reply<Vec<JobView>>,      ViewerRole,   jobs::list,      GET "/api/v1/jobs";
+        "show-job":       WithKey<ShowJob>         => Reply<JobView>,           ViewerRole,   jobs::show,      GET "/api/v1/jobs/{job}";
+        "cancel-job":     WithKey<CancelJob>       => Reply<Written>,           OperatorRole, jobs::cancel,    DELETE "/api/v1/jobs/{job}";
+        "has":            WithKey<Has>             => Reply<HasReply>,          Use,          jobs::has,       POST "/api/v1/has";
+        "list-shares":    WithKey<ListShares>      => Reply<Vec<ShareView>>,    Use,          shares::list,    GET "/api/v1/shares";
+        "unshare":        WithKey<Unshare>         => Reply<Written>,           Use,          shares::unshare, DELETE "/api/v1/shares";
+        "publish":        WithKey<Publish>         => Reply<Published>,         Use,          shares::publish;
+        "find-share":     WithKey<FindShare>       => Reply<Vec<ShareVersion>>, Use,          shares::find;
+        "add-block":      WithKey<AddBlock>        => Reply<Written>,           OperatorRole, blocks::add,     POST "/api/v1/blocks";
+        "list-blocks":    WithKey<ListBlocks>      => Reply<Vec<BlockView>>,    ViewerRole,   blocks::list,    GET "/api/v1/blocks";
+        "remove-block":   WithKey<RemoveBlock>     => Reply<Written>,           OperatorRole, blocks::remove,  DELETE "/api/v1/blocks";
+        "remove-file":    WithKey<RemoveFile>      => Reply<Value>,             OperatorRole, removal::remove, POST "/api/v1/removals";
+        "set-setting":    WithKey<SetSetting>      => Reply<Written>,           OperatorRole, settings::set,   PUT "/api/v1/settings/{key}";
+        "unset-setting":  WithKey<UnsetSetting>    => Reply<Written>,           OperatorRole, settings::unset, DELETE "/api/v1/settings/{key}";
+        "list-settings":  WithKey<ListSettings>    => Reply<Vec<SettingView>>,  Use,          settings::list,  GET "/api/v1/settings";
+        "grant-role":     WithKey<GrantRole>       => Reply<Granted>,           AdminRole,    access::grant,   POST "/api/v1/roles";
+        "list-roles":     WithKey<ListRoles>       => Reply<Vec<KeyView>>,      ViewerRole,   access::list,    GET "/api/v1/roles";
+        "revoke-role":    WithKey<RevokeRole>      => Reply<Resigned>,          AdminRole,    access::revoke,  POST "/api/v1/roles/{name}/revoke";
+        "adopt":          WithKey<Adopt>           => Reply<Resigned>,          AdminRole,    access::adopt,   POST "/api/v1/adopt";
+        "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   host::audit,     GET "/api/v1/audit";
+        "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          host::list,      GET "/api/v1/hosts";
+        "view-cluster":   WithKey<ShowCluster>     => Reply<Overview>,          View,         view::overview,  GET "/api/v1/cluster";
+        "view-hosts":     WithKey<FindHosts>       => Reply<HostList>,          View,         view::hosts,     GET "/api/v1/cluster/hosts";
+        "view-content":   WithKey<FindContent>     => Reply<ContentList>,       View,         view::content,   GET "/api/v1/cluster/content";
+        "view-downloads": WithKey<FindDownloads>   => Reply<DownloadList>,      View,         view::downloads, GET "/api/v1/cluster/downloads";
+        "view-download":  WithKey<ExplainDownload> => Reply<Explained>,         View,         view::explain,   GET "/api/v1/cluster/downloads/{name}";
+        "run-checkup":    WithKey<RunCheckup>      => Reply<Value>,             ViewerRole,   host::checkup,   POST "/api/v1/checkup";
+        "reload-host":    WithKey<Reload>          => Reply<Value>,             AdminRole,    host::reload,    POST "/api/v1/reload";
+        "stop-host":      WithKey<Stop>            => Reply<Value>,             AdminRole,    host::stop,      POST "/api/v1/stop";
+    }
+    fronts::without_key {
+        "offer-file":   OfferFile[file] => OfferedFile,         Use,    shares::offer_file;
+        "obey-removal": ObeyRemoval     => Removed,             Member, removal::obey;
+        "pull-record":  PullRecord      => Page,                Member, sync::page;
+        "jobs-here":    JobsHere        => BTreeMap<u32, Here>, Member, jobs::jobs_here;
+        "summarize":    Summarize       => Summary,             Member, summarize;
+    }
+    fronts::http_only {
+        "harbor-health",  OperatorRole, harbor::health,  GET "/healthy";
+        "harbor-preheat", OperatorRole, harbor::preheat, POST "/oapi/v1/jobs";
+        "harbor-job",     ViewerRole,   harbor::show,    GET "/oapi/v1/jobs/{job}";
+    }
+    fronts::for_children {
+        "content", ViewerRole, api::send_content, GET CONTENT_PATH;
+    }
+    fronts::description {
+        /// This description.
+        "openapi", View, all_rows, GET openapi::PATH;
+    }
 }
 
-/// A command on the control socket, with the key of its user.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct WithKey<C> {
-    /// The key, which the node forgets after it has signed.
-    pub key: Option<SecretKey>,
-    /// The command.
-    pub command: C,
+/// The rows of the node and the cluster, without either.
+pub(crate) fn all_rows() -> Vec<Row> {
+    own_rows().into_iter().chain(rows(&Weak::new())).collect()
 }
 
-impl<C: Command> Operation for WithKey<C> {
-    const NAME: &'static str = C::NAME;
-    const RIGHT: Right = Right::Use;
-    type Reply = Result<C::Reply, Error>;
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Defines commands from rows of the form `name, method path: request => reply, role, handler;`.
-macro_rules! commands {
-    ($($name:literal, $method:ident $path:literal: $request:ty => $reply:ty, $role:expr, $handler:path;)*) => {
-        $(impl Command for $request {
-            const NAME: &'static str = $name;
-            const ROLE: Option<Role> = $role;
-            type Reply = $reply;
-        })*
-
-        /// Offers all commands on the control socket.
-        pub(crate) fn offer_all(parts: &Arc<Parts>) {
-            $(offer_command::<$request, _, _>(parts, $handler);)*
-            offer_command(parts, shares::publish);
-            offer_command(parts, shares::find);
-            offer_operation::<shares::OfferFile, _, _>(parts, shares::offer_file);
-            offer_operation::<removal::ObeyRemoval, _, _>(parts, removal::obey);
-            offer_operation::<sync::PullRecord, _, _>(parts, sync::page);
-            offer_operation::<jobs::JobsHere, _, _>(parts, jobs::jobs_here);
-            offer_operation::<crate::view::Summarize, _, _>(parts, crate::view::summarize);
+    #[test]
+    fn no_two_rows_share_name_or_route() {
+        let rows = all_rows();
+        for (index, row) in rows.iter().enumerate() {
+            for other in &rows[..index] {
+                assert_ne!(row.name, other.name);
+                assert!(row.route.is_none() || row.route != other.route, "{row:?}");
+            }
         }
-
-        /// The commands as routes.
-        pub(crate) fn routes() -> Vec<Route> {
-            vec![$(Route::of::<$request, _, _>(Method::$method, $path, $handler)),*]
-        }
-    };
-}
-
-const VIEWER: Option<Role> = Some(Role::Viewer);
-const OPERATOR: Option<Role> = Some(Role::Operator);
-const ADMIN: Option<Role> = Some(Role::Admin);
-
-commands! {
-    "start-job",     POST   "/api/v1/jobs":                StartJob     => JobView,           OPERATOR, jobs::start_job;
-    "list-jobs",     GET    "/api/v1/jobs":                ListJobs     => Vec<JobView>,      VIEWER,   jobs::list;
-    "show-job",      GET    "/api/v1/jobs/{job}":          ShowJob      => JobView,           VIEWER,   jobs::show;
-    "cancel-job",    DELETE "/api/v1/jobs/{job}":          CancelJob    => Written,           OPERATOR, jobs::cancel;
-    "has",           POST   "/api/v1/has":                 Has          => HasReply,          None,     jobs::has;
-    "list-shares",   GET    "/api/v1/shares":              ListShares   => Vec<ShareView>,    None,     shares::list;
-    "unshare",       DELETE "/api/v1/shares":              Unshare      => Written,           None,     shares::unshare;
-    "add-block",     POST   "/api/v1/blocks":              AddBlock     => Written,           OPERATOR, blocks::add;
-    "list-blocks",   GET    "/api/v1/blocks":              ListBlocks   => Vec<BlockView>,    VIEWER,   blocks::list;
-    "remove-block",  DELETE "/api/v1/blocks":              RemoveBlock  => Written,           OPERATOR, blocks::remove;
-    "remove-file",   POST   "/api/v1/removals":            RemoveFile   => serde_json::Value, OPERATOR, removal::remove;
-    "set-setting",   PUT    "/api/v1/settings/{key}":      SetSetting   => Written,           OPERATOR, settings::set;
-    "unset-setting", DELETE "/api/v1/settings/{key}":      UnsetSetting => Written,           OPERATOR, settings::unset;
-    "list-settings", GET    "/api/v1/settings":            ListSettings => Vec<SettingView>,  None,     settings::list;
-    "grant-role",    POST   "/api/v1/roles":               GrantRole    => Granted,           ADMIN,    access::grant;
-    "list-roles",    GET    "/api/v1/roles":               ListRoles    => Vec<KeyView>,      VIEWER,   access::list;
-    "revoke-role",   POST   "/api/v1/roles/{name}/revoke": RevokeRole   => Resigned,          ADMIN,    access::revoke;
-    "adopt",         POST   "/api/v1/adopt":               Adopt        => Resigned,          ADMIN,    access::adopt;
-    "read-audit",    GET    "/api/v1/audit":               ReadAudit    => Vec<AuditLine>,    VIEWER,   host::audit;
-    "list-hosts",    GET    "/api/v1/hosts":               ListHosts    => Vec<HostView>,     None,     host::list;
-    "view-cluster",  GET    "/api/v1/cluster":             ShowCluster  => Overview,          None,     view::overview;
-    "view-hosts",    GET    "/api/v1/cluster/hosts":       FindHosts    => HostList,          None,     view::hosts;
-    "view-content",  GET    "/api/v1/cluster/content":     FindContent  => ContentList,       None,     view::content;
-    "view-downloads", GET   "/api/v1/cluster/downloads":   FindDownloads => DownloadList,     None,     view::downloads;
-    "view-download", GET    "/api/v1/cluster/downloads/{name}": ExplainDownload => Explained, None,     view::explain;
-    "run-checkup",   POST   "/api/v1/checkup":             RunCheckup   => serde_json::Value, VIEWER,   host::checkup;
-    "reload-host",   POST   "/api/v1/reload":              Reload       => serde_json::Value, ADMIN,    host::reload;
-    "stop-host",     POST   "/api/v1/stop":                Stop         => serde_json::Value, ADMIN,    host::stop;
-}
-
-/// Gives the node a handler that does not keep steering alive.
-fn offer<O: Operation, F>(
-    parts: &Arc<Parts>,
-    handler: impl Fn(Arc<Parts>, Principal, O) -> F + Send + Sync + 'static,
-) where
-    F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
-{
-    let weak = Arc::downgrade(parts);
-    parts.record.cx.node.offer(move |who, request: O| {
-        let parts = weak
-            .upgrade()
-            .filter(|parts| !parts.record.cx.stop.is_cancelled());
-        let running = parts.map(|parts| Box::pin(handler(parts, who, request)));
-        async move {
-            running
-                .ok_or_else(|| OpError::failed("the node is stopping"))?
-                .await
-        }
-    });
-}
-
-fn offer_command<C: Command, P: Part, F>(parts: &Arc<Parts>, handler: fn(Arc<P>, Actor, C) -> F)
-where
-    F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
-{
-    offer(
-        parts,
-        move |parts, who, WithKey::<C> { key, command }| async move {
-            let actor = Actor::local(who, key);
-            Ok(
-                match C::ROLE.map(|role| actor.require(&parts.record, role, C::NAME)) {
-                    Some(Err(refusal)) => Err(refusal),
-                    Some(Ok(())) | None => handler(P::of(&parts), actor, command).await,
-                },
-            )
-        },
-    );
-}
-
-fn offer_operation<O: Operation, P: Part, F>(
-    parts: &Arc<Parts>,
-    handler: fn(Arc<P>, Principal, O) -> F,
-) where
-    F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,
-{
-    offer(parts, move |parts, who, request| {
-        handler(P::of(&parts), who, request)
-    });
-}
-
-impl Command for FindShare {
-    const NAME: &'static str = "find-share";
-    const ROLE: Option<Role> = None;
-    type Reply = Vec<ShareVersion>;
-}
-
-impl Command for Publish {
-    const NAME: &'static str = "publish";
-    const ROLE: Option<Role> = None;
-    type Reply = Published;
+    }
 }

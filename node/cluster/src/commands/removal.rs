@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_base::ambient::{random_bytes, unix_millis};
 use dfnode_node::get::{RemoveError, TaskName};
 use dfnode_node::hooks::plain;
-use dfnode_node::ops::{OpError, Operation, Principal, Removed, Right};
+use dfnode_node::ops::{OpError, Principal, Removed};
 use dfnode_record::{Draft, Entry, Refusal};
 use dfnode_tracker::TaskId;
 use schemars::JsonSchema;
@@ -39,12 +39,6 @@ pub struct RemoveFile {
 /// Gives a member the entry, and asks what it has removed.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ObeyRemoval(Arc<Entry>);
-
-impl Operation for ObeyRemoval {
-    const NAME: &'static str = "obey-removal";
-    const RIGHT: Right = Right::Member;
-    type Reply = Removed;
-}
 
 /// The reply is the JSON of a [`dfnode_node::ops::ClusterRemoval`].
 pub(crate) async fn remove(

@@ -33,6 +33,7 @@ pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
 pub(crate) use self::presence::has;
 pub use self::presence::{Has, HasReply};
+pub(crate) use self::progress::Here;
 pub use self::request::{Prepared, StartJob};
 pub(crate) use self::request::{record_failure, start_job};
 pub(crate) use self::state::Jobs;

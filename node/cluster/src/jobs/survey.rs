@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
-use dfnode_node::ops::{OpError, Operation, Principal, Right};
+use dfnode_node::ops::{OpError, Principal};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -33,13 +33,6 @@ const MAX_WITNESSES: usize = 8;
 /// Asks a member how far it is with these jobs.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JobsHere(Vec<u32>);
-
-impl Operation for JobsHere {
-    const NAME: &'static str = "jobs-here";
-    const RIGHT: Right = Right::Member;
-    /// It lacks the jobs that the member does not know.
-    type Reply = BTreeMap<u32, Here>;
-}
 
 pub(crate) async fn jobs_here(
     jobs: Arc<Jobs>,

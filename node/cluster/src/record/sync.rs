@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::{self, Clock};
 use dfnode_gossip::PeerId;
-use dfnode_node::ops::{OpError, Operation, Principal, Right};
+use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::{Warning, WarningKind};
 use dfnode_record::{Hint, Output, Page, Pull, Spreader};
 use futures::StreamExt as _;
@@ -21,12 +21,6 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Asks a member for the entries that differ.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PullRecord(Pull);
-
-impl Operation for PullRecord {
-    const NAME: &'static str = "pull-record";
-    const RIGHT: Right = Right::Member;
-    type Reply = Page;
-}
 
 pub(crate) async fn page(
     record: Arc<RecordStore>,

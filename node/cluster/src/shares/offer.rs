@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_base::descriptor::Descriptor;
 use dfnode_node::hooks::Offered;
-use dfnode_node::ops::{OpError, Operation, Principal, Right};
+use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::store::Pin;
 use dfnode_source::share::{Address, Key};
 use dfnode_tracker::TaskId;
@@ -46,16 +46,6 @@ pub struct OfferedFile {
     pub length: u64,
     /// Whether the node would still have it after a restart.
     pub is_lasting: bool,
-}
-
-impl Operation for OfferFile {
-    const NAME: &'static str = "offer-file";
-    const RIGHT: Right = Right::Use;
-    type Reply = OfferedFile;
-
-    fn file(&mut self) -> Option<&mut Option<Arc<Descriptor>>> {
-        Some(&mut self.file)
-    }
 }
 
 /// The shares that this host's users are making. A finished one is a job.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::Connected;
-use dfnode_node::ops::{OpError, Operation, Principal, Right};
+use dfnode_node::ops::{OpError, Principal};
 use dfnode_record::{PublicKey, SecretKey, Signer as _};
 use dfnode_view::hosts::HostState;
 use dfnode_view::tree::{Gather, Scope};
@@ -33,12 +33,6 @@ pub(crate) struct Summarize {
     /// The ids and aliases of private things that the asker knows by name.
     pub(super) known: Vec<Text>,
     pub(super) pass: Option<Pass>,
-}
-
-impl Operation for Summarize {
-    const NAME: &'static str = "summarize";
-    const RIGHT: Right = Right::Member;
-    type Reply = Summary;
 }
 
 /// Shows that a key with a role has just asked. Without it no private name leaves a host.

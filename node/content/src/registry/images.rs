@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dfnode_http::origin::Origin;
 use dfnode_node::notes::Note;
-use dfnode_node::ops::{Operation, Right};
 use hyper::Request;
 use hyper::header::ACCEPT;
 use parking_lot::Mutex;
@@ -252,12 +251,6 @@ impl Images {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListImageParts;
-
-impl Operation for ListImageParts {
-    const NAME: &'static str = "proxy-image-parts";
-    const RIGHT: Right = Right::Manage;
-    type Reply = Vec<ImagePart>;
-}
 
 /// A manifest or blob that a client of this host pulled.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -2,19 +2,12 @@
 
 use std::time::Duration;
 
-use dfnode_node::ops::{Operation, Right};
 use serde::{Deserialize, Serialize};
 
 /// Asks a node with a proxy which content went past the cluster since it started.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListUnshared;
-
-impl Operation for ListUnshared {
-    const NAME: &'static str = "proxy-unshared";
-    const RIGHT: Right = Right::Use;
-    type Reply = Vec<Unshared>;
-}
 
 /// The requests or connections to one upstream that were not shared for one reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use dfnode_tracker::{TaskId, WaitReason};
 
 use super::Tasks;
 use crate::driver::context::Machines;
-use crate::finished::shorten;
+use crate::names::shorten;
 
 /// Tasks are listed in pages, because a list of all would stall the loop and take much memory.
 const TASKS_PER_PAGE: usize = 256;

@@ -40,14 +40,14 @@ export function startJob(verb, name = "") {
     async submit(value) {
       const given = ["hosts", "zone", "username", "password"].filter(value).map((key) => [key, value(key)]);
       const request = { names: [value("name")], pin, labels: labelsOf(value("labels")), ...Object.fromEntries(given) };
-      const job = /** @type {Job} */ (await write("POST", "jobs", request));
+      const job = /** @type {Api.JobView} */ (await write("POST", "jobs", request));
       location.hash = "jobs";
       return `started job ${job.id} on ${job.place}`;
     },
   });
 }
 
-/** @param {Job} job */
+/** @param {Api.JobView} job */
 export function endJob(job) {
   const verb = job.pin ? "Unpin" : "Cancel job";
   const text = `The files of ${job.names.join(", ")} stay in the caches until they are evicted.`;
@@ -68,13 +68,13 @@ export function block(rule = "") {
   });
 }
 
-/** @param {Block} blocked */
+/** @param {Api.BlockView} blocked */
 export function unblock({ rule }) {
   const text = `Hosts may download ${rule} again.`;
   change({ title: "Unblock", text, verb: "Unblock", fields: [], submit: () => written("DELETE", "blocks", { rule }) });
 }
 
-/** @param {Setting} [setting] */
+/** @param {Api.SettingView} [setting] */
 export function set(setting) {
   change({
     title: "Set for the cluster",
@@ -90,7 +90,7 @@ export function set(setting) {
   });
 }
 
-/** @param {Setting} setting */
+/** @param {Api.SettingView} setting */
 export function unset({ key, zone }) {
   const text = `The value of \`${key}\` for ${zone ? `zone ${zone}` : "all hosts"} ends.`;
   change({
@@ -110,7 +110,7 @@ function change(form) {
 
 /** @param {Parameters<typeof write>} request */
 async function written(...request) {
-  const { what, too_old } = /** @type {Written} */ (await write(...request));
+  const { what, too_old } = /** @type {Api.Written} */ (await write(...request));
   return too_old.length > 0 ? `${what}; ${too_old.length} of the hosts are too old to obey` : what;
 }
 

@@ -26,7 +26,7 @@ export class Silence extends Error {}
 export class NoCluster extends Error {}
 
 /** What the node last said about itself. */
-export let lastAsked = /** @type {Asked | undefined} */ (undefined);
+export let lastAsked = /** @type {Api.Asked | undefined} */ (undefined);
 /** How far the node's clock is ahead of the browser's. */
 let clockAheadMs = 0;
 

@@ -6,7 +6,7 @@ import { moment } from "../format.js";
 import { prose, state } from "../parts/bits.js";
 import { searchedTable } from "../parts/table.js";
 
-/** @type {import("../parts/table.js").Table<AuditLine>} */
+/** @type {import("../parts/table.js").Table<Api.AuditLine>} */
 const LINES = {
   noun: "event",
   advice: "Nobody has changed anything yet.",
@@ -31,7 +31,7 @@ export const audit = {
   },
 };
 
-/** @param {AuditLine} line */
+/** @param {Api.AuditLine} line */
 function outcome(line) {
   return line.refused ? "refused" : "done";
 }

@@ -10,7 +10,7 @@ import { PAGE_ROWS, table } from "../parts/table.js";
 
 const KINDS = { "": "All", image: "Images", model: "Models", share: "Shares", file: "Files" };
 
-/** @type {import("../parts/table.js").Table<Content>} */
+/** @type {import("../parts/table.js").Table<Api.Item>} */
 const CONTENT = {
   noun: "result",
   advice: "Whatever a host downloads or preheats appears here.",
@@ -54,13 +54,13 @@ export const content = {
   },
 };
 
-/** @param {Content} item */
+/** @param {Api.Item} item */
 function nameOf(item) {
   const href = linkTo("content", { within: item.name, host: parameter("host") });
   return item.files > 1 ? h("a", { href }, name(item.name)) : name(item.name);
 }
 
-/** @param {Content} item */
+/** @param {Api.Item} item */
 function holdersOf({ holders, partial }) {
   const parts = [holders.count > 0 && some(holders), partial.count > 0 && `partly ${some(partial)}`];
   return [count(holders.count, "host"), h("small", null, parts.filter(Boolean).join("; "))];
@@ -68,7 +68,7 @@ function holdersOf({ holders, partial }) {
 
 /**
  * The parts of an image have no names that a job takes, and a block takes an image only by its digest.
- * @param {Content} item
+ * @param {Api.Item} item
  */
 function buttonsOf(item) {
   const isUrl = item.name.includes("://");

@@ -20,7 +20,7 @@ const PROGRESS = [
   ["Rate", (it) => (it.state === "running" ? rate(total(it.rates)) : "–"), "number"],
 ];
 
-/** @type {Table<Download>} */
+/** @type {Table<Api.Download>} */
 const DOWNLOADS = {
   noun: "download",
   advice: "Each host remembers its latest downloads while it runs.",
@@ -29,11 +29,11 @@ const DOWNLOADS = {
     ["Name", (it) => [h("a", { href: linkTo("downloads", { id: it.id }) }, nameOf(it)), remark(it)], "wide"],
     ...PROGRESS,
     ["Hosts", ({ hosts }) => hosts.running + hosts.done + hosts.failed, "number"],
-    ["Began", (it) => ago(it.began_unix_ms), "number"],
+    ["Began", (it) => (it.began_unix_ms === null ? "–" : ago(it.began_unix_ms)), "number"],
   ],
 };
 
-/** @type {Table<Downloader>} */
+/** @type {Table<Api.Run>} */
 const HOSTS = {
   noun: "host",
   advice: "No host has any of it.",
@@ -75,13 +75,13 @@ async function loadOne(id) {
   return [h("section.card", null, downloadWithMap(detail, hosts.length)), table(HOSTS, byName(hosts), { note })];
 }
 
-/** @param {Download} download */
+/** @param {Api.Download} download */
 function remark({ error, explanation, state }) {
   if (error) return h("small.problem", null, prose(error));
   return state === "running" && h("small", null, prose(sentence(explanation)));
 }
 
-/** @param {Downloader["errors"][number]} error */
+/** @param {Api.Trouble} error */
 function errorLine({ unix_ms, text }) {
   return h("small.problem", null, `${clock(unix_ms)} `, prose(text));
 }

@@ -7,7 +7,7 @@ import { count, duration, rate, size } from "../format.js";
 import { chips, meter, state } from "../parts/bits.js";
 import { numbered, offset, PAGE_ROWS, table } from "../parts/table.js";
 
-/** @type {import("../parts/table.js").Table<Host>} */
+/** @type {import("../parts/table.js").Table<Api.Host>} */
 const HOSTS = {
   noun: "host",
   advice: "The list has become shorter.",
@@ -34,7 +34,7 @@ export const hosts = {
   },
 };
 
-/** @param {Host} host */
+/** @param {Api.Host} host */
 function stateOf({ state: word, load, down_since_unix_ms: downSince }) {
   if (!load)
     return [state(word === "down" ? "bad" : "warning", word), downSince && h("small", null, `lost ${ago(downSince)}`)];
@@ -42,13 +42,13 @@ function stateOf({ state: word, load, down_since_unix_ms: downSince }) {
   return [label, h("small", null, `up ${duration(load.uptime_seconds)}`)];
 }
 
-/** @param {Host} host */
+/** @param {Api.Host} host */
 function placeOf({ zone, labels }) {
   const words = [zone, ...Object.entries(labels).map((pair) => pair.join("="))].filter(Boolean);
   return words.length > 0 ? chips(words) : "–";
 }
 
-/** @param {Host} host */
+/** @param {Api.Host} host */
 function cacheOf({ name, load }) {
   if (!load) return "–";
   const { bytes, limit } = load.cache;

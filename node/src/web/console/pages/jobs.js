@@ -12,7 +12,7 @@ const TONES = { running: "busy", ready: "good", short: "warning", lost: "bad", f
 /** How many hosts with a problem a job names. */
 const MAX_NAMED = 3;
 
-/** @type {import("../parts/table.js").Table<Job>} */
+/** @type {import("../parts/table.js").Table<Api.JobView>} */
 const JOBS = {
   noun: "job",
   advice: "A preheat brings an image, a model or a file to hosts before they need it. A pin keeps it there.",
@@ -40,17 +40,23 @@ export const jobs = {
   actions: () => [button("Pin", () => startJob("Pin")), button("Preheat", () => startJob("Preheat"), "primary")],
   async load() {
     const all = (await read("jobs")).toSorted((a, b) => b.created_unix_ms - a.created_unix_ms);
-    const texts = (/** @type {Job} */ job) => [job.id, ...job.names, job.state, job.by, job.pin ? "pin" : "preheat"];
+    const texts = (/** @type {Api.JobView} */ job) => [
+      job.id,
+      ...job.names,
+      job.state,
+      job.by,
+      job.pin ? "pin" : "preheat",
+    ];
     return searchedTable(JOBS, all, texts);
   },
 };
 
-/** @param {Job} job */
+/** @param {Api.JobView} job */
 function isActive(job) {
   return job.pin ? job.state !== "cancelled" : job.state === "running";
 }
 
-/** @param {Job} job */
+/** @param {Api.JobView} job */
 function notes({ error, forecast, hosts }) {
   const troubled = hosts.filter((host) => host.problem).slice(0, MAX_NAMED);
   const problems = [error ?? [], troubled.map((host) => `${host.name} ${host.problem}`)].flat();

@@ -71,7 +71,7 @@ function unlessForgotten(error) {
 /**
  * @param {string} title
  * @param {string} period
- * @param {Saving} saving
+ * @param {Api.Saving} saving
  */
 function saving(title, period, { delivered, from_source, saved }) {
   const [amount, unit] = sizeParts(saved);
@@ -95,8 +95,8 @@ function saving(title, period, { delivered, from_source, saved }) {
 }
 
 /**
- * @param {Overview} cluster
- * @param {Detail | undefined} detail
+ * @param {Api.Overview} cluster
+ * @param {Api.Explained | undefined} detail
  */
 function activity({ downloads, running, private: hidden }, detail) {
   const room = detail && detail.hosts.length >= MAP_HOSTS ? OTHERS.belowFullMap : OTHERS.otherwise;
@@ -120,7 +120,7 @@ function activity({ downloads, running, private: hidden }, detail) {
   );
 }
 
-/** @param {Download} download */
+/** @param {Api.Download} download */
 function other(download) {
   const progress = h("span.number.dim", null, progressOf(download), meter(download.done_bytes, download.wanted_bytes));
   const href = linkTo("downloads", { id: download.id });

@@ -7,7 +7,7 @@ import { moment } from "../format.js";
 import { button, name } from "../parts/bits.js";
 import { searchedTable } from "../parts/table.js";
 
-/** @type {import("../parts/table.js").Table<Setting>} */
+/** @type {import("../parts/table.js").Table<Api.SettingView>} */
 const SETTINGS = {
   noun: "setting",
   advice: "Each host follows its own configuration. Set a value here to change all of them at once.",
@@ -24,7 +24,7 @@ const SETTINGS = {
   ],
 };
 
-/** @type {import("../parts/table.js").Table<Block>} */
+/** @type {import("../parts/table.js").Table<Api.BlockView>} */
 const BLOCKS = {
   noun: "block rule",
   advice: "A block makes every host remove and refuse a file, an image or a whole source.",

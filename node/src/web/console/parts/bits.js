@@ -5,7 +5,7 @@ import { number, share, size } from "../format.js";
 
 /** @import { Child } from "../dom.js" */
 /** @typedef {"good" | "warning" | "bad" | "busy" | "plain"} Tone */
-/** @typedef {{ key: keyof Origins, tone: string, title: string, words: string }} Origin */
+/** @typedef {{ key: keyof Api.Origins, tone: string, title: string, words: string }} Origin */
 
 /** Outlines on a grid of 24. */
 const ICONS = {
@@ -59,7 +59,7 @@ export function meter(part, whole) {
 
 /**
  * A bar that is divided by origin.
- * @param {Origins} bytes
+ * @param {Api.Origins} bytes
  */
 export function originBar(
   bytes,
@@ -72,7 +72,7 @@ export function originBar(
   return h("span.bar", { role: "img", "aria-label": label, title: label }, parts);
 }
 
-/** @param {Origins} bytes */
+/** @param {Api.Origins} bytes */
 export function total(bytes) {
   return bytes.from_source + bytes.from_peers + bytes.from_cache;
 }
@@ -98,7 +98,7 @@ export function choices(labels, chosen, linkOf) {
 
 /**
  * Such as "a, b, c and 7 more".
- * @param {Names} hosts
+ * @param {Api.Names} hosts
  */
 export function some({ count, names }) {
   const named = names.slice(0, MAX_NAMED);

@@ -10,7 +10,7 @@ const MAX_RATE_STEP_SECONDS = 60;
 /** Where the axes have labels, from 0 to 1. */
 const MARKS = [0, 0.25, 0.5, 0.75, 1];
 
-/** @param {Traffic} traffic */
+/** @param {Api.Traffic} traffic */
 export function chart(traffic) {
   const seconds = traffic.step_seconds;
   const [divisor, format] = seconds <= MAX_RATE_STEP_SECONDS ? [seconds, rate] : [1, size];

@@ -18,19 +18,19 @@ export function stateOf(progress) {
   return state(TONES[progress.state] ?? "plain", progress.state);
 }
 
-/** @param {Download} download */
+/** @param {Api.Download} download */
 export function nameOf({ name: text, part }) {
   return name(part ? `${text} (${part})` : text);
 }
 
-/** @param {Downloader} host */
+/** @param {Api.Run} host */
 export function waitOf({ waiting_for: reason }) {
   return reason && (WAITS[reason] ?? reason);
 }
 
 /**
  * The node's order changes with the hosts' states, which would make rows jump.
- * @param {Downloader[]} hosts
+ * @param {Api.Run[]} hosts
  */
 export function byName(hosts) {
   return hosts.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
@@ -45,7 +45,7 @@ export function progressOf({ done_bytes, wanted_bytes }) {
 }
 
 /**
- * @param {Detail} detail
+ * @param {Api.Explained} detail
  * @param {number} maxHosts
  */
 export function downloadWithMap({ download, copies, host_count, hosts }, maxHosts) {

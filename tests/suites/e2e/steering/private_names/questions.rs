@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use dfnode_node::ops::own_rows;
 use dfnode_tests::binary::dfnode_path;
 use serde_json::Value;
 
@@ -52,8 +53,6 @@ const ARGUMENTS: &[(&str, &[&str])] = &[
     ("why", &["zq7", "open", "TASK"]),
 ];
 
-/// The status page's own routes are arms of a `match`.
-const STATUS_PAGE: &str = include_str!("../../../../../node/src/web/mod.rs");
 pub(super) const PAGE: &str = "127.0.0.1:65002";
 
 /// Each command that has a man page, also with `--all` and `--json` if it takes them.
@@ -106,15 +105,9 @@ pub(super) fn commands() -> Vec<String> {
 /// Each method of each route in the API's description, and the console's page.
 pub(super) fn routes(openapi: &Value) -> Vec<String> {
     let paths = openapi["paths"].as_object().unwrap();
-    let arms = STATUS_PAGE
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("\"/")?.split('"').next());
-    let arms: Vec<_> = arms.map(|path| format!("/{path}")).collect();
-    assert!(arms.iter().any(|path| path == "/metrics"), "{arms:?}");
-    assert!(
-        arms.iter().all(|path| paths.contains_key(path)),
-        "not all of {arms:?} are described"
-    );
+    let own = own_rows().into_iter().filter_map(|row| Some(row.route?.1));
+    let undescribed: Vec<_> = own.filter(|path| !paths.contains_key(*path)).collect();
+    assert_eq!(undescribed, ["/", "/console/{*file}"]);
     let mut lines = vec![format!("curl -sSi {PAGE}/")];
     for (path, methods) in paths {
         let steps = path.split('/').map(|step| {

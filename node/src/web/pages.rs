@@ -1,0 +1,143 @@
+//! The node's own routes. Their clients are not authenticated, so they run operations as a viewer.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use dfnode_api::get::PeerView;
+use dfnode_http::Body;
+use http_body_util::{BodyExt as _, Full};
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Response, StatusCode, Uri};
+use serde_json::{Value, json};
+use url::form_urlencoded;
+
+use crate::ops::Principal::Viewer;
+use crate::ops::row::Row;
+use crate::ops::{ListPeers, ListTasks, ListWarnings, Operations, ShowStatus};
+use crate::{WarningKind, json};
+
+type Answer = Response<Body>;
+
+/// Makes a row answer GET and HEAD with `handler`.
+pub(crate) fn page<F>(
+    mut row: Row,
+    node: &Weak<Operations>,
+    handler: fn(Arc<Operations>, Uri) -> F,
+) -> Row
+where
+    F: Future<Output = Answer> + Send + 'static,
+{
+    let node = Weak::clone(node);
+    row.responder = Some(Box::new(move |row, call| {
+        let node = node
+            .upgrade()
+            .filter(|_| Viewer.has(row.right) && only_reads(call.request.method()))?;
+        Some(Box::pin(handler(node, call.request.uri().clone())))
+    }));
+    row
+}
+
+/// The response to a request that no row answers.
+pub(super) fn refusal(method: &Method) -> Answer {
+    if only_reads(method) {
+        line(StatusCode::NOT_FOUND, "there is no such page")
+    } else {
+        line(StatusCode::METHOD_NOT_ALLOWED, "this page is read-only")
+    }
+}
+
+fn only_reads(method: &Method) -> bool {
+    method == Method::GET || method == Method::HEAD
+}
+
+pub(crate) async fn console(_: Arc<Operations>, uri: Uri) -> Answer {
+    super::console::file(uri.path()).map_or_else(|| refusal(&Method::GET), |file| file.map(body))
+}
+
+pub(crate) async fn health(_: Arc<Operations>, _: Uri) -> Answer {
+    line(StatusCode::OK, "ok")
+}
+
+pub(crate) async fn readiness(node: Arc<Operations>, _: Uri) -> Answer {
+    let why_not = if node.stopping.is_cancelled() {
+        "stopping"
+    } else if !node.joined.is_cancelled() && has_failed_to_join(&node).await {
+        "cannot join the cluster; `dfnode status` says why"
+    } else if node.view(Viewer, ShowStatus).await.ready {
+        return line(StatusCode::OK, "ready");
+    } else {
+        "looking for the cluster"
+    };
+    line(StatusCode::SERVICE_UNAVAILABLE, why_not)
+}
+
+pub(crate) async fn metrics(node: Arc<Operations>, _: Uri) -> Answer {
+    let status = node.view(Viewer, ShowStatus).await;
+    let text = super::metrics::render(&status, has_failed_to_join(&node).await, &node.metrics);
+    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    answer(StatusCode::OK, kind, text)
+}
+
+async fn has_failed_to_join(node: &Operations) -> bool {
+    let warnings = node.view(Viewer, ListWarnings).await;
+    warnings.iter().any(|one| one.kind == WarningKind::Join)
+}
+
+/// The shared schema, plus the aliases that clients of the first release read.
+pub(crate) async fn status(node: Arc<Operations>, _: Uri) -> Answer {
+    let status = node.view(Viewer, ShowStatus).await;
+    let mut object = json::status(&status, &node.view(Viewer, ListWarnings).await, &node.data);
+    object["uptime"] = json!(status.uptime);
+    object["idle"] = json!(status.idle);
+    object["bytes"] = json!(status.bytes);
+    json(&object)
+}
+
+/// The shared schema, plus the alias that clients of the first release read.
+pub(crate) async fn peers(node: Arc<Operations>, _: Uri) -> Answer {
+    let object = |peer: &PeerView| {
+        let mut object = json::peer(peer);
+        object["rtt"] = json!(peer.rtt);
+        object
+    };
+    let peers = node.view(Viewer, ListPeers).await;
+    json(&peers.iter().map(object).collect::<Value>())
+}
+
+/// Lists all visible tasks, or with `newest=COUNT` the most recently used ones.
+pub(crate) async fn tasks(node: Arc<Operations>, uri: Uri) -> Answer {
+    let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let newest = query.find(|(name, _)| name == "newest");
+    let Ok(newest) = newest.map(|(_, count)| count.parse()).transpose() else {
+        let advice = "`newest` is a number of tasks, as in `/api/v1/tasks?newest=100`";
+        return line(StatusCode::BAD_REQUEST, advice);
+    };
+    json(&json::tasks(&node.view(Viewer, ListTasks { newest }).await))
+}
+
+fn json(value: &impl serde::Serialize) -> Answer {
+    match serde_json::to_string(value) {
+        Ok(text) => answer(StatusCode::OK, "application/json", text),
+        Err(error) => line(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    }
+}
+
+pub(super) fn line(status: StatusCode, text: &str) -> Answer {
+    answer(status, "text/plain", format!("{text}\n"))
+}
+
+/// A response with the content type `kind`, which no cache keeps.
+pub fn answer(status: StatusCode, kind: &'static str, text: String) -> Answer {
+    let mut answer = Response::new(body(text.into()));
+    *answer.status_mut() = status;
+    let headers = answer.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer
+}
+
+fn body(bytes: Bytes) -> Body {
+    Full::new(bytes)
+        .map_err(|never| match never {})
+        .boxed_unsync()
+}
