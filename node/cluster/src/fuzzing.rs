@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::entries::{block, describe, setting};
 use crate::jobs::{self, StartJob};
-use crate::members::roster::{Card, Label, Roster};
+use crate::members::roster::{Label, MemberInfo, Roster};
 
 const OPERATOR: SecretKey = SecretKey::from_bytes([1; 32]);
 
@@ -152,7 +152,7 @@ pub fn texts(bytes: &[u8]) {
         assert_eq!(label.to_string().parse(), Ok(label));
     }
     assert!(text.parse::<PublicKey>().is_err() || text.parse::<SecretKey>().is_err());
-    assert!(Card::decode(bytes).is_none_or(|card| is_plain(&card.name)));
+    assert!(MemberInfo::decode(bytes).is_none_or(|card| is_plain(&card.name)));
     assert_ne!(
         listed_parts(bytes, &["linux/amd64".to_owned()]),
         Ok(Vec::new())

@@ -1,4 +1,4 @@
-//! A job's entries in the record: the operator's [`Spec`], and the feeder's [`Feed`] and lists of files.
+//! A job's entries in the record: the operator's [`Spec`], and the asking host's [`Feed`] and lists of files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -55,7 +55,7 @@ pub(crate) struct Selector {
     pub(crate) zone: Option<String>,
 }
 
-/// How far the feeder is.
+/// How far the asking host is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Feed {
@@ -166,7 +166,7 @@ pub(crate) fn bytes_of(digits: &str) -> Option<[u8; 32]> {
 pub(crate) struct Job {
     pub(crate) id: u32,
     pub(crate) spec: Spec,
-    pub(crate) feeder: PeerId,
+    pub(crate) asking_host: PeerId,
     pub(crate) feed: Feed,
     /// In the order of their listing. Of a file that was listed twice, this is the later version.
     pub(crate) files: Vec<File>,
@@ -174,7 +174,7 @@ pub(crate) struct Job {
     pub(crate) is_listed: bool,
     /// The length of all files, as far as it is known.
     pub(crate) bytes: u64,
-    /// The operator's entry, then the feeder's.
+    /// The operator's entry, then the asking host's.
     pub(crate) entries: Vec<Arc<Entry>>,
 }
 
@@ -256,7 +256,7 @@ impl Job {
         Some(Self {
             id,
             spec,
-            feeder: own.body.delegate?.peer(),
+            asking_host: own.body.delegate?.peer(),
             feed,
             files,
             is_listed,
@@ -376,7 +376,7 @@ impl Job {
                 created: id.into(),
                 ..Spec::default()
             },
-            feeder: crate::members::roster::example(2, |_| {}).0.peer,
+            asking_host: crate::members::roster::example(2, |_| {}).0.peer,
             feed: Feed {
                 lists: Some(1),
                 ..Feed::default()
@@ -399,7 +399,7 @@ impl Job {
     pub(crate) fn shared(self) -> Self {
         let owner = super::share::Owner {
             since: 0,
-            host: self.feeder.into(),
+            host: self.asking_host.into(),
             uid: 0,
             host_name: String::new(),
         };

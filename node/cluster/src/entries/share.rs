@@ -26,7 +26,7 @@ pub(crate) struct Share {
     pub(crate) is_secret: bool,
     pub(crate) name: Option<Name>,
     pub(crate) owner: Owner,
-    /// The user who has shared it, on the feeder.
+    /// The user who has shared it, on the asking host.
     pub(crate) uid: u32,
     /// The copies on other hosts.
     pub(crate) replicas: usize,

@@ -98,7 +98,8 @@ pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<Tas
 pub(super) async fn run(jobs: Arc<Jobs>, id: u32) {
     let mut failed_passes = 0;
     // A share has no source to go back to.
-    let is_replica = |job: Arc<Job>| job.spec.share.is_some() && job.feeder != jobs.cx.node.peer();
+    let is_replica =
+        |job: Arc<Job>| job.spec.share.is_some() && job.asking_host != jobs.cx.node.peer();
     let mut is_unsynced = jobs.get(id).is_some_and(is_replica);
     let tell = |it| jobs.local.lock().entry(id).or_default().is_unsynced = it;
     tell(is_unsynced);

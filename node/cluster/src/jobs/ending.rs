@@ -72,7 +72,7 @@ mod tests {
     fn a_preheat_ends_ready_lost_or_stalled() {
         let (job, now) = (Job::example(1, false, 1, 10), Instant::now());
         let roster = Roster::default().next(now, vec![example(2, |_| {})]);
-        let placement = place(job.id, &job.spec, job.feeder, &roster, now);
+        let placement = place(job.id, &job.spec, job.asking_host, &roster, now);
         let stalled = "only 0 of 1 hosts have it; h2.lan makes no progress";
         let lost = "no live host has all of it any more; start the job again";
         for (is_ready, problem, idle, expected) in [
@@ -87,7 +87,7 @@ mod tests {
                 is_ready,
                 problem,
             };
-            survey.replies.insert(job.feeder, here);
+            survey.replies.insert(job.asking_host, here);
             let view = JobView::of(&job, String::new(), &roster, &placement, &survey);
             let error = of_preheat(&job, view, idle, 0).map(|it| it.error.unwrap_or_default());
             assert_eq!(error.as_deref(), expected);

@@ -1,6 +1,6 @@
 //! Preheats and pins.
 //!
-//! An operator's entry names the content and the hosts. The asking host, the job's *feeder*, reads the source and lists
+//! An operator's entry names the content and the hosts. The asking host reads the source and lists
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
 //! - `state` has the jobs and their `progress`. `manage` and `shares` find them by name.
@@ -54,7 +54,7 @@ pub(crate) fn unsurveyed(
         let placement = placement::place(
             job.id,
             &job.spec,
-            job.feeder,
+            job.asking_host,
             roster,
             tokio::time::Instant::now(),
         );

@@ -7,7 +7,7 @@ use dfnode_gossip::PeerId;
 use tokio::time::Instant;
 
 use crate::entries::job::{Job, Spec};
-use crate::members::roster::{Card, Host, Roster};
+use crate::members::roster::{Host, MemberInfo, Roster};
 
 /// A host that is down keeps its pins for this long, so that a restart copies nothing.
 pub(super) const GRACE: Duration = Duration::from_secs(35);
@@ -26,16 +26,16 @@ pub(super) struct Placement<'a> {
 pub(super) fn place<'a>(
     id: u32,
     spec: &Spec,
-    feeder: PeerId,
+    asking_host: PeerId,
     roster: &'a Roster,
     now: Instant,
 ) -> Placement<'a> {
     let is_first = |host: &&Host| {
-        let declines = |card: &Card| card.declined.contains(&id);
+        let declines = |card: &MemberInfo| card.declined.contains(&id);
         is_eligible(spec, host, now) && !host.card.as_deref().is_some_and(declines)
     };
     // Most shares have no replica, and there may be many.
-    if let Some(host) = roster.get(&feeder).filter(is_first)
+    if let Some(host) = roster.get(&asking_host).filter(is_first)
         && spec.share.as_ref().is_some_and(|it| it.replicas == 0)
     {
         return Placement {
@@ -52,9 +52,9 @@ pub(super) fn place<'a>(
         .collect();
     hosts.sort_by_cached_key(|host| {
         let peer = host.member.peer;
-        // The feeder of a preheat or a share has the files anyway.
+        // The asking host of a preheat or a share has the files anyway.
         (
-            spec.is_pin && spec.share.is_none() || peer != feeder,
+            spec.is_pin && spec.share.is_none() || peer != asking_host,
             mix(seed ^ word(peer.as_bytes())),
         )
     });
@@ -93,12 +93,12 @@ pub(super) fn place<'a>(
     placement
 }
 
-/// Whether the feeder has gone before it had read everything.
+/// Whether the asking host has gone before it had read everything.
 pub(super) fn is_abandoned(job: &Job, roster: &Roster) -> bool {
     job.feed.lists.is_none()
         && roster
-            .get(&job.feeder)
-            .is_none_or(|feeder| feeder.down_since.is_some())
+            .get(&job.asking_host)
+            .is_none_or(|asking_host| asking_host.down_since.is_some())
 }
 
 fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
@@ -146,7 +146,7 @@ mod tests {
         before: &Roster,
         now: Instant,
         numbers: impl IntoIterator<Item = u8>,
-        change: impl Fn(u8, &mut Card),
+        change: impl Fn(u8, &mut MemberInfo),
     ) -> Roster {
         before.next(
             now,

@@ -95,7 +95,7 @@ impl Situation<'_> {
     fn duty(&self, job: &Job) -> Option<Duty> {
         let (spec, is_inherited) = (&job.spec, self.inherited.contains(&job.id));
         let is_unsure = is_inherited && spec.hosts.count.is_some() && self.now - self.began < GRACE;
-        let placement = place(job.id, spec, job.feeder, self.roster, self.now);
+        let placement = place(job.id, spec, job.asking_host, self.roster, self.now);
         let mut hosts = placement.chosen.iter().chain(&placement.declining);
         if hosts.any(|host| host.member.peer == self.me) && !(is_unsure && spec.is_pin) {
             return (!is_abandoned(job, self.roster)).then_some(Duty::Copy);
@@ -103,7 +103,7 @@ impl Situation<'_> {
         let has_files = match (self.past)(job.id) {
             Past::Held => true,
             Past::NotHeld | Past::HandedOver => false,
-            Past::New if job.feeder == self.me && !is_inherited => true,
+            Past::New if job.asking_host == self.me && !is_inherited => true,
             Past::New => job.files.iter().any(|file| (self.is_cached)(file.task)),
         };
         (spec.is_pin && has_files).then_some(Duty::HandOver)

@@ -17,7 +17,7 @@ use super::Jobs;
 use super::ending::replaces;
 use super::placement::place;
 use super::resolve::resolve;
-use super::source::{self, Feeder};
+use super::source::{self, JobSource};
 use super::view::JobView;
 use crate::actor::Actor;
 use crate::entries::draft;
@@ -188,10 +188,10 @@ pub(crate) async fn start_job(
         Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
     })?;
     let files = Box::pin(resolve(&jobs, &actor, &request)).await?;
-    let feeder = Box::pin(Feeder::open(&jobs, actor.caller(), files)).await?;
-    // Nothing waits between these two steps, so a client that leaves cannot part a job from its feeder.
-    let id = write(&jobs, &actor, &spec, &feeder.feed())?;
-    jobs.cx.spawn(feeder.run(Arc::clone(&jobs), id, permit));
+    let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files)).await?;
+    // Nothing waits between these two steps, so a client that leaves cannot part a job from its reads.
+    let id = write(&jobs, &actor, &spec, &reads.feed())?;
+    jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
     jobs.record.save().await;
     super::manage::view_of(&jobs, id).await
 }

@@ -73,7 +73,9 @@ pub(crate) async fn wait_for_other(
 
 /// Gets a version that the name's host has written just before, and that has not spread yet.
 pub(crate) async fn catch_up(jobs: &Jobs, name: &Name) {
-    let host = versions_of(jobs, name).first().map(|(job, _)| job.feeder);
+    let host = versions_of(jobs, name)
+        .first()
+        .map(|(job, _)| job.asking_host);
     let is_up = |host: &_| {
         jobs.members
             .roster()

@@ -34,7 +34,7 @@ const MAX_URL_BYTES: usize = 2048;
 const SURVEY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The reads of one job, the first of which has begun.
-pub(super) struct Feeder {
+pub(super) struct JobSource {
     first: Option<Begun>,
     files: Vec<Wanted>,
     caller: Caller,
@@ -57,7 +57,7 @@ struct Known {
     pins: BTreeMap<TaskId, Pin>,
 }
 
-impl Feeder {
+impl JobSource {
     /// Begins the first file, so that a wrong name or login is an error of the command.
     pub(super) async fn open(
         jobs: &Jobs,
@@ -305,7 +305,7 @@ pub(super) fn resume(jobs: &Arc<Jobs>) {
     for job in jobs
         .all()
         .values()
-        .filter(|job| job.feeder == jobs.cx.node.peer() && job.is_active())
+        .filter(|job| job.asking_host == jobs.cx.node.peer() && job.is_active())
         .filter(|job| job.spec.share.is_none())
     {
         let (own, id) = (Arc::clone(jobs), job.id);

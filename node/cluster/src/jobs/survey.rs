@@ -73,7 +73,8 @@ pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
 /// Whether enough of the chosen hosts have a pin.
 pub(super) async fn is_handed_over(jobs: &Jobs, job: &Job) -> bool {
     let roster = jobs.members.roster();
-    let Placement { chosen, .. } = place(job.id, &job.spec, job.feeder, &roster, Instant::now());
+    let Placement { chosen, .. } =
+        place(job.id, &job.spec, job.asking_host, &roster, Instant::now());
     for host in chosen.iter().take(MAX_WITNESSES) {
         let replies = ask(jobs, host, vec![job.id], HOST_TIMEOUT).await;
         if host.member.peer == jobs.cx.node.peer() || !replies.iter().all(|(_, here)| here.is_ready)
@@ -116,7 +117,7 @@ pub(crate) async fn views(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
     let (roster, began) = (jobs.members.roster(), Instant::now());
     let placed = |job: &Job| {
         job.is_active()
-            .then(|| place(job.id, &job.spec, job.feeder, &roster, began))
+            .then(|| place(job.id, &job.spec, job.asking_host, &roster, began))
     };
     let placements: Vec<_> = asked
         .iter()
@@ -200,13 +201,13 @@ fn questions(
         let is_fresh = survey
             .ended
             .is_some_and(|ended| ended.elapsed() < fresh_for);
-        let feeder = roster.get(&job.feeder).filter(|_| !job.is_listed);
+        let asking_host = roster.get(&job.asking_host).filter(|_| !job.is_listed);
         let hosts = placement
             .chosen
             .iter()
             .chain(&placement.declining)
             .copied()
-            .chain(feeder);
+            .chain(asking_host);
         let peers: BTreeSet<_> = hosts.map(|host| host.member.peer).collect();
         survey.replies.retain(|peer, _| peers.contains(peer));
         survey.history.retain(&peers);

@@ -13,7 +13,7 @@ use crate::members::roster::{Host, Roster};
 
 /// The limit on the hosts that a view names. The record keeps those of a preheat's end.
 const MAX_HOSTS: usize = 32;
-/// The source is the limit while the slowest host needs at most this multiple of the feeder's time, and that much more.
+/// The source is the limit while the slowest host needs at most this multiple of the asking host's time, and that much more.
 const SOURCE_FACTOR: f64 = 1.25;
 const SOURCE_MARGIN_SECONDS: f64 = 2.0;
 
@@ -286,7 +286,7 @@ fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<For
         .filter(is_moving)
         .filter_map(|host| Some((left(&host.member.peer)?, *host)));
     let (seconds, slowest) = times.max_by(|one, other| one.0.total_cmp(&other.0))?;
-    let source = left(&job.feeder).filter(|source| {
+    let source = left(&job.asking_host).filter(|source| {
         !job.is_listed && seconds <= source * SOURCE_FACTOR + SOURCE_MARGIN_SECONDS
     });
     Some(Forecast {

@@ -13,7 +13,7 @@ use dfnode_node::identity::KEY_FILE;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use self::roster::{Card, MAX_DECLINED, Roster, VERSION};
+use self::roster::{MAX_DECLINED, MemberInfo, Roster, VERSION};
 use crate::context::Context;
 
 /// The pause between two readings of the members, and its growth with each member.
@@ -74,7 +74,7 @@ impl Members {
     async fn refresh(&self, since: u64) -> usize {
         let card = {
             let (config, declined) = (self.cx.config.borrow(), self.declined.borrow());
-            Card {
+            MemberInfo {
                 name: config.name.clone(),
                 labels: config.labels.clone(),
                 since,

@@ -20,10 +20,10 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 const DOWN_MEMORY: Duration = Duration::from_hours(24);
 const MAX_DOWN: usize = 4096;
 
-/// What a daemon says about itself.
+/// What a daemon says about itself on its gossip card.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Card {
+pub(crate) struct MemberInfo {
     #[serde(rename = "n")]
     pub(crate) name: String,
     #[serde(rename = "l", skip_serializing_if = "BTreeMap::is_empty")]
@@ -44,7 +44,7 @@ pub(crate) struct Card {
 pub(crate) struct Host {
     pub(crate) member: Member,
     /// `None` for an older release, and for the node of a single download.
-    pub(crate) card: Option<Arc<Card>>,
+    pub(crate) card: Option<Arc<MemberInfo>>,
     pub(crate) down_since: Option<Instant>,
 }
 
@@ -113,7 +113,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
         ));
     }
     let declined = (u32::MAX / 2..).take(MAX_DECLINED).collect();
-    let card = Card {
+    let card = MemberInfo {
         name: name.to_owned(),
         labels: labels.clone(),
         since: 1 << 42,
@@ -128,7 +128,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
     }
 }
 
-impl Card {
+impl MemberInfo {
     pub(super) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
@@ -227,7 +227,7 @@ impl Roster {
                     .clone()
             };
             let card = card
-                .and_then(|bytes| Card::decode(&bytes))
+                .and_then(|bytes| MemberInfo::decode(&bytes))
                 .map(Arc::new)
                 .or_else(known);
             hosts.insert(
@@ -266,7 +266,7 @@ impl Roster {
 
 /// Host number N is `hN.lan` at 10.0.0.N, in zone `z0` or `z1`. Every third has a GPU.
 #[cfg(any(fuzzing, test))]
-pub(crate) fn example(number: u8, change: impl FnOnce(&mut Card)) -> (Member, Option<Bytes>) {
+pub(crate) fn example(number: u8, change: impl FnOnce(&mut MemberInfo)) -> (Member, Option<Bytes>) {
     use dfnode_gossip::{Labels, Zone};
 
     let zone = Zone::try_new(&format!("z{}", number % 2)).unwrap_or_default();
@@ -279,9 +279,9 @@ pub(crate) fn example(number: u8, change: impl FnOnce(&mut Card)) -> (Member, Op
             ..Labels::default()
         },
     };
-    let mut card = Card {
+    let mut card = MemberInfo {
         name: format!("h{number}.lan"),
-        ..Card::default()
+        ..MemberInfo::default()
     };
     card.labels.extend(
         number
@@ -303,7 +303,7 @@ mod tests {
             card.unwrap(),
             r#"{"n":"h3.lan","l":{"gpu":"yes"},"s":5,"d":[7]}"#
         );
-        assert_eq!(Card::decode(br#"{"n":"\u001b[2J"}"#), None);
+        assert_eq!(MemberInfo::decode(br#"{"n":"\u001b[2J"}"#), None);
     }
 
     #[test]

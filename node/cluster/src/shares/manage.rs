@@ -133,7 +133,7 @@ pub(crate) async fn find(
     let version = |(job, share): (Arc<Job>, Share)| ShareVersion {
         address: share.address,
         is_here: has(share.address.task()),
-        is_reusable: (job.feeder, share.uid) == (jobs.cx.node.peer(), actor.caller().uid)
+        is_reusable: (job.asking_host, share.uid) == (jobs.cx.node.peer(), actor.caller().uid)
             && job.files.iter().all(|file| has(file.task)),
     };
     Ok(found.into_iter().map(version).collect())

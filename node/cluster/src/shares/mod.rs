@@ -1,6 +1,6 @@
 //! Files and folders that users share.
 //!
-//! A share is a [pin](crate::jobs) that needs no role. The sharer's host takes the place of a job's *feeder*, and is
+//! A share is a [pin](crate::jobs) that needs no role. The sharer's host takes the place of a job's asking host, and is
 //! always among those that hold it.
 //!
 //! - `offer` takes a user's open files, and `publish` writes the share that they make up.
