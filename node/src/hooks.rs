@@ -1,50 +1,37 @@
-//! What the program's steering needs of a node: its members, and copies from peers.
+//! What the crates above need of a node besides its public interface: [`Hooks`], and for the members its [`Mesh`].
 //!
 //! This module is internal to dfnode and has no stable interface.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-pub use dfnode_api::access::must_await_digest;
 use dfnode_api::get::{GetError, RemoveError, TaskName};
-pub use dfnode_api::get::{Outcome, Waits};
-pub use dfnode_api::names::{Audience, Confidential, url_for_replicas};
-pub use dfnode_api::own_listeners::{OwnListeners, leads_to};
-pub use dfnode_api::policy::{Blocked, Policy, block_rule, plain};
+use dfnode_api::policy::Policy;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_source::share::Key;
 use dfnode_store::Store;
 use dfnode_tracker::TaskId;
 use dfnode_transport::requests;
-use tokio::time::Instant;
 
 use crate::driver::Command;
 pub use crate::journal::{Journal, Record, Request as RecordedRequest};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
-use crate::ops::{self, Call, ClusterRemoval, HostReply, OpError, Operation, Principal, Removed};
+use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
 pub use crate::replica::{Replica, ReplicaName};
 use crate::{Handle, Warning};
-
-/// A connection to a member that runs, for one operation.
-#[derive(Debug)]
-pub struct Connected(requests::Opened);
-
-impl Connected {
-    /// Runs the operation. Returns `None` if that fails. The caller limits the time.
-    pub async fn ask<O: Operation>(self, request: O) -> Option<O::Reply> {
-        let reply: Result<_, OpError> = self.0.ask(&Call::of(&request).ok()?).await.ok()?;
-        reply.ok()
-    }
-}
 
 /// The internal side of a [`Handle`].
 #[derive(Debug, Clone, Copy)]
 pub struct Hooks<'a>(pub(crate) &'a Handle);
 
 impl<'a> Hooks<'a> {
+    /// The way to the other members.
+    pub const fn mesh(self) -> Mesh<'a> {
+        Mesh(self.0)
+    }
+
     /// The operators' decisions.
     pub fn policy(self) -> &'a Policy {
         &self.0.ops.policy
@@ -65,85 +52,12 @@ impl<'a> Hooks<'a> {
         self.0.ops.started.cancel();
     }
 
-    /// Gives the log the members' names. `name_of` must not block. Only the first call has an effect.
-    pub fn name_hosts(self, name_of: impl Fn(&PeerId) -> Option<String> + Send + Sync + 'static) {
-        let _ = self.0.ops.news.names.hosts.set(Box::new(name_of));
-    }
-
     /// Like [`Handle::show_warnings`], for problems whose words depend on who asks.
     pub fn show_warnings(
         self,
         warnings: impl Fn(Principal) -> Vec<Warning> + Send + Sync + 'static,
     ) {
         let _ = self.0.ops.further_warnings.set(Box::new(warnings));
-    }
-
-    /// The node's problems, in the words that anybody may see.
-    pub async fn public_warnings(self) -> Vec<Warning> {
-        self.0.ops.view(Principal::Viewer, ops::ListWarnings).await
-    }
-
-    /// Replaces what this node says about itself.
-    pub async fn set_card(self, card: Bytes) {
-        self.send(Command::SetCard(card)).await;
-    }
-
-    /// The live members with their cards, this node first.
-    pub async fn members(self) -> Vec<(Member, Option<Bytes>)> {
-        let members = self.0.ops.ask_driver(Command::Members);
-        members.await.unwrap_or_default()
-    }
-
-    /// Waits until [`Self::members`] may have changed since the last wait. Only one task may wait.
-    pub async fn members_changed(self) {
-        self.0.ops.news.members.notified().await;
-    }
-
-    /// Sends a few bytes to a member, in a packet that may be lost.
-    pub async fn send_hint(self, to: PeerId, hint: Bytes) {
-        self.send(Command::SendHint(to, hint)).await;
-    }
-
-    /// Receives a hint. Any member can forge its sender.
-    pub async fn next_hint(self) -> Option<(PeerId, Bytes)> {
-        self.0.ops.news.waiting_hints.lock().await.recv().await
-    }
-
-    /// Runs an operation on one member, which may be this node.
-    ///
-    /// # Errors
-    /// If it is too old, fails, or does not answer within `limit`.
-    pub async fn ask<O: Operation>(
-        self,
-        member: &Member,
-        request: O,
-        limit: Duration,
-    ) -> Result<O::Reply, OpError> {
-        if member.peer == self.0.me {
-            return self.0.call(Principal::Peer(member.peer), request).await;
-        }
-        let transport = self.0.ops.ask_driver(Command::Transport).await?;
-        let (call, deadline) = (Call::of(&request)?, Instant::now() + limit);
-        let asking = ops::ask::<O>(&transport, member.clone(), &call, deadline);
-        asking.await.reply
-    }
-
-    /// Connects to another member. Returns `None` if that fails. The caller limits the time.
-    pub async fn connect(self, member: &Member) -> Option<Connected> {
-        let transport = self.0.ops.ask_driver(Command::Transport).await.ok()?;
-        let opening = Box::pin(requests::open(&transport, member.peer, &member.addrs));
-        opening.await.ok().map(Connected)
-    }
-
-    /// Runs an operation on every live member. This node's reply is the first.
-    ///
-    /// # Errors
-    /// If the node is stopping.
-    pub async fn ask_all<O: Operation>(
-        self,
-        request: O,
-    ) -> Result<Vec<HostReply<O::Reply>>, OpError> {
-        ops::ask_all(&self.0.ops, request).await
     }
 
     /// Copies a file from peers. Dropping the future stops that.
@@ -190,18 +104,19 @@ impl<'a> Hooks<'a> {
         self.send(Command::EndBlocked).await;
     }
 
-    /// Like [`ops::RemoveEverywhere`], whatever the policy says. `ask` has each member do its part.
+    /// Like [`ops::RemoveEverywhere`], whatever the policy says. `sign` makes the request for each member.
     ///
     /// # Errors
-    /// If `ask` fails, or the node is stopping.
-    pub async fn remove_everywhere<F>(
+    /// If `sign` fails, or the node is stopping.
+    pub async fn remove_everywhere<O: Operation<Reply = Removed>, F>(
         self,
         what: TaskName,
-        ask: impl FnOnce(RemoveCopies) -> F,
+        sign: impl FnOnce(RemoveCopies) -> F,
     ) -> Result<Result<ClusterRemoval, RemoveError>, OpError>
     where
-        F: Future<Output = Result<Vec<HostReply<Removed>>, OpError>>,
+        F: Future<Output = Result<O, OpError>>,
     {
+        let ask = |copies| async move { ops::ask_all(&self.0.ops, sign(copies).await?).await };
         ops::remove_by(&self.0.ops, what, ask).await
     }
 
@@ -216,5 +131,61 @@ impl<'a> Hooks<'a> {
     async fn send(self, command: Command) {
         // This fails only while the node stops.
         let _ = self.0.ops.commands.send(command).await;
+    }
+}
+
+/// The node's way to the other members.
+#[derive(Debug, Clone, Copy)]
+pub struct Mesh<'a>(&'a Handle);
+
+impl Mesh<'_> {
+    /// Replaces what this node says about itself.
+    pub async fn set_card(self, card: Bytes) {
+        Hooks(self.0).send(Command::SetCard(card)).await;
+    }
+
+    /// The live members with their cards, this node first.
+    pub async fn members(self) -> Vec<(Member, Option<Bytes>)> {
+        let members = self.0.ops.ask_driver(Command::Members);
+        members.await.unwrap_or_default()
+    }
+
+    /// Waits until [`Self::members`] may have changed since the last wait. Only one task may wait.
+    pub async fn members_changed(self) {
+        self.0.ops.news.members.notified().await;
+    }
+
+    /// Gives the log the members' names. `name_of` must not block. Only the first call has an effect.
+    pub fn name_hosts(self, name_of: impl Fn(&PeerId) -> Option<String> + Send + Sync + 'static) {
+        let _ = self.0.ops.news.names.hosts.set(Box::new(name_of));
+    }
+
+    /// Sends a few bytes to a member, in a packet that may be lost.
+    pub async fn send_hint(self, to: PeerId, hint: Bytes) {
+        Hooks(self.0).send(Command::SendHint(to, hint)).await;
+    }
+
+    /// Receives a hint. Any member can forge its sender.
+    pub async fn next_hint(self) -> Option<(PeerId, Bytes)> {
+        self.0.ops.news.waiting_hints.lock().await.recv().await
+    }
+
+    /// Connects to another member. Returns `None` if that fails. The caller limits the time.
+    pub async fn connect(self, member: &Member) -> Option<Connected> {
+        let transport = self.0.ops.ask_driver(Command::Transport).await.ok()?;
+        let opening = Box::pin(requests::open(&transport, member.peer, &member.addrs));
+        opening.await.ok().map(Connected)
+    }
+}
+
+/// A connection to a member that runs, for one operation.
+#[derive(Debug)]
+pub struct Connected(requests::Opened);
+
+impl Connected {
+    /// Runs the operation. Returns `None` if that fails. The caller limits the time.
+    pub async fn ask<O: Operation>(self, request: O) -> Option<O::Reply> {
+        let reply: Result<_, OpError> = self.0.ask(&Call::of(&request).ok()?).await.ok()?;
+        reply.ok()
     }
 }

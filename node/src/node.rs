@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dfnode_api::get::Role;
+use dfnode_api::policy::Policy;
 use dfnode_api::sources::Sources;
 use dfnode_base::ambient::{self, Clock};
 use dfnode_base::folder;
@@ -39,7 +40,6 @@ use crate::faults::Faults;
 use crate::full_disk;
 use crate::handle::Handle;
 use crate::here::HostLocal;
-use crate::hooks::Policy;
 use crate::listeners::Listeners;
 use crate::ops::{self, Operations};
 use crate::settings::Settings;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::policy::Blocked;
 use dfnode_content::registry::{Base, ContentPath, Registries};
 use dfnode_content::upstream::{Client, Event, KeyedLocks, Recent};
 use dfnode_node::Handle;
-use dfnode_node::hooks::Blocked;
 use dfnode_node::outbound::{Allowlist, TrustError};
 use dfnode_tracker::{TaskId, VersionId};
 use parking_lot::Mutex;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
+use dfnode_api::policy::block_rule;
 use dfnode_content::Target;
 use dfnode_content::image::{ImageName, listed_parts};
 use dfnode_content::share::List;
-use dfnode_node::hooks::block_rule;
 use dfnode_record::{Draft, Hint, Page, PublicKey, Pull, Record, SecretKey, Signer as _};
 use dfnode_view::downloads::CELLS;
 use dfnode_view::problems::Problem;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
-use dfnode_node::hooks::plain;
 use dfnode_source::share::Address;
 use dfnode_source::{Entry, Page, is_web};
 use url::Url;

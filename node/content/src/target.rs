@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use dfnode_node::hooks::plain;
+use dfnode_api::policy::plain;
 use dfnode_source::hubs::Place;
 use dfnode_source::is_web;
 use dfnode_source::share::is_share;

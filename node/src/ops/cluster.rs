@@ -86,7 +86,7 @@ pub(crate) async fn ask_all<O: Operation>(
     Ok(hosts)
 }
 
-pub(crate) async fn ask<O: Operation>(
+pub(super) async fn ask<O: Operation>(
     transport: &Transport,
     member: Member,
     call: &Call,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use dfnode_api::get::TaskName;
+use dfnode_api::policy::Policy;
 use dfnode_api::principal::Principal;
 use dfnode_api::sources::Sources;
 use dfnode_base::metrics::Metrics;
@@ -18,7 +19,6 @@ use crate::Warning;
 use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
-use crate::hooks::Policy;
 use crate::news::News;
 use crate::settings::Settings;
 use crate::traces::Traces;

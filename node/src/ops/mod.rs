@@ -21,7 +21,7 @@ mod table;
 use std::sync::{Arc, Weak};
 
 pub use self::cluster::{HostReply, Survey};
-pub(crate) use self::cluster::{ask, ask_all, serve_peers, survey};
+pub(crate) use self::cluster::{ask_all, serve_peers, survey};
 pub(crate) use self::dispatch::Operations;
 use dfnode_api::get::{GetError, PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 

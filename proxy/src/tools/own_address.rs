@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_node::hooks::leads_to;
+use dfnode_api::own_listeners::leads_to;
 use tracing::warn;
 
 use super::{HubUrl, Tools};

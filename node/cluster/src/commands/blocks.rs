@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_node::hooks::block_rule;
+use dfnode_api::policy::block_rule;
 use dfnode_record::Entry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

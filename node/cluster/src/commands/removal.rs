@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::policy::plain;
 use dfnode_base::ambient::{random_bytes, unix_millis};
 use dfnode_node::get::{RemoveError, TaskName};
-use dfnode_node::hooks::plain;
 use dfnode_node::ops::{OpError, Principal, Removed};
 use dfnode_record::{Draft, Entry, Refusal};
 use dfnode_tracker::TaskId;
@@ -60,7 +60,7 @@ pub(crate) async fn remove(
         }
     };
     let (record, actor, hooks) = (&record, &actor, record.cx.node.hooks());
-    let ask = |copies| async move {
+    let sign = |copies| async move {
         let key = format!("{PREFIX}{}", hex::encode(random_bytes::<8>()));
         let until = u64::try_from(LIFETIME.as_millis())
             .ok()
@@ -75,13 +75,11 @@ pub(crate) async fn remove(
             .await
             .map_err(failed)?
             .pop();
-        hooks
-            .ask_all(ObeyRemoval(
-                entry.ok_or_else(|| OpError::failed("nothing was written"))?,
-            ))
-            .await
+        entry
+            .map(ObeyRemoval)
+            .ok_or_else(|| OpError::failed("nothing was written"))
     };
-    let removal = Box::pin(hooks.remove_everywhere(what, ask)).await?;
+    let removal = Box::pin(hooks.remove_everywhere(what, sign)).await?;
     let removal = removal.map_err(|error: RemoveError| Error::Failed(error.to_string()))?;
     Ok(serde_json::to_value(removal)?)
 }

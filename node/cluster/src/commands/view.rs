@@ -403,5 +403,5 @@ pub(crate) async fn explain(
 fn searchable(name: &str) -> Text {
     let url = name.parse().ok().filter(|_| name.contains("://"));
     let bare = name.split_once('?').map_or(name, |(bare, _)| bare);
-    url.map_or_else(|| bare.into(), |url| dfnode_node::hooks::plain(&url).into())
+    url.map_or_else(|| bare.into(), |url| dfnode_api::policy::plain(&url).into())
 }

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::ambient::seed;
 use dfnode_gossip::PeerId;
-use dfnode_node::hooks::{Audience, Confidential, ReplicaName};
+use dfnode_node::hooks::ReplicaName;
 use dfnode_record::{Entry, MAX_VALUE_BYTES, Record, child_key};
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dfnode_node::hooks::{Audience, Blocked, Confidential, Policy};
+use dfnode_api::names::{Audience, Confidential};
+use dfnode_api::policy::{Blocked, Policy};
 use dfnode_record::{Entry, PublicKey, Record, SHARE_PREFIX};
 use dfnode_source::share::{Address, Name};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::hooks::{Policy, ReplicaName};
+use dfnode_api::policy::Policy;
+use dfnode_node::hooks::ReplicaName;
 use dfnode_node::metrics::Metric;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::{Pin, Store};

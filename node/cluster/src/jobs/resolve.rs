@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::policy::plain;
 use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
 use dfnode_content::{Access, Contents, File, Selection, Target};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
-use dfnode_node::hooks::plain;
 use dfnode_node::ops::{ListFolder, Principal};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, is_web};

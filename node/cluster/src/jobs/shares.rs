@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::policy::{Blocked, plain};
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::{Blocked, plain};
 use dfnode_source::share::{Address, Name, Target};
 use tokio::time::timeout;
 

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::names::url_for_replicas;
+use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started, WaitReason};
-use dfnode_node::hooks::{ReplicaName, plain, url_for_replicas};
+use dfnode_node::hooks::ReplicaName;
 use dfnode_node::store::Pin;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;

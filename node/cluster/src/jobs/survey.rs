@@ -89,12 +89,10 @@ async fn ask(jobs: &Jobs, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u
     let mut replies = match host.down_since {
         Some(_) => Err("is down"),
         None => jobs
-            .cx
-            .node
-            .hooks()
-            .ask(&host.member, JobsHere(ids.clone()), limit)
+            .members
+            .ask(host, JobsHere(ids.clone()), limit)
             .await
-            .map_err(|_| "does not answer"),
+            .ok_or("does not answer"),
     };
     let reply = |id| {
         let reply = replies

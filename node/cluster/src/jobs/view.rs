@@ -13,7 +13,8 @@ use crate::members::roster::{Host, Roster};
 
 /// The limit on the hosts that a view names. The record keeps those of a preheat's end.
 const MAX_HOSTS: usize = 32;
-/// The source is the limit while the slowest host needs at most this multiple of the asking host's time, and that much more.
+/// The source is the limit while the slowest host needs at most this multiple of the asking host's time, and that
+/// much more.
 const SOURCE_FACTOR: f64 = 1.25;
 const SOURCE_MARGIN_SECONDS: f64 = 2.0;
 

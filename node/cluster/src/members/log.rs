@@ -44,7 +44,7 @@ struct Changes {
 pub(super) fn start(cx: &Context, mut roster: watch::Receiver<Arc<Roster>>) {
     let names = roster.clone();
     let name_of = move |peer: &PeerId| names.borrow().get(peer).map(Host::name);
-    cx.node.hooks().name_hosts(name_of);
+    cx.node.hooks().mesh().name_hosts(name_of);
     let mut logged = Logged::new(cx.node.peer());
     roster.mark_changed();
     cx.spawn(async move {

@@ -10,10 +10,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::identity::KEY_FILE;
+use dfnode_node::ops::{Operation, Principal};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use self::roster::{MAX_DECLINED, MemberInfo, Roster, VERSION};
+use self::roster::{Host, MAX_DECLINED, MemberInfo, Roster, VERSION};
 use crate::context::Context;
 
 /// The pause between two readings of the members, and its growth with each member.
@@ -44,7 +45,7 @@ impl Members {
         members.cx.spawn(async move {
             loop {
                 tokio::select! {
-                    () = own.cx.node.hooks().members_changed() => {}
+                    () = own.cx.node.hooks().mesh().members_changed() => {}
                     _ = config.changed() => {}
                     _ = declined.changed() => {}
                 }
@@ -70,6 +71,21 @@ impl Members {
             .send_if_modified(|known| std::mem::replace(known, jobs) != *known);
     }
 
+    /// Runs an operation on a host, which may be this one. Returns `None` if that fails or takes longer than `limit`.
+    pub(crate) async fn ask<O: Operation>(
+        &self,
+        host: &Host,
+        request: O,
+        limit: Duration,
+    ) -> Option<O::Reply> {
+        let (node, mesh) = (&self.cx.node, self.cx.node.hooks().mesh());
+        if host.member.peer == node.peer() {
+            return node.call(Principal::Peer(node.peer()), request).await.ok();
+        }
+        let asking = async { mesh.connect(&host.member).await?.ask(request).await };
+        timeout(limit, Box::pin(asking)).await.ok()?
+    }
+
     /// Returns the number of members.
     async fn refresh(&self, since: u64) -> usize {
         let card = {
@@ -82,12 +98,12 @@ impl Members {
                 version: Some(VERSION.to_owned()),
             }
         };
-        let (hooks, before) = (self.cx.node.hooks(), self.roster());
+        let (mesh, before) = (self.cx.node.hooks().mesh(), self.roster());
         let own = before.get(&self.cx.node.peer());
         if own.and_then(|own| own.card.as_deref()) != Some(&card) {
-            hooks.set_card(card.encode()).await;
+            mesh.set_card(card.encode()).await;
         }
-        let members = hooks.members().await;
+        let members = mesh.members().await;
         let count = members.len();
         let next = before.next(Instant::now(), members);
         if count > 0 && next != *before {

@@ -4,8 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_api::access::must_await_digest;
 use dfnode_node::get::{ContentName, GetError};
-use dfnode_node::hooks::{Replica, must_await_digest};
+use dfnode_node::hooks::Replica;
 use dfnode_node::store::{Pin, ReadError, Store};
 use dfnode_source::authority;
 use dfnode_source::parent::protocol::Reason;

@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dfnode_api::policy::Policy;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::private_file;
 use dfnode_node::cluster_key::{ClusterKeys, Token};
-use dfnode_node::hooks::Policy;
 use dfnode_record::{Entry, PublicKey, Record};
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;

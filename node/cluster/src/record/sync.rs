@@ -31,7 +31,7 @@ pub(crate) async fn page(
 }
 
 pub(super) async fn run(record: Arc<RecordStore>) {
-    let hooks = record.cx.node.hooks();
+    let mesh = record.cx.node.hooks().mesh();
     let (mut changes, mut rosters) = (record.subscribe(), record.members.subscribe());
     let mut config = record.cx.config.subscribe();
     let mut spreader = Spreader::new(Clock::now(), &record.lock(), ambient::seed());
@@ -46,7 +46,7 @@ pub(super) async fn run(record: Arc<RecordStore>) {
                     spreader.handle_new_members(Clock::now());
                 }
             }
-            Some((from, bytes)) = hooks.next_hint() => {
+            Some((from, bytes)) = mesh.next_hint() => {
                 if let Some(hint) = Hint::decode(&bytes) {
                     spreader.handle_hint(Clock::now(), &record.lock(), from, hint);
                 }
@@ -61,7 +61,7 @@ pub(super) async fn run(record: Arc<RecordStore>) {
         }
         while let Some(output) = spreader.poll_output() {
             match output {
-                Output::Hint(to, hint) => hooks.send_hint(to, hint.encode().into()).await,
+                Output::Hint(to, hint) => mesh.send_hint(to, hint.encode().into()).await,
                 Output::Pull(from, pull) => {
                     let record = &record;
                     pulls.push(Box::pin(async move {
@@ -77,12 +77,8 @@ pub(super) async fn run(record: Arc<RecordStore>) {
 pub(crate) async fn pull_from(record: &Arc<RecordStore>, from: PeerId, pull: Pull) -> Option<Page> {
     let roster = record.members.roster();
     let host = roster.get(&from)?;
-    let asking = record
-        .cx
-        .node
-        .hooks()
-        .ask(&host.member, PullRecord(pull), PULL_TIMEOUT);
-    let page = asking.await.ok()?;
+    let asking = record.members.ask(host, PullRecord(pull), PULL_TIMEOUT);
+    let page = asking.await?;
     let (record, entries, sender) = (
         Arc::clone(record),
         page.entries.clone(),

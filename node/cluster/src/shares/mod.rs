@@ -1,7 +1,6 @@
 //! Files and folders that users share.
 //!
-//! A share is a [pin](crate::jobs) that needs no role. The sharer's host takes the place of a job's asking host, and is
-//! always among those that hold it.
+//! A share is a [pin](crate::jobs) that needs no role. The sharer's host is its asking host, and always holds it.
 //!
 //! - `offer` takes a user's open files, and `publish` writes the share that they make up.
 //! - `manage` finds and lists shares, and `unshare` ends them.

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
-use dfnode_node::hooks::{ReplicaName, plain};
+use dfnode_node::hooks::ReplicaName;
 use dfnode_record::{Draft, Entry, Record, Signer as _, shares_of};
 use dfnode_source::share::{Address, Name};
 use schemars::JsonSchema;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
-use dfnode_node::hooks::plain;
 use dfnode_record::{Draft, Entry, Signer as _, shares_of};
 use dfnode_source::share::{Name, Target};
 use schemars::JsonSchema;

@@ -103,7 +103,7 @@ enum Event {
 
 /// Returns the replies of the members in the request's scope, and a summary that names the silent ones.
 pub(super) async fn ask_members(view: &View, request: &Summarize) -> Vec<Summary> {
-    let (roster, hooks) = (view.members.roster(), view.cx.node.hooks());
+    let (roster, mesh) = (view.members.roster(), view.cx.node.hooks().mesh());
     let members = roster.range(request.scope.range());
     let members = members.filter(|host| members::state(host) == HostState::Alive);
     let is_wanted = |peer: &PeerId| request.only.as_ref().is_none_or(|only| only.contains(peer));
@@ -112,7 +112,7 @@ pub(super) async fn ask_members(view: &View, request: &Summarize) -> Vec<Summary
     let (mut pending, mut replies) = (FuturesUnordered::new(), Vec::new());
     while let Some(due) = tree.poll_timeout(Clock::now()) {
         while let Some(host) = tree.poll_dial().and_then(|peer| roster.get(&peer)) {
-            let (peer, connecting) = (host.member.peer, hooks.connect(&host.member));
+            let (peer, connecting) = (host.member.peer, mesh.connect(&host.member));
             pending.push(
                 connecting
                     .map(move |it| (peer, Event::Connected(it)))

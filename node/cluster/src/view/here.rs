@@ -1,5 +1,6 @@
 //! This host's own answer to a question.
 
+use dfnode_node::control::Service as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,7 +142,7 @@ async fn findings(view: &View, runs: &Runs) -> Vec<Finding> {
         }
     }
     // All hosts use the same words, so that their findings merge.
-    for warning in view.cx.node.hooks().public_warnings().await {
+    for warning in view.cx.node.warnings_for(Principal::Viewer).await {
         found.push(Finding {
             detail: warning.remedy.into(),
             ..new(ProblemKind::Warning, &warning.problem)

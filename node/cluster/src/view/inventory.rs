@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::text::read_bytes;
 use dfnode_content::image::{Part, listed_parts};
 use dfnode_node::get::TaskView;
-use dfnode_node::hooks::{Audience, Confidential};
 use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
 use dfnode_view::content::{File, Kind};

@@ -1,6 +1,7 @@
 //! This daemon's part in the view of the whole cluster. [`dfnode_view`] has the summaries and the tree.
 //!
-//! - `gather` asks the members, and answers them. `asking` begins that for a command, and `state` owns the `cache` of results.
+//! - `gather` asks the members, and answers them. `asking` begins that for a command.
+//! - `state` owns the history and the `cache` of lists and replies.
 //! - `here` is this host's own summary, from its `inventory`, its `runs` and its `history`.
 //! - `names` says which image, model, share or folder a URL belongs to. `members` describes the roster's hosts.
 

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dfnode_api::get::Outcome;
+use dfnode_api::names::Audience;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::ByteRate;
 use dfnode_node::Settings;
 use dfnode_node::get::WaitReason;
-use dfnode_node::hooks::{Audience, Outcome, Record};
+use dfnode_node::hooks::Record;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::Progress as Held;
 use dfnode_tracker::TaskId;

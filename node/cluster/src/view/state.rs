@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dfnode_node::hooks::Confidential;
+use dfnode_api::names::Confidential;
 use dfnode_view::content::File;
 use tokio::sync::Semaphore;
 

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_api::policy::Blocked;
 use dfnode_http::copy;
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{GetRequest, SourcePolicy, StreamError};
-use dfnode_node::hooks::Blocked;
 use dfnode_tracker::Digest;
 use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
