@@ -1,7 +1,7 @@
 //! Starts a node in this process, and downloads a URL to stdout.
 //!
 //! ```text
-//! cargo run --example download -- FOLDER URL > file
+//! cargo run -p dfnode-node --example download -- FOLDER URL > file
 //! ```
 //!
 //! FOLDER keeps the node's keys and cache. The node shares files with the hosts on the local network that have the
