@@ -1,5 +1,6 @@
 //! The audit log: every change that this node has accepted, and attempts that it has refused.
 
+use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -24,7 +25,7 @@ const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
 /// The limit on lines that wait for the disk. It is above the entries of a full record.
 const MAX_WAITING: usize = 100_000;
 /// Anybody can cause refusals, which must not push the changes out.
-const MAX_REFUSALS_PER_MINUTE: u32 = 10;
+const MAX_REFUSALS_PER_MINUTE: usize = 10;
 /// How many lines a reader gets.
 const MAX_READ: usize = 1000;
 
@@ -49,8 +50,8 @@ pub(crate) struct Audit {
     folder: tokio::sync::Mutex<PathBuf>,
     waiting: Mutex<Vec<AuditLine>>,
     added: Notify,
-    /// A minute, and the refusals in it.
-    refusals: Mutex<(u64, u32)>,
+    /// A minute, and the refusals in it. A member offers a refused entry again at each exchange, which counts once.
+    refusals: Mutex<(u64, BTreeSet<[String; 4]>)>,
 }
 
 /// The name under which a key appears.
@@ -101,16 +102,17 @@ impl Audit {
         let (unix_ms, via, what) = (unix_millis(), printable(via), printable(what));
         if let Some(why) = &mut refused {
             let (mut refusals, minute) = (self.refusals.lock(), unix_ms / 60_000);
-            let count = if refusals.0 == minute {
-                refusals.1.saturating_add(1)
-            } else {
-                1
-            };
-            *refusals = (minute, count);
-            if count > MAX_REFUSALS_PER_MINUTE {
+            if refusals.0 != minute {
+                *refusals = (minute, BTreeSet::new());
+            }
+            let (logged, line) = (
+                &mut refusals.1,
+                [&who, &via, &what, &*why].map(String::clone),
+            );
+            if logged.len() >= MAX_REFUSALS_PER_MINUTE || !logged.insert(line) {
                 return;
             }
-            if count == MAX_REFUSALS_PER_MINUTE {
+            if logged.len() == MAX_REFUSALS_PER_MINUTE {
                 why.push_str("; further refusals in this minute are not logged");
             }
             warn!(who, via, "refused: {what}: {why}");
@@ -193,13 +195,19 @@ mod tests {
     async fn refusals_cannot_flood_the_log() {
         let folder = tempfile::tempdir().unwrap();
         let audit = Audit::new(folder.path());
-        for _ in 0..100 {
-            audit.add("a".to_owned(), "b", "tried", Some("no".to_owned()));
+        for number in 0..1000 {
+            audit.add(
+                "a".to_owned(),
+                "b",
+                &format!("tried {}", number / 30),
+                Some("no".to_owned()),
+            );
         }
         audit.add("a".to_owned(), "b", "did\n\x1b[2J", None);
         let lines = audit.read().await;
         // The minute may have changed in between.
         assert!((11..=21).contains(&lines.len()), "{}", lines.len());
+        assert!(lines.iter().any(|line| line.what == "tried 5"));
         let says_so = |line: &AuditLine| line.refused.iter().any(|it| it.ends_with("not logged"));
         assert!(lines.iter().any(says_so));
         assert_eq!(lines.last().unwrap().what, "did  [2J");
