@@ -36,6 +36,7 @@ const INTERNAL_TARGETS: &[(&str, &str)] = &[
     ("dfnode_node::source", "dfnode_source"),
     ("dfnode_proxy", "dfnode_content"),
     ("dfnode_proxy::serve", "dfnode_content::registry"),
+    ("dfnode_steering", "dfnode_cluster"),
     ("dfnode::daemon", "dfnode_daemon::services"),
     ("dfnode::", "dfnode_daemon::"),
 ];

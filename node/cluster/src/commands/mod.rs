@@ -111,6 +111,19 @@ pub(crate) fn all_rows() -> Vec<Row> {
 mod tests {
     use super::*;
 
+    /// An admin's token would pass for these.
+    #[test]
+    fn no_route_needs_a_right_of_the_host() {
+        use dfnode_node::ops::Right;
+
+        for row in all_rows().iter().filter(|row| row.route.is_some()) {
+            assert!(
+                !matches!(row.right, Right::Manage | Right::Member),
+                "{row:?}"
+            );
+        }
+    }
+
     #[test]
     fn no_two_rows_share_name_or_route() {
         let rows = all_rows();

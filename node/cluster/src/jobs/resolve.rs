@@ -58,7 +58,10 @@ async fn files_of(
         login: login(request, name),
         fetch,
     };
-    let is_listed = matches!(target, Target::Folder(_) | Target::Model(_));
+    let is_listed = match target {
+        Target::Folder(_) | Target::Model(_) => true,
+        Target::File(_) | Target::Image(_) | Target::Share(_) => false,
+    };
     let mut selection = Selection {
         platforms: request.platforms.clone(),
         ..Selection::default()
