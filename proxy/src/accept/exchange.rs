@@ -110,7 +110,7 @@ async fn route(
             return Box::pin(lookup::serve(shared, origin, &question, &original)).await;
         }
         Some(head) if head.method() == Method::GET => {
-            match share(shared, origin, &head, is_theirs).await {
+            match Box::pin(share(shared, origin, &head, is_theirs)).await {
                 Ok(answer) => return answer,
                 Err(why) => why,
             }

@@ -48,7 +48,7 @@ pub(crate) async fn serve(
         Target::Listing(top) => return listing::serve(shared, site, top, request).await,
         _ if !is_read => return relay::relay(shared, &site.origin, request, Bypass::Write).await,
         Target::File(place) => {
-            match file::serve(shared, site, &place, shareable, &mut described).await {
+            match Box::pin(file::serve(shared, site, &place, shareable, &mut described)).await {
                 Ok(answer) => return answer,
                 Err(why) => (Some(place), why),
             }
