@@ -3,10 +3,10 @@
 //! The allocator returns large allocations to the kernel, so a fresh one costs a page fault for every 4 KiB.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dfnode_tracker::MIN_BLOCK_BYTES;
-use parking_lot::{Mutex, MutexGuard};
 
 /// The limit on the memory of unused buffers. Fuzzing reuses none, so that a sanitizer knows where each one ends.
 const MAX_SPARE_BYTES: usize = if cfg!(fuzzing) { 0 } else { 32 * 1024 * 1024 };
@@ -78,7 +78,7 @@ pub fn release_spare() {
 }
 
 fn pool() -> MutexGuard<'static, Pool> {
-    POOL.lock()
+    POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Pool {

@@ -2,11 +2,10 @@
 
 mod sizes;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -173,7 +172,7 @@ impl Limiter {
             changed: None,
         };
         let Some(shared) = &self.0 else { return wait };
-        let (bucket, seen) = &mut *shared.bucket.lock();
+        let (bucket, seen) = &mut *shared.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.has_changed().unwrap_or_default() {
             *bucket = seen.borrow_and_update().map(TokenBucket::new);
         }

@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use parking_lot::{Mutex, MutexGuard};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout};
 
@@ -107,7 +106,7 @@ impl Names {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Lookup)>> {
-        self.lookups.lock()
+        self.lookups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn look_up(&self, host: &str) -> Lookup {

@@ -14,9 +14,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
 use prometheus_client::metrics::TypedMetric;
@@ -78,7 +77,7 @@ impl Metrics {
     /// Increases a counter.
     pub fn add(&self, metric: Metric, labels: &[Label], amount: u64) {
         series(
-            &mut self.values.counters.lock(),
+            &mut lock(&self.values.counters),
             metric,
             labels,
             Counter::default,
@@ -101,7 +100,7 @@ impl Metrics {
     /// Sets a gauge.
     pub fn set(&self, metric: Metric, labels: &[Label], value: i64) {
         series(
-            &mut self.values.gauges.lock(),
+            &mut lock(&self.values.gauges),
             metric,
             labels,
             Gauge::default,
@@ -112,13 +111,13 @@ impl Metrics {
     /// Adds a value to a histogram. `buckets` are the ascending upper bounds, the same in every call.
     pub fn observe(&self, metric: Metric, buckets: &[f64], labels: &[Label], value: f64) {
         let new = || Histogram::new(buckets.iter().copied());
-        series(&mut self.values.histograms.lock(), metric, labels, new).observe(value);
+        series(&mut lock(&self.values.histograms), metric, labels, new).observe(value);
     }
 
     /// Registers counters that `rows` reads at each scrape. Rows of the same name are summed.
     #[doc(hidden)]
     pub fn add_rows(&self, rows: impl Fn() -> Vec<MetricRow> + Send + Sync + 'static) {
-        self.values.rows.lock().push(Box::new(rows));
+        lock(&self.values.rows).push(Box::new(rows));
     }
 
     /// Renders all metrics in the text format of Prometheus.
@@ -134,13 +133,13 @@ impl Metrics {
 impl Collector for Values {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut rows = Table::<Counter>::new();
-        for (name, help, value) in self.rows.lock().iter().flat_map(|read| read()) {
+        for (name, help, value) in lock(&self.rows).iter().flat_map(|read| read()) {
             series(&mut rows, Metric { name, help }, &[], Counter::default).inc_by(value);
         }
         encode(&rows, &mut encoder)?;
-        encode(&self.counters.lock(), &mut encoder)?;
-        encode(&self.gauges.lock(), &mut encoder)?;
-        encode(&self.histograms.lock(), &mut encoder)
+        encode(&lock(&self.counters), &mut encoder)?;
+        encode(&lock(&self.gauges), &mut encoder)?;
+        encode(&lock(&self.histograms), &mut encoder)
     }
 }
 
@@ -178,6 +177,10 @@ fn encode<M: EncodeMetric + TypedMetric>(
         }
     }
     Ok(())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::sync::Arc;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
-use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -69,9 +68,13 @@ impl Committer {
         }
     }
 
+    fn lock(&self) -> MutexGuard<'_, Work> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Marks a task as changed, with `bytes` newly written to its file.
     pub(super) fn touch(&self, entry: &Arc<Entry>, bytes: u64) {
-        let mut work = self.work.lock();
+        let mut work = self.lock();
         let should_notify = work.dirty.is_empty();
         work.bytes += bytes;
         work.dirty
@@ -84,13 +87,13 @@ impl Committer {
 
     /// Schedules the removal of a task from the index. Changes made after this call are kept.
     pub(super) fn schedule_removal(&self, task: TaskId) {
-        self.work.lock().removals.push(task);
+        self.lock().removals.push(task);
         self.wake.notify_one();
     }
 
     /// Requests a commit. It is complete once the returned watch reaches the returned number.
     pub(super) fn ask(&self) -> (u64, watch::Receiver<u64>) {
-        let mut work = self.work.lock();
+        let mut work = self.lock();
         work.asked += 1;
         self.wake.notify_one();
         (work.asked, self.served.subscribe())
@@ -98,15 +101,22 @@ impl Committer {
 
     /// Makes the thread exit after a final commit.
     pub(super) fn stop(&self) {
-        self.work.lock().stop = true;
+        self.lock().stop = true;
         self.wake.notify_one();
     }
 
     fn wait(&self) -> Work {
-        let mut work = self.work.lock();
-        self.wake.wait_while(&mut work, |work| work.is_idle());
-        self.wake
-            .wait_while_for(&mut work, |work| !work.is_urgent(), MAX_BEHIND);
+        let mut work = self
+            .wake
+            .wait_while(self.lock(), |work| work.is_idle())
+            .unwrap_or_else(PoisonError::into_inner);
+        if !work.is_urgent() {
+            work = self
+                .wake
+                .wait_timeout_while(work, MAX_BEHIND, |work| !work.is_urgent())
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
+        }
         let (asked, stop) = (work.asked, work.stop);
         std::mem::replace(
             &mut *work,
@@ -122,7 +132,7 @@ impl Committer {
     /// Requeues the work of a failed commit and waits for the retry. Commit requests stay pending until one succeeds.
     /// Returns `false` if the store is stopping.
     fn postpone(&self, left: Work) -> bool {
-        let mut work = self.work.lock();
+        let mut work = self.lock();
         let newer = std::mem::take(&mut work.removals);
         work.removals = left.removals;
         work.removals.extend(newer);
@@ -132,9 +142,11 @@ impl Committer {
         if work.stop {
             return false;
         }
-        self.wake
-            .wait_while_for(&mut work, |work| !work.stop, RETRY_AFTER);
-        work.begun = 0;
+        drop(
+            self.wake
+                .wait_timeout_while(work, RETRY_AFTER, |work| !work.stop),
+        );
+        self.lock().begun = 0;
         true
     }
 }

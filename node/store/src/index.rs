@@ -1,14 +1,15 @@
 //! The persistent index of tasks and their durable blocks. Only this module uses redb.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dfnode_base::disk::is_full;
 use dfnode_base::private_file;
 use dfnode_tracker::{BlockIndex, BlockSet, Holds, SignedBatch, TaskId};
-use parking_lot::Mutex;
 use redb::{
     Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageError, TableDefinition,
     TableError, WriteTransaction,
@@ -188,12 +189,12 @@ impl Index {
             database: None,
             is_closed: true,
         };
-        drop(std::mem::replace(&mut *self.slot.lock(), closed));
+        drop(std::mem::replace(&mut *self.lock(), closed));
     }
 
     /// The signed batches of a task.
     pub(super) fn batches(&self, task: TaskId) -> Result<Vec<SignedBatch>, IndexError> {
-        let mut slot = self.slot.lock();
+        let mut slot = self.lock();
         let database = slot.take(&self.path)?;
         let database = &*slot.database.insert(database);
         guarded(|| {
@@ -210,11 +211,15 @@ impl Index {
 
     /// Commits `changes` atomically and durably.
     pub(super) fn apply(&self, changes: &Changes) -> Result<(), IndexError> {
-        let mut slot = self.slot.lock();
+        let mut slot = self.lock();
         let database = slot.take(&self.path)?;
         guarded(|| commit(&database, changes))?;
         slot.database = Some(database);
         Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Slot> {
+        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,14 +5,13 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use dfnode_base::limits::ByteSize;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, TaskId, VersionId};
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 
@@ -69,17 +68,20 @@ impl Inner {
     }
 
     pub(super) fn catalog(&self) -> MutexGuard<'_, Catalog> {
-        self.catalog.lock()
+        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn config(&self) -> StoreConfig {
-        self.config.lock().clone()
+        self.config
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub(super) fn set_config(&self, config: StoreConfig) {
         let mut catalog = self.catalog();
         catalog.set_quota(config.cache_bytes);
-        *self.config.lock() = config;
+        *self.config.lock().unwrap_or_else(PoisonError::into_inner) = config;
     }
 
     pub(super) fn path_of(&self, task: TaskId, generation: u64) -> PathBuf {
@@ -164,7 +166,10 @@ impl Inner {
 
     /// Reserves `need` more bytes for a task, evicting others as necessary.
     fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
-        let _one_at_a_time = self.admission.lock();
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         loop {
             let free = self.free_bytes();
             let room = self
@@ -217,7 +222,10 @@ impl Inner {
 
     /// Evicts tasks, least recently used first, until the floor is free and stays so when all reservations are written.
     pub(super) fn enforce_floor(&self) {
-        let _one_at_a_time = self.admission.lock();
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         // The disk is measured once, because some file systems show the space of a removed file only seconds later.
         let (free, floor) = (self.free_bytes(), self.config().free_floor_bytes);
         let mut freed = 0;

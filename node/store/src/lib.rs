@@ -48,13 +48,12 @@ mod writer;
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
@@ -229,13 +228,19 @@ fn spawn(inner: &Arc<Inner>, name: String, run: fn(&Inner)) -> io::Result<JoinHa
 impl Drop for Threads {
     fn drop(&mut self) {
         self.inner.queue.stop();
-        let writers = std::mem::take(&mut *self.writers.lock());
+        let writers =
+            std::mem::take(&mut *self.writers.lock().unwrap_or_else(PoisonError::into_inner));
         for writer in writers {
             // A writer's panic has already been reported, and the final commit must still run.
             let _ = writer.join();
         }
         self.inner.committer.stop();
-        if let Some(committer) = self.committer.lock().take() {
+        if let Some(committer) = self
+            .committer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+        {
             let _ = committer.join();
         }
         // A pin can keep `Inner` alive, but the next `open` needs the index closed.

@@ -3,14 +3,13 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use dfnode_base::disk::is_full;
 use dfnode_base::simulated;
 use dfnode_tracker::BlockIndex;
-use parking_lot::{Condvar, Mutex};
 use tokio::sync::{oneshot, watch};
 
 use super::entry::{Entry, Stamp, Written};
@@ -85,9 +84,13 @@ impl WriteQueue {
         }
     }
 
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Queues jobs of one file.
     pub(super) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let mut needs_writer = false;
         for job in jobs {
             let ticket = state.next;
@@ -109,7 +112,7 @@ impl WriteQueue {
 
     /// The next job's ticket. When the low-water mark reaches it, all jobs pushed so far are done.
     pub(super) fn next_ticket(&self) -> u64 {
-        self.state.lock().next
+        self.lock().next
     }
 
     pub(super) fn low_water(&self) -> watch::Receiver<u64> {
@@ -127,12 +130,12 @@ impl WriteQueue {
 
     /// Writers end once everything is written.
     pub(super) fn stop(&self) {
-        self.state.lock().stop = true;
+        self.lock().stop = true;
         self.wake.notify_all();
     }
 
     fn take(&self) -> Option<(u64, Job)> {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         loop {
             if let Some(taken) = state.take() {
                 return Some(taken);
@@ -140,12 +143,15 @@ impl WriteQueue {
             if state.stop && state.jobs.is_empty() {
                 return None;
             }
-            self.wake.wait(&mut state);
+            state = self
+                .wake
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
         }
     }
 
     fn done(&self, ticket: u64, generation: u64) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         state.in_flight.remove(&ticket);
         state.busy.remove(&generation);
         // This thread takes the file's next job itself, so the others need waking only at shutdown.

@@ -1,10 +1,9 @@
 //! Tracks the space that tasks have reserved but not yet written.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use dfnode_tracker::Meta;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::progress::Progress;
@@ -71,7 +70,7 @@ impl Account {
     }
 
     fn count(&self, change: impl FnOnce(&mut u64)) -> u64 {
-        let mut counted = self.counted.lock();
+        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut counted.charge);
         // Read under the lock, so that the later of two concurrent updates sees both changes.
         let unwritten = counted

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::metrics::Metrics;
 use dfnode_base::private_file;
-use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -210,7 +209,7 @@ impl Book {
                 Pages::default()
             }))
         });
-        pages.lock()
+        pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn load(&self) -> io::Result<Pages> {

@@ -17,11 +17,10 @@ pub(crate) mod reference;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use dfnode_base::descriptor::Descriptor;
 use dfnode_tracker::{BlockIndex, TaskId};
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 pub use self::fallback::Fallback;
@@ -65,11 +64,11 @@ impl Lists {
 
 impl Registry {
     fn lock(&self) -> MutexGuard<'_, Lists> {
-        self.lists.lock()
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lost(&self) -> MutexGuard<'_, VecDeque<(Arc<Entry>, BlockIndex)>> {
-        self.lost.lock()
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lists `entry` if it has an outside file.
