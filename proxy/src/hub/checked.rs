@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dfnode_http::{Body, BodyError};
 use dfnode_node::get::{ContentName, Fetch, SourcePolicy};
-use dfnode_source::held;
 use dfnode_source::hubs::{FileHasher, Mismatch};
+use dfnode_source::{Held, held};
 use dfnode_tracker::{Extent, MAX_SMALL_FILE_BYTES};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Response;
-use hyper::body::Frame;
+use hyper::body::{Body as _, Frame};
 use hyper::header::CONTENT_ENCODING;
 use tracing::warn;
 
@@ -47,7 +47,16 @@ pub(super) async fn response(
         return answer;
     };
     let held = held(answer.status(), answer.headers());
-    if let Some(Err(mismatch)) = held.total().map(|length| expected.check_length(length)) {
+    // Clients take any success for the file, such as a 204.
+    let held = if held == Held::Nothing {
+        Held::Whole { length: None }
+    } else {
+        held
+    };
+    let total = held
+        .total()
+        .or_else(|| answer.body().is_end_stream().then_some(0));
+    if let Some(Err(mismatch)) = total.map(|length| expected.check_length(length)) {
         return refusal(shared, &mismatch);
     }
     let (key, is_in_git) = (key_of(&[pinned.url.as_str()]), expected.is_in_git());

@@ -16,8 +16,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_content::upstream::head;
-use dfnode_http::Body;
+use dfnode_content::upstream::{head, redirect};
+use dfnode_http::{Body, copy};
 use hyper::body::Body as _;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderMap, HeaderValue, LINK};
 use hyper::{Method, Request, Response};
@@ -63,6 +63,15 @@ pub(crate) async fn serve(
     }
     let asked = head(&request);
     let mut answer = relay::relay(shared, &site.origin, request, why).await;
+    // The client would follow it past the check, and the node may have failed because the file there is wrong.
+    if described.is_some()
+        && answer.status().is_redirection()
+        && let Ok(last) = Box::pin(redirect::send(&shared.client, &site.origin, copy(&asked))).await
+        && last.answer.status().is_success()
+    {
+        answer = relay::respond(shared, Ok(last.answer), None);
+        answer.extensions_mut().insert(why);
+    }
     hide_xet(answer.headers_mut());
     if let Some(place) = place {
         notes::saw_relayed(shared, site, place, &asked, &answer);

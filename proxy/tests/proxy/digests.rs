@@ -186,3 +186,38 @@ async fn an_empty_response_is_checked_too() {
         502
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_behind_a_redirect_is_no_model() {
+    let digest = digest_of(&content(74, LENGTH)).replace("sha256:", "");
+    for (status, page) in [(200, "<html>"), (200, ""), (203, "<html>"), (204, "")] {
+        let (digest, length, commit) = (digest.clone(), LENGTH.to_string(), "c0".repeat(20));
+        let hub = Scripted::start(move |request| {
+            if request.uri().path() == "/cdn" {
+                return reply(status, &[], page);
+            }
+            reply(
+                302,
+                &[
+                    ("x-linked-etag", &digest),
+                    ("x-linked-size", &length),
+                    ("x-repo-commit", &commit),
+                    ("location", "/cdn"),
+                ],
+                "",
+            )
+        })
+        .await;
+        let (world, mut tools) = (World::start(1).await, Tools::default());
+        tools.hub = hub.url.parse().ok();
+        world.set_tools(&tools);
+        let url = format!("{}/o/r/resolve/main/weights", hub.url);
+        let got = collect(world.host(0).client().get(url))
+            .await
+            .map(|got| got.status);
+        assert!(
+            got.iter().all(|status| *status == 502),
+            "{status} {page}: {got:?}"
+        );
+    }
+}
