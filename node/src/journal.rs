@@ -182,8 +182,10 @@ impl Journal {
         record.end = Some((now, ending.outcome.clone()));
         let (records, limit) = if let Outcome::Failed(error) = &ending.outcome {
             record.waits.add_error(now, shorten(error));
-            // The caller has forgotten its login, or the error quotes a block. A child cluster never sends a login.
+            // The caller has forgotten its login, or the error quotes a block. A child cluster never sends a login,
+            // and nothing has shown a job's name to be public.
             if record.request.caller == Caller::REMOTE
+                || record.request.is_background
                 || matches!(
                     error,
                     GetError::SourceRefused { .. } | GetError::Cluster { .. }

@@ -102,6 +102,7 @@ pub(super) const RUNNING: [&str; 5] = [
 /// Root runs this on the first host.
 pub(super) const UNFINISHED_JOBS: &str = r#"
 dfnode preheat $S/zq7-warming/slow -H "$LOGIN"
+fails dfnode preheat $S/zq7-failing/without-login/missing --wait
 fails dfnode preheat $S/zq7-pin/a $S/zq7-failing/missing -H "$LOGIN" --wait"#;
 
 /// The marks in a text.

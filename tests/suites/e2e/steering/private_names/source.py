@@ -32,6 +32,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         path, _, query = self.path.partition("?")
         word = path.rsplit("/", 1)[1]
+        if "/without-login/" in path:
+            return self.head(404, 0, {})
         if re.search("zq7|bobs", path) and "Authorization" not in self.headers and "Signature" not in query:
             return self.head(401, 0, {"WWW-Authenticate": 'Basic realm="test"'})
         if word == "missing":
