@@ -18,6 +18,9 @@ use super::delivered::{Delivered, read_chunk};
 use super::download::merge_runs;
 use super::{Download, GetError, GetEvent, GetProgress, Started};
 
+/// The further stalls for which a range waits after a restart, so that its delivered bytes can be compared.
+const STALLS_IN_DOUBT: u32 = 5;
+
 /// Why a stream ended early. Except after [`Self::Untrue`], the delivered bytes were correct when delivered.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
@@ -232,7 +235,11 @@ impl ByteStream {
                 };
             }
             let before = self.seen.done_bytes;
-            let waited = self.wait(deadline).await;
+            // No digest could settle the doubt about a range, so a stall would end it for good.
+            let is_range = self.first > 0 || self.stop.is_some();
+            let needs_node = self.in_doubt && self.follows && is_range && !self.awaits_digest();
+            let grace = self.stall_timeout * if needs_node { STALLS_IN_DOUBT } else { 0 };
+            let waited = self.wait(deadline + grace).await;
             waited.map_err(|error| {
                 let has_other_version = matches!(error, StreamError::Changed)
                     || matches!(error, StreamError::Stalled(_)) && self.awaits_digest();

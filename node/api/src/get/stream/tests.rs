@@ -49,6 +49,22 @@ async fn bytes_arrive_in_order_once_available() {
     assert_eq!(stream.next().await.unwrap(), None);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_range_outlasts_a_slow_restart() {
+    let (sender, mut stream) = stream(Some((2, None)));
+    stream.follow_equal_versions();
+    sender.send(started(b"0123456789", 1)).unwrap();
+    sender.send(progress(4)).unwrap();
+    assert_eq!(stream.next().await.unwrap().unwrap(), "23");
+    sender.send(GetEvent::Restarted).unwrap();
+    let (rest, ()) = tokio::join!(stream.next(), async {
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        sender.send(started(b"0123456789", 1)).unwrap();
+        sender.send(progress(10)).unwrap();
+    });
+    assert_eq!(rest.unwrap().unwrap(), "456789");
+}
+
 #[tokio::test]
 async fn stalled_transfers_only_shorten_a_streams_chunks() {
     let _stalled: Vec<_> = (0..10_000).map(|_| Share::take()).collect();
