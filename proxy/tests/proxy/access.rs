@@ -205,9 +205,6 @@ async fn a_login_page_is_not_an_authorization() {
     assert_eq!(sent_on.status, StatusCode::TEMPORARY_REDIRECT);
     assert!(login.counts().requests.load(SeqCst) > 0);
     registry.configure(|kind| kind.is_login = true);
-    let page = host.get(&url).await;
-    assert_eq!(
-        (page.status, &page.body[..]),
-        (StatusCode::OK, &b"<form>"[..])
-    );
+    // The page is relayed, and breaks off because it is not the blob.
+    assert!(collect(host.client().get(&url)).await.is_err());
 }
