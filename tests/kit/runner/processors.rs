@@ -7,7 +7,7 @@ use std::{fs, thread};
 /// The time over which the load is measured. At most one further test starts in it.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(400);
 /// Waiting tests may all wake up together, so their number is limited too.
-const MAX_FURTHER_TESTS: usize = 4;
+const MAX_FURTHER_TESTS: usize = 2;
 /// A further test starts if this much of the processors' time was spare.
 const SPARE_PERCENT: u64 = 35;
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dfnode_testkit::skip::skip;
+use dfnode_testkit::skip::{postpone_until_alone, skip};
 use dfnode_tests::checks::{ONE_COPY, as_float};
 use dfnode_tests::cluster::{Cluster, Node, Options, summary};
 use dfnode_tests::files::{noise, sha256, sha256_of};
@@ -54,6 +54,10 @@ fn conforms(kind: Kind) {
     if kind == Kind::FakeGcs && !full() {
         // The server takes minutes to build.
         return skip("needs DFNODE_FULL=1");
+    }
+    if kind == Kind::Helper {
+        // On busy processors the helper's program is a slow source, and a part of the file is read twice.
+        postpone_until_alone();
     }
     let Some((lab, _turn)) = super::lab(4) else {
         return;
