@@ -117,7 +117,7 @@ pub(super) struct Job {
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) outcome: oneshot::Sender<Result<(), SendBlockError>>,
-    /// Cancelled when either side no longer wants the block.
+    /// Cancelled when either side gives the block up.
     pub(super) unwanted: CancellationToken,
 }
 
