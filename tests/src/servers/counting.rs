@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -132,6 +132,18 @@ impl Resource {
     }
 }
 
+/// A response that is computed for each request.
+pub enum Answer {
+    /// With ranges and conditions.
+    File(Box<Resource>),
+    /// Exactly this.
+    Fixed(Response<Bytes>),
+    /// The connection closes without a response.
+    Hangup,
+}
+
+type Router = dyn Fn(&mut Request<Incoming>) -> Option<Answer> + Send + Sync;
+
 /// The source.
 pub struct Origin {
     addr: SocketAddr,
@@ -142,6 +154,7 @@ pub struct Origin {
 #[derive(Default)]
 struct Shared {
     resources: Mutex<BTreeMap<String, Resource>>,
+    router: OnceLock<Box<Router>>,
     bodies: AtomicU64,
     body_bytes: AtomicU64,
     requests: AtomicU64,
@@ -176,6 +189,11 @@ impl Origin {
             .lock()
             .unwrap()
             .insert(path.to_owned(), resource);
+    }
+
+    /// Lets `router` see each request first. If it has no answer, the path decides.
+    pub fn route(&self, router: Box<Router>) {
+        assert!(self.shared.router.set(router).is_ok(), "it has a router");
     }
 
     /// Closes the listener and all connections.
@@ -226,12 +244,13 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTok
         let Ok((stream, _)) = accepted else { return };
         let (shared, stop) = (Arc::clone(&shared), stop.clone());
         tokio::spawn(async move {
-            let service = service_fn(move |request| {
-                let answer = answer(&request, &shared);
-                async move { Ok::<_, Infallible>(answer) }
+            let service = service_fn(move |mut request| {
+                let answer = answer(&mut request, &shared);
+                async move { answer.ok_or("the server hangs up") }
             });
             let connection = hyper::server::conn::http1::Builder::new()
-                .serve_connection(TokioIo::new(stream), service);
+                .serve_connection(TokioIo::new(stream), service)
+                .with_upgrades();
             tokio::select! {
                 // A source that has died must not answer one more request.
                 biased;
@@ -242,17 +261,28 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTok
     }
 }
 
-fn answer(request: &Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
+fn answer(request: &mut Request<Incoming>, shared: &Arc<Shared>) -> Option<Response<Body>> {
     shared.requests.fetch_add(1, Ordering::Relaxed);
-    let resource = shared
-        .resources
-        .lock()
-        .unwrap()
-        .get(request.uri().path())
-        .cloned();
-    let Some(mut resource) = resource else {
-        return empty(StatusCode::NOT_FOUND);
+    let resource = match shared.router.get().and_then(|router| router(request)) {
+        Some(Answer::File(resource)) => Some(*resource),
+        Some(Answer::Fixed(fixed)) => return Some(fixed.map(|it| Full::new(it).boxed_unsync())),
+        Some(Answer::Hangup) => return None,
+        None => shared
+            .resources
+            .lock()
+            .unwrap()
+            .get(request.uri().path())
+            .cloned(),
     };
+    let found = resource.map(|resource| respond(request, resource, shared));
+    Some(found.unwrap_or_else(|| empty(StatusCode::NOT_FOUND)))
+}
+
+fn respond(
+    request: &Request<Incoming>,
+    mut resource: Resource,
+    shared: &Arc<Shared>,
+) -> Response<Body> {
     if resource.has_unstable_etag {
         let number = shared.requests.load(Ordering::Relaxed);
         resource.etag = Some(format!("\"{number}\""));
