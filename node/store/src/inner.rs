@@ -419,7 +419,12 @@ impl Inner {
                 verified,
             } => (range, exact, verified),
         };
-        let Some(bytes) = entry.read_range(&range, exact)? else {
+        let bytes = entry.read_range(&range, exact)?;
+        if matches!(entry.locate(block), BlockLocation::Outside) {
+            // The task's own file has just been dropped.
+            return self.read(entry, block, digest);
+        }
+        let Some(bytes) = bytes else {
             return Ok(None);
         };
         let is_sound = match digest {

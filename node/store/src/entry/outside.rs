@@ -50,6 +50,8 @@ pub(super) struct Outside {
     placed: BlockSet,
     /// Why the placing ended early.
     fallback: Option<Fallback>,
+    /// Whether it is a new output that also has all blocks of the task's own file, which no other reader has used.
+    has_early_blocks: bool,
 }
 
 impl Outside {
@@ -61,6 +63,7 @@ impl Outside {
             digests: BTreeMap::new(),
             placed: BlockSet::new(),
             fallback: None,
+            has_early_blocks: false,
         }
     }
 
@@ -79,6 +82,7 @@ impl Outside {
     }
 
     fn seal(&mut self, fallback: Option<Fallback>) {
+        self.has_early_blocks &= fallback.is_none();
         if self.is_placing() {
             (self.custody, self.fallback) = (Custody::Sealed, fallback);
         }
@@ -133,7 +137,9 @@ impl Entry {
         let mut state = self.lock();
         let is_free = state.stage == Stage::Ready && state.outside.is_none();
         if is_free {
-            state.outside = Some(Box::new(Outside::new(draft, Custody::Placing)));
+            let mut outside = Outside::new(draft, Custody::Placing);
+            outside.has_early_blocks = true;
+            state.outside = Some(Box::new(outside));
         }
         is_free
     }
@@ -184,19 +190,37 @@ impl Entry {
         }
     }
 
-    /// Reads all blocks from the referenced file from here on, unless the task's own file is in use. Returns whether it
-    /// does.
-    pub(crate) fn rely_on_reference(&self) -> bool {
+    /// Whether the task's own file has only blocks that arrived before the draft of its output was offered.
+    pub(crate) fn has_early_blocks(&self) -> bool {
+        let is_new = (self.lock().outside.as_ref()).is_some_and(|it| it.has_early_blocks);
+        is_new && self.written_bytes() > 0
+    }
+
+    /// Adds the digests of further blocks of the outside file.
+    pub(crate) fn learn_outside(&self, digests: BTreeMap<BlockIndex, BlockDigest>) {
+        if let Some(outside) = &mut self.lock().outside {
+            for (block, digest) in digests {
+                outside.digests.entry(block).or_insert(digest);
+            }
+        }
+    }
+
+    /// Reads all blocks from a referenced file or a new output from here on, unless the task's own file is in use.
+    /// Returns whether it does.
+    pub(crate) fn rely_on_outside(&self) -> bool {
         let state = &mut *self.lock();
         let is_idle = state.complete && state.pending.is_empty() && !self.progress.is_watched();
-        let is_referenced = |it: &&mut Box<Outside>| it.custody == Custody::Referenced;
-        let Some(outside) = state.outside.as_mut().filter(is_referenced) else {
+        let is_whole = |it: &&mut Box<Outside>| {
+            it.custody == Custody::Referenced || it.custody == Custody::Kept && it.has_early_blocks
+        };
+        let Some(outside) = state.outside.as_mut().filter(is_whole) else {
             return false;
         };
         if !is_idle || state.meta.layout.blocks() != u32::try_from(outside.digests.len()).ok() {
             return false;
         }
         outside.blocks = outside.digests.keys().copied().collect();
+        outside.has_early_blocks = false;
         state.verification = Verification::default();
         self.progress.change(|progress| {
             progress.written = BlockSet::new();
@@ -377,6 +401,9 @@ impl Entry {
     /// Makes a verified outside block pending. Returns whether it needs a writer.
     pub(crate) fn queue_recalled(&self, block: BlockIndex, bytes: Bytes) -> bool {
         let mut state = self.lock();
+        if let Some(outside) = &mut state.outside {
+            outside.has_early_blocks = false;
+        }
         let is_wanted = state.outside.as_ref().is_some_and(|it| it.holds(block))
             && !state.pending.contains_key(&block)
             && self.progress.borrow().failure.is_none();

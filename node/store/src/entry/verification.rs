@@ -43,14 +43,14 @@ impl Digests {
     }
 
     /// The digests on which all signers agree.
-    pub(crate) fn undisputed(self) -> BTreeMap<BlockIndex, BlockDigest> {
-        let agreed = |(block, all): (BlockIndex, Vec<BlockDigest>)| {
+    pub(crate) fn undisputed(&self) -> BTreeMap<BlockIndex, BlockDigest> {
+        let agreed = |(&block, all): (&BlockIndex, &Vec<BlockDigest>)| {
             let first = *all.first()?;
             all.iter()
                 .all(|one| *one == first)
                 .then_some((block, first))
         };
-        self.0.into_iter().filter_map(agreed).collect()
+        self.0.iter().filter_map(agreed).collect()
     }
 
     /// Whether the signers have given exactly these digests.

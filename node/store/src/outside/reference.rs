@@ -321,7 +321,7 @@ impl Inner {
         }
     }
 
-    /// Frees the space that a referenced task has in the cache, unless the task is in use. Blocking.
+    /// Frees the space that a task has in the cache beside a whole outside file, unless the task is in use. Blocking.
     pub(super) fn drop_own_copy(&self, entry: &Arc<Entry>) {
         let (task, has_blocks) = (entry.task, entry.written_bytes() > 0);
         if !has_blocks && !self.catalog().is_evictable(task) {
@@ -332,13 +332,13 @@ impl Inner {
         // No reader can come and open the old file while this is held.
         let lists = self.outside.lock();
         let mut catalog = self.catalog();
-        if lists.readers.contains_key(&task)
-            || catalog.is_pinned(task)
-            || !entry.rely_on_reference()
+        if lists.readers.contains_key(&task) || catalog.is_pinned(task) || !entry.rely_on_outside()
         {
             return;
         }
-        catalog.exempt(task);
+        if entry.custody().is_some_and(Custody::is_reference) {
+            catalog.exempt(task);
+        }
         drop(catalog);
         if has_blocks {
             // Callers may still read the old file by their descriptors, so it is replaced and not truncated.

@@ -129,6 +129,9 @@ impl Inner {
                 self.committer.touch(&entry, 0);
             }
             let is_deleted = entry.custody() == Some(Custody::Kept) && entry.is_outside_deleted();
+            if entry.custody() == Some(Custody::Kept) && !is_deleted {
+                self.drop_early_blocks(&entry);
+            }
             let mut lists = self.outside.lock();
             match entry.custody() {
                 None => lists.entries.retain(|_, one| !Arc::ptr_eq(one, &entry)),
@@ -151,6 +154,17 @@ impl Inner {
             self.evict_outside(entry);
         }
         orphans
+    }
+
+    /// Frees the blocks that arrived before the draft was offered. The caller has copied them to its output. Blocking.
+    fn drop_early_blocks(&self, entry: &Arc<Entry>) {
+        if entry.has_early_blocks()
+            && !self.catalog().is_pinned(entry.task)
+            && let Ok(digests) = self.digests(entry)
+        {
+            entry.learn_outside(digests.undisputed());
+            self.drop_own_copy(entry);
+        }
     }
 
     /// Charges a task only for the blocks in its own file.

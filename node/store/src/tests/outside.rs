@@ -107,6 +107,10 @@ impl Scene {
     async fn output(&self, task: TaskId) -> PathBuf {
         let caller = self.caller(task).await;
         self.put(task, (0..16).rev()).await;
+        self.finish(task, caller)
+    }
+
+    fn finish(&self, task: TaskId, caller: Caller) -> PathBuf {
         self.store.complete(task);
         caller.placement.seal();
         let path = self.folder.path().join(task.to_string());
@@ -144,6 +148,26 @@ async fn an_output_is_the_only_copy() {
     scene.store.tend_outside_once().await;
     assert_eq!(scene.store.stats().used_bytes, 0);
     assert_eq!(scene.store.readable_bytes(task(1)), SIXTEEN);
+}
+
+#[tokio::test]
+async fn early_blocks_stay_only_for_another_reader() {
+    for (has_other_reader, kept) in [(false, 0), (true, SIXTEEN / 4)] {
+        let scene = Scene::new();
+        drop(scene.reader(task(1)).await);
+        scene.put(task(1), 0..4).await;
+        let caller = scene.caller(task(1)).await;
+        scene.put(task(1), 4..16).await;
+        caller.draft.write_all_at(&scene.own_bytes(), 0).unwrap();
+        scene.finish(task(1), caller);
+        drop(has_other_reader.then(|| scene.store.reader(task(1))));
+        scene.store.tend_outside_once().await;
+        assert_eq!(scene.own_bytes().len() as u64, kept);
+        assert_eq!(scene.store.stats().used_bytes, kept);
+        assert_holds(&scene.store, task(1), &scene.meta, 1, &BlockSet::all(16)).await;
+        let (scene, _) = scene.restart().await;
+        assert_holds(&scene.store, task(1), &scene.meta, 1, &BlockSet::all(16)).await;
+    }
 }
 
 #[tokio::test]

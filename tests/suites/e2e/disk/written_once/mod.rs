@@ -89,11 +89,11 @@ fn the_disk_grows_by_one_length() {
         .expect_success("get");
     fs::set_permissions(&out, fs::Permissions::from_mode(0o700)).unwrap();
     assert!(Command::new(&out).status().unwrap().success());
-    scene.disk.write_back();
-    let grown = used() - before;
-    eprintln!("the disk has grown by {grown} bytes for {}", content.len());
-    // Blocks that arrive before the draft is offered go to the cache.
-    assert!(grown < content.len() * 11 / 10, "{grown} bytes");
+    // The node frees the blocks that arrived before the draft was offered.
+    wait_until("a growth of less than 1.1 lengths", || {
+        scene.disk.write_back();
+        used() - before < content.len() * 11 / 10
+    });
     assert!(fs::read(&out).unwrap() == content);
     expect_outcome(&scene.node, "written-once");
 

@@ -62,7 +62,7 @@ fn the_service_writes_another_users_output_once() {
     host.sh(INSTALL_DEB);
     host.sh(&format!(
         "cd /home/user; umask 77; {AS_NOBODY} dfnode {GET} --local-limit 60M
-         test $(df -m --output=used /disk | tail -1) -lt 75
+         timeout 60 sh -c 'until test $(df -m --output=used /disk | tail -1) -lt 75; do sleep 0.1; done'
          test $(stat -c %u:%h:%a greeting) = 65534:1:600
          cmp greeting <(curl -s https://site.test/greeting)
          cd /root; dfnode {GET} --no-source; cmp greeting /home/user/greeting"
