@@ -80,7 +80,8 @@ fn windows(connection: &Connection, request: &Request<Incoming>) -> Response<Str
     respond(401, ("www-authenticate", "Negotiate, NTLM"), "")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// With several threads, reqwest may open a second connection before the logged-in one is back in its pool.
+#[tokio::test]
 async fn a_connection_login_serves_only_its_client() {
     let world = World::start_with(1, |config| {
         config.rules = vec!["shared".parse().unwrap()];
