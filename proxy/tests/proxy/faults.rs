@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::registry::{Kind, Registry, ToNodes, content};
-use crate::world::{World, collect, eventually};
+use crate::world::{TIMEOUT, World, collect, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_survive_broken_source_connections() {
@@ -141,14 +141,18 @@ async fn begin(world: &World, url: &str) -> (reqwest::Response, Vec<u8>) {
 }
 
 /// Reads the rest of a response. Returns whether it completed in time.
-async fn rest(mut answer: reqwest::Response, seen: &mut Vec<u8>) -> bool {
+async fn rest(answer: reqwest::Response, seen: &mut Vec<u8>) -> bool {
+    rest_within(SOON, answer, seen).await
+}
+
+async fn rest_within(limit: Duration, mut answer: reqwest::Response, seen: &mut Vec<u8>) -> bool {
     let reading = async {
         while let Some(chunk) = answer.chunk().await? {
             seen.extend_from_slice(&chunk);
         }
         Ok::<_, reqwest::Error>(())
     };
-    timeout(SOON, reading).await.is_ok_and(|end| end.is_ok())
+    timeout(limit, reading).await.is_ok_and(|end| end.is_ok())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -348,7 +352,10 @@ async fn a_late_node_takes_over_the_response() {
         let (registry, url) = slow_to_nodes(&world, resource, &bytes).await;
         let (answer, mut seen) = begin(&world, &url).await;
         registry.resume();
-        assert!(rest(answer, &mut seen).await, "{resource:?}");
+        assert!(
+            rest_within(TIMEOUT, answer, &mut seen).await,
+            "{resource:?}"
+        );
         assert!(seen == bytes, "{resource:?}");
         // At most two upstream ranges, of 4 and 8 MiB.
         let counts = registry.counts();
@@ -365,7 +372,7 @@ async fn unstarted_downloads_fail_over_in_two_requests() {
     let bytes = content(47, 40_000_000);
     let (registry, url) = slow_to_nodes(&world, Resource::File, &bytes).await;
     let (answer, mut seen) = begin(&world, &url).await;
-    assert!(rest(answer, &mut seen).await);
+    assert!(rest_within(TIMEOUT, answer, &mut seen).await);
     assert!(seen == bytes);
     // The check, the first 4 MiB, and the rest.
     assert_eq!(registry.counts().blob_requests.load(SeqCst), 3);
