@@ -12,6 +12,9 @@ use crate::ways::{Seen, WAYS, Way, go};
 
 /// Downloads that run at once. They mostly wait.
 const AT_ONCE: usize = 12;
+/// Rows with such a time limit run after the others, because their large files would use up each other's time.
+const SHORT_LIMIT: Duration = Duration::from_secs(30);
+const SHORT_AT_ONCE: usize = 3;
 
 /// The observations of all rows.
 pub(crate) struct Table {
@@ -37,21 +40,12 @@ impl Table {
         let mut jobs: Vec<Job> = rows.iter().flat_map(|row| jobs_of(row)).collect();
         // Start the slowest rows first.
         jobs.sort_by_key(|(row, _)| std::cmp::Reverse(limit_of(row)));
-        let jobs = Mutex::new(VecDeque::from(jobs));
-        let seen: Mutex<BTreeMap<&str, Ways>> = Mutex::default();
-        thread::scope(|scope| {
-            for _ in 0..AT_ONCE {
-                scope.spawn(|| {
-                    loop {
-                        let next = jobs.lock().unwrap().pop_front();
-                        let Some((row, way)) = next else { return };
-                        let one = try_one(cluster, row, way);
-                        let mut seen = seen.lock().unwrap();
-                        seen.entry(row.name).or_default().push((way, one));
-                    }
-                });
-            }
-        });
+        let (short, others) = jobs
+            .into_iter()
+            .partition(|(row, way)| way.is_some() && limit_of(row) <= SHORT_LIMIT);
+        let seen = Mutex::default();
+        try_all(cluster, others, AT_ONCE, &seen);
+        try_all(cluster, short, SHORT_AT_ONCE, &seen);
         let mut seen = seen.into_inner().unwrap();
         let lines = rows.iter().map(|row| {
             let mut seen = seen.remove(row.name).unwrap_or_default();
@@ -132,6 +126,28 @@ fn limit_of(row: &Row) -> Duration {
         Trial::Downloads(downloads) => downloads.limit,
         Trial::Special(_) => Duration::ZERO,
     }
+}
+
+fn try_all(
+    cluster: &Cluster,
+    jobs: VecDeque<Job>,
+    at_once: usize,
+    seen: &Mutex<BTreeMap<&'static str, Ways>>,
+) {
+    let jobs = Mutex::new(jobs);
+    thread::scope(|scope| {
+        for _ in 0..at_once {
+            scope.spawn(|| {
+                loop {
+                    let next = jobs.lock().unwrap().pop_front();
+                    let Some((row, way)) = next else { return };
+                    let one = try_one(cluster, row, way);
+                    let mut seen = seen.lock().unwrap();
+                    seen.entry(row.name).or_default().push((way, one));
+                }
+            });
+        }
+    });
 }
 
 fn try_one(cluster: &Cluster, row: &Row, way: Option<Way>) -> Seen {
