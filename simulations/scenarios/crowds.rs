@@ -16,16 +16,20 @@ cases! {
     starts_within_ten_seconds_take_one_copy => "spread-10s",
     starts_within_a_minute_take_one_copy => "spread-60s",
     a_weak_host_of_eight_holds_nobody_up => "one-weak-of-eight",
-    slow_hosts_do_not_delay_a_hundred_others => "slow-of-100",
     a_one_block_file_is_read_once => "one-block",
     a_one_piece_file_is_read_once => "one-piece",
     simultaneous_downloads_of_a_small_file_finish_quickly => "one-piece-at-once",
     an_empty_file_is_complete_at_once => "empty",
     ten_nodes_come_near_the_bound => "crowd-10",
     a_hundred_nodes_come_near_the_bound => "crowd-100",
+    gossip_that_loses_a_fifth_holds_nobody_up => "gossip-loses-a-fifth",
+}
+
+cases! {
+    long forms:
+    slow_hosts_do_not_delay_a_hundred_others => "slow-of-100",
     a_slow_source_sets_the_bound => "source-100-of-100",
     a_source_at_host_speed_nears_the_bound => "source-200-of-100",
-    gossip_that_loses_a_fifth_holds_nobody_up => "gossip-loses-a-fifth",
     a_source_at_double_speed_nears_the_bound => "source-400-of-100",
 }
 
@@ -44,6 +48,9 @@ fn a_thousand_nodes_come_near_the_bound() {
 
 #[test]
 fn a_sampled_membership_changes_nothing() {
+    if skips_long_form() {
+        return;
+    }
     let (full, sampled) = (holds("crowd-300"), holds("crowd-300-sampled"));
     let differ = |one: f64, other: f64| (one - other).abs() / one;
     assert!(

@@ -28,8 +28,12 @@ cases! {
     three_of_twenty_are_partitioned => "three-cut-off" trace "d975af85c376a109",
     two_halves_are_cut_off_for_a_while => "halves-cut-off",
     a_third_is_cut_off_and_nobody_notices => "cut-off-unnoticed",
-    ten_of_a_hundred_die_halfway => "crash-10-of-100",
     half_of_a_hundred_die_at_half_time => "crash-50-of-100",
+}
+
+cases! {
+    long forms:
+    ten_of_a_hundred_die_halfway => "crash-10-of-100",
     a_hundred_hosts_lose_the_source_after_replication => "source-gone-of-100",
     ten_of_a_hundred_die_during_source_reads => "crash-while-read-of-100",
 }

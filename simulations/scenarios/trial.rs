@@ -47,6 +47,16 @@ pub(crate) fn holds_with_trace(name: &str, trace: Option<&str>) {
 
 /// Defines a test for each named catalogue case. `trace` pins its hash, which a refactoring must not change.
 macro_rules! cases {
+    (long forms: $($test:ident => $name:literal),* $(,)?) => {
+        $(
+            #[test]
+            fn $test() {
+                if !dfnode_testkit::sizes::skips_long_form() {
+                    $crate::trial::holds($name);
+                }
+            }
+        )*
+    };
     ($($test:ident => $name:literal $(trace $trace:literal)?),* $(,)?) => {
         $(
             #[test]

@@ -13,6 +13,10 @@ cases! {
     zones_finish_over_slow_trunks => "zones-thin",
     zones_survive_the_death_of_their_readers => "zones-readers-die",
     half_of_all_zones_dies => "zones-half-dies",
+}
+
+cases! {
+    long forms:
     a_hundred_hosts_in_four_zones => "zones-of-100",
 }
 

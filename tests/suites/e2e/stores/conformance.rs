@@ -51,8 +51,8 @@ conformance! {
 }
 
 fn conforms(kind: Kind) {
-    if kind == Kind::FakeGcs && !full() {
-        // The server takes minutes to build.
+    if matches!(kind, Kind::FakeGcs | Kind::Minio2024 | Kind::RcloneS3) && !full() {
+        // The first takes minutes to build, and two other servers speak S3.
         return skip("needs DFNODE_FULL=1");
     }
     if kind == Kind::Helper {
