@@ -153,7 +153,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("pin s3://BUCKET/data/ --every-zone", "on one host in each zone"),
     ("unpin r.example/base:1", "let the caches evict it again"),
     ("unpin 123456789", "the same by the pin's id"),
-    ("jobs", "list the pins and preheats"),
+    ("jobs", "list the pins, preheats and shares"),
     ("jobs 123456789 --cancel", "end one"),
     ("has r.example/app:1", "exit code 0 if this host has all of it"),
     ("has https://example.org/a.iso", "the same for a file"),

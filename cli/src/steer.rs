@@ -2,6 +2,7 @@
 
 mod access;
 mod jobs;
+mod logins;
 mod progress;
 pub(crate) mod settings;
 mod share;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use dfnode_content::helper::Helper;
+use dfnode_content::image::ImageName;
 use dfnode_daemon::settings::{ValueError, wrong};
 use dfnode_node::source::check_scheme;
 use dfnode_source::is_web;
@@ -120,6 +121,14 @@ pub(crate) fn helper_of(url: &Url) -> Option<Helper> {
         .and_then(|_| Helper::find(url.scheme()))
 }
 
+/// Whether `text` is an image, and not just as likely a URL without its scheme.
+fn is_clearly_image(text: &str) -> bool {
+    let has_version = text
+        .rsplit_once('/')
+        .is_some_and(|(_, last)| last.contains(':'));
+    (has_version || text.contains("://")) && text.parse::<ImageName>().is_ok()
+}
+
 /// Reads a URL that can be downloaded.
 pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
     let url = match text.parse::<Url>() {
@@ -137,10 +146,18 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
                 url.display()
             ));
         }
+        _ if is_clearly_image(text) => {
+            return wrong(format!(
+                "that is an image, which a container engine pulls; `dfnode preheat {text}` brings it to the hosts' caches"
+            ));
+        }
         // `localhost:8000/file` parses: as the scheme `localhost`.
         Ok(_) | Err(url::ParseError::RelativeUrlWithoutBase) if !text.contains("://") => {
+            let other = text
+                .parse::<ImageName>()
+                .map_or("", |_| ", or use `dfnode preheat` for an image");
             return wrong(format!(
-                "the URL has no scheme: write https://{}",
+                "the URL has no scheme: write https://{}{other}",
                 text.trim_start_matches('/')
             ));
         }
@@ -216,6 +233,14 @@ mod tests {
                 error.contains(&format!("write https://{}", bare.trim_start_matches('/'))),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn an_image_is_referred_to_preheat() {
+        for image in ["alpine", "alpine:3", "r.lan:5000/a:1", "docker://alpine"] {
+            let error = source_url(image).unwrap_err().to_string();
+            assert!(error.contains("`dfnode preheat"), "{error}");
         }
     }
 

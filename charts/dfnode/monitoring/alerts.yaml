@@ -32,7 +32,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $value }} members of {{ $labels.job }} have left or stopped answering within an hour"
-          description: Files that only they held come from the source again. `dfnode peers` names them.
+          description: Files that only they held come from the source again. `dfnode hosts` names them.
 
       # A wrong URL or credential is the caller's own fault, and is left out.
       - alert: DfnodeDownloadsFailing

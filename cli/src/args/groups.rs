@@ -8,12 +8,14 @@ use clap::Command;
 #[rustfmt::skip]
 const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "run", "setup", "doctor"]),
-    ("Download and share", &["get", "exec", "env", "share", "unshare", "shares"]),
-    ("See what happens", &["status", "top", "why", "ls", "tasks", "peers", "hosts", "has"]),
+    ("Download and share", &["get", "exec", "env", "share", "unshare"]),
+    ("See what happens", &["status", "top", "why", "ls", "hosts", "has"]),
     ("Steer the cluster", &["preheat", "pin", "unpin", "jobs", "rm", "block", "unblock"]),
     ("Configure and secure", &["config", "reload", "key", "ca", "access", "audit"]),
 ];
 const OTHERS: &str = "Other commands";
+/// `hosts`, `ls` and `jobs` stand for these in the list. They keep their own help, man pages and completions.
+const UNLISTED: [&str; 3] = ["peers", "tasks", "shares"];
 
 /// Makes the help of `dfnode` list its commands in groups.
 pub(crate) fn with_groups(dfnode: Command) -> Command {
@@ -22,7 +24,9 @@ pub(crate) fn with_groups(dfnode: Command) -> Command {
     let names = || dfnode.get_subcommands().map(Command::get_name);
     let width = names().map(str::len).max().unwrap_or_default();
     let is_grouped = |name: &&str| GROUPS.iter().any(|(_, names)| names.contains(name));
-    let others: Vec<_> = names().filter(|name| !is_grouped(name)).collect();
+    let others: Vec<_> = names()
+        .filter(|name| !is_grouped(name) && !UNLISTED.contains(name))
+        .collect();
 
     let mut template = "{before-help}{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS.iter().copied().chain([(OTHERS, &others[..])]) {
@@ -46,13 +50,14 @@ mod tests {
     use crate::args::Cli;
 
     #[test]
-    fn the_help_lists_every_command_once() {
+    fn the_help_lists_each_main_command_once() {
         let dfnode = Cli::command().subcommand(Command::new("newcomer").about("Has no group"));
         let help = with_groups(dfnode.clone()).render_help().to_string();
         for command in dfnode.get_subcommands().filter(|it| !it.is_hide_set()) {
             let start = format!("  {} ", command.get_name());
             let lines = help.lines().filter(|line| line.starts_with(&start));
-            assert_eq!(lines.count(), 1, "{start} in {help}");
+            let is_listed = !UNLISTED.contains(&command.get_name());
+            assert_eq!(lines.count(), usize::from(is_listed), "{start} in {help}");
         }
         let (grouped, others) = help.split_once(OTHERS).unwrap();
         assert!(grouped.contains("Get started:\n  demo "), "{help}");

@@ -58,7 +58,7 @@ pub(crate) enum SteerCommand {
         #[command(flatten)]
         common: SteerArgs,
     },
-    /// List the cluster's pins and preheats, or show or cancel one
+    /// List the cluster's pins, preheats and shares, or show or cancel one
     Jobs(JobsArgs),
     /// Say by the exit code whether this host has all of an image, a file or a job: 0 if so, 4 if not
     Has {

@@ -41,8 +41,8 @@ pub(crate) struct Opener {
 
 /// A request that is ready for a node.
 #[derive(Debug)]
-pub(super) struct Opened {
-    pub(super) request: Fetch,
+pub(crate) struct Opened {
+    pub(crate) request: Fetch,
     login: Option<Arc<Login>>,
     /// The credential from `login`.
     auth: Option<Auth>,
@@ -181,7 +181,7 @@ impl Opened {
     }
 
     /// Adds to a failure what the user can do about it.
-    pub(super) async fn explain(&self, failure: Failure) -> Failure {
+    pub(crate) async fn explain(&self, failure: Failure) -> Failure {
         let (url, error) = (&self.request.url, &failure.error);
         let explained = match (error.downcast_ref(), &self.login) {
             (Some(GetError::SourceRefused { .. }), Some(login)) => {
@@ -191,7 +191,7 @@ impl Opened {
                 return Failure::from(GetError::Changed);
             }
             (Some(GetError::NoSource), _) if is_share(url) => anyhow!(
-                "no live host has all of this share: it has ended, its hosts are down, or its file was changed; see `dfnode shares`"
+                "no live host has all of this share: it has ended, its hosts are down, or its file was changed; see `dfnode jobs`"
             ),
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
                 anyhow!("{error:#}; {}", not_found_advice(url))

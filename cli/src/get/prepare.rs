@@ -1,15 +1,15 @@
 //! Prepares the requests of a preheat or pin as `get` would, so that they name the same tasks.
 
-use dfnode_node::get::Fetch;
 use url::Url;
 
+use super::opener::Opened;
 use super::request;
 use super::shared::{Shared, over_file};
 use crate::args::{EmbeddedArgs, GetOptions, JobArgs};
 use crate::exit::Failure;
 
 /// Returns the request for each URL, with this user's credential.
-pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<Fetch>, Failure> {
+pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<Opened>, Failure> {
     request::check_one_store(&job.store, &urls)?;
     let options = over_file(&GetOptions::default(), None)?;
     let shared = Shared::new(&job.store, &EmbeddedArgs::default(), &options)?;
@@ -17,7 +17,7 @@ pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<Fetch>,
     let mut requests = Vec::new();
     for url in &urls {
         let request = request::for_url(&template, &job.netrc, url)?;
-        requests.push(shared.opener.open(request).await?.request);
+        requests.push(shared.opener.open(request).await?);
     }
     Ok(requests)
 }

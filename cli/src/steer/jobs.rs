@@ -1,24 +1,23 @@
 //! `dfnode preheat`, `pin`, `jobs` and `has`.
 
-use std::collections::BTreeMap;
-
-use dfnode_base::locality::is_name_of_host;
-use dfnode_cluster::jobs::{CancelJob, Has, ListJobs, Prepared, ShowJob, StartJob};
+use dfnode_cluster::jobs::{CancelJob, Has, JobView, ListJobs, ShowJob, StartJob};
+use dfnode_cluster::shares::ListShares;
 use dfnode_content::Target;
-use dfnode_content::image::{RegistryLogin, stored_login};
+use dfnode_content::image::StoredLogin;
 
-use super::{progress, table_or, time};
+use super::logins::{Logins, with_advice};
+use super::{progress, share, table_or, time};
 use crate::args::{JobArgs, JobsArgs, SteerArgs};
 use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
-use crate::{get, print, value_parsers};
+use crate::print;
 
 /// Starts a preheat, or a pin that may be exported.
 pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Failure> {
-    let (steer, prepared) = (
+    let (steer, logins) = (
         Steer::of(&args.common).await?,
-        Box::pin(prepare(args)).await?,
+        Box::pin(Logins::find(args)).await?,
     );
     steer.check_trust()?;
     let patterns = |all: &[glob::Pattern]| all.iter().map(ToString::to_string).collect();
@@ -38,10 +37,14 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
         recursive: args.recursive,
         include: patterns(&args.include),
         exclude: patterns(&args.exclude),
-        prepared,
+        prepared: logins.prepared(),
         ..StartJob::default()
     };
-    let job = steer.call(request).await?;
+    let job = match steer.call(request).await {
+        Ok(job) => job,
+        Err(failure) => return Err(logins.explain(failure).await),
+    };
+    logins.warn();
     warn_of_old_hosts(&job.too_old);
     if args.wait {
         print::note(progress::heading(&job));
@@ -51,48 +54,11 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
         return print::json(&job);
     }
     print::line(format!(
-        "{}\n`dfnode jobs {} --wait` shows its progress",
+        "{}\n{}; `dfnode jobs {} --wait` shows its progress",
         progress::heading(&job),
+        progress::extent(&job),
         job.id
     ))
-}
-
-/// Finds the credential for each name.
-async fn prepare(args: &JobArgs) -> Result<BTreeMap<String, Prepared>, Failure> {
-    let (mut prepared, mut names, mut urls) = (BTreeMap::new(), Vec::new(), Vec::new());
-    for name in &args.names {
-        let target: Target = name.parse().map_err(Failure::usage)?;
-        if let Target::Image(image) = &target {
-            let login = stored_login(&image.registry())
-                .await
-                .map_err(Failure::usage)?;
-            prepared.insert(name.clone(), Prepared::Image(login));
-            continue;
-        }
-        let url =
-            value_parsers::source_url(name).map_err(|error| Failure::usage(error.to_string()))?;
-        let is_loopback =
-            |host: &str| is_name_of_host(host) || host.starts_with("127.") || host == "[::1]";
-        if url.host_str().is_some_and(is_loopback) {
-            print::warnings([
-                "on other hosts that URL means another server, so their downloads will not use this copy",
-            ]);
-        }
-        if !args.recursive && url.path().ends_with('/') && !target.is_folder() {
-            print::warnings([
-                "a web server's URL that ends in `/` is one page; for the files below it, add -r",
-            ]);
-        }
-        names.push(name.clone());
-        urls.push(url);
-    }
-    let requests = get::prepare::for_job(args, urls).await?.into_iter();
-    prepared.extend(
-        names
-            .into_iter()
-            .zip(requests.map(|request| Prepared::Url(Box::new(request)))),
-    );
-    Ok(prepared)
 }
 
 pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
@@ -103,48 +69,77 @@ pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
             steer.write(CancelJob { job, only_pins }).await
         }
         Some(job) if args.wait => progress::wait(&steer, steer.call(ShowJob { job }).await?).await,
-        Some(job) => steer.show(ShowJob { job }, progress::details).await,
-        None => list(&steer).await,
+        Some(job) if steer.is_json => print::json(&steer.call(ShowJob { job }).await?),
+        None if steer.is_json => print::json(&steer.call(ListJobs {}).await?),
+        job => show(&steer, job).await,
     }
 }
 
-async fn list(steer: &Steer) -> Result<Exit, Failure> {
-    let shown = steer.show(ListJobs {}, |jobs| {
-        let rows = jobs.iter().map(|job| {
-            let (kind, ready) = (
-                progress::kind(job).to_owned(),
-                format!("{}/{}", job.ready, job.wanted),
-            );
-            let what = format!("{} on {}", progress::name(job), job.place);
-            [
-                job.id.to_string(),
-                kind,
-                job.state.to_string(),
-                ready,
-                size(job.bytes),
-                time(job.created_unix_ms),
-                what,
-            ]
-        });
-        let heading = ["ID", "KIND", "STATE", "READY", "SIZE", "STARTED", "WHAT"];
-        let errors = jobs
-            .iter()
-            .filter_map(|job| Some(format!("{}: {}\n", job.id, job.error.as_ref()?)));
-        table_or("the cluster has no pins or preheats", heading, rows) + &errors.collect::<String>()
+/// Prints the jobs and shares with this name, or all. A user without a role sees only shares.
+async fn show(steer: &Steer, name: Option<String>) -> Result<Exit, Failure> {
+    let jobs = match name.clone() {
+        Some(job) => steer
+            .call(ShowJob { job })
+            .await
+            .map(|it| progress::details(&it)),
+        None => steer.call(ListJobs {}).await.map(|it| list(&it)),
+    };
+    let is_list = name.is_none();
+    let shares = steer
+        .call(ListShares {
+            share: name,
+            id: None,
+        })
+        .await;
+    let Some(shares) = shares.ok().filter(|it| !it.is_empty()) else {
+        return print::text(&jobs?);
+    };
+    match jobs {
+        Ok(jobs) => _ = print::line(jobs)?,
+        Err(failure) if is_list => {
+            print::note(format!(
+                "pins and preheats are not shown: {:#}",
+                failure.error
+            ));
+        }
+        Err(_) => {}
+    }
+    print::text(&share::table(&shares))
+}
+
+fn list(jobs: &[JobView]) -> String {
+    let rows = jobs.iter().map(|job| {
+        let (kind, ready) = (
+            progress::kind(job).to_owned(),
+            format!("{}/{}", job.ready, job.wanted),
+        );
+        let what = format!("{} on {}", progress::name(job), job.place);
+        [
+            job.id.to_string(),
+            kind,
+            job.state.to_string(),
+            ready,
+            size(job.bytes),
+            time(job.created_unix_ms),
+            what,
+        ]
     });
-    shown.await
+    let heading = ["ID", "KIND", "STATE", "READY", "SIZE", "STARTED", "WHAT"];
+    let errors = jobs
+        .iter()
+        .filter_map(|job| Some(format!("{}: {}\n", job.id, job.error.as_ref()?)));
+    table_or("the cluster has no pins or preheats", heading, rows) + &errors.collect::<String>()
 }
 
 pub(super) async fn has(name: String, common: &SteerArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(common).await?;
-    let login = match name.parse() {
-        // A job of that name needs no login, so a broken helper is no error yet.
-        Ok(Target::Image(image)) if steer.check_trust().is_ok() => {
-            stored_login(&image.registry()).await.unwrap_or_default()
-        }
-        Ok(_) | Err(_) => RegistryLogin::Anonymous,
+    let stored = match name.parse() {
+        Ok(Target::Image(image)) if steer.check_trust().is_ok() => StoredLogin::find(&image).await,
+        Ok(_) | Err(_) => StoredLogin::default(),
     };
-    let reply = steer.call(Has { name, login }).await?;
+    let login = stored.login.clone();
+    let reply = steer.call(Has { name, login }).await;
+    let reply = reply.map_err(|failure| with_advice(failure, &stored))?;
     if steer.is_json {
         print::json(&reply)?;
     } else {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_cluster::jobs::{HostProgress, JobState, JobView, ShowJob};
+use dfnode_view::counted;
 use tokio::time::{Instant, sleep};
 
 use super::table_or;
@@ -41,14 +42,25 @@ pub(super) fn heading(job: &JobView) -> String {
     )
 }
 
+/// The size of a job that has just begun. A source may name a length only once the file is read.
+pub(super) fn extent(job: &JobView) -> String {
+    let files = counted(job.files as u64, "file");
+    match job.bytes {
+        0 => format!("it has {files}"),
+        bytes => format!("it has {files} and at least {}", size(bytes)),
+    }
+}
+
 /// Says in one line how many hosts are ready, when all will be, and which lags.
 pub(super) fn summary(job: &JobView) -> String {
     let (ready, wanted) = (job.ready, job.wanted);
     match (job.state, &job.error) {
         (JobState::Ready, _) => {
             return format!(
-                "{ready} of {wanted} hosts ready, with {} each",
-                size(job.bytes)
+                "{ready} of {wanted} hosts ready, with {} each ({} on {})",
+                size(job.bytes),
+                counted(job.files as u64, "file"),
+                job.ready_hosts()
             );
         }
         (JobState::Running, _) => {}

@@ -243,38 +243,41 @@ fn unreadable(error: io::Error) -> Failure {
 
 pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(common).await?;
-    let shown = steer.show(ListShares { share, id: None }, |shares| {
-        let mut names = BTreeSet::new();
-        let rows = shares.iter().map(|share| {
-            let name = match &share.name {
-                Some(name) if names.insert(name) => name.clone(),
-                Some(name) => format!("{name} (earlier)"),
-                None if share.secret => "(secret)".to_owned(),
-                None => "-".to_owned(),
-            };
-            let pin = &share.pin;
-            [
-                name,
-                share.files.to_string(),
-                size(pin.bytes),
-                format!("{}/{} {}", pin.ready, pin.wanted, pin.state),
-                share.owner.clone(),
-                time(share.expires_unix_ms),
-                share.address.clone(),
-            ]
-        });
-        let heading = [
-            "NAME", "FILES", "SIZE", "HOSTS", "OWNER", "UNTIL", "ADDRESS",
-        ];
-        let error = |it: &ShareView| {
-            Some(format!(
-                "{}: {}\n",
-                it.pin.names.first()?,
-                it.pin.error.as_ref()?
-            ))
+    steer
+        .show(ListShares { share, id: None }, |it| table(it))
+        .await
+}
+
+pub(super) fn table(shares: &[ShareView]) -> String {
+    let mut names = BTreeSet::new();
+    let rows = shares.iter().map(|share| {
+        let name = match &share.name {
+            Some(name) if names.insert(name) => name.clone(),
+            Some(name) => format!("{name} (earlier)"),
+            None if share.secret => "(secret)".to_owned(),
+            None => "-".to_owned(),
         };
-        table_or("nothing is shared", heading, rows)
-            + &shares.iter().filter_map(error).collect::<String>()
+        let pin = &share.pin;
+        [
+            name,
+            share.files.to_string(),
+            size(pin.bytes),
+            format!("{}/{} {}", pin.ready, pin.wanted, pin.state),
+            share.owner.clone(),
+            time(share.expires_unix_ms),
+            share.address.clone(),
+        ]
     });
-    shown.await
+    let heading = [
+        "NAME", "FILES", "SIZE", "HOSTS", "OWNER", "UNTIL", "ADDRESS",
+    ];
+    let error = |it: &ShareView| {
+        Some(format!(
+            "{}: {}\n",
+            it.pin.names.first()?,
+            it.pin.error.as_ref()?
+        ))
+    };
+    table_or("nothing is shared", heading, rows)
+        + &shares.iter().filter_map(error).collect::<String>()
 }

@@ -113,7 +113,7 @@ pub(super) fn hosts(list: &HostList) -> String {
     ];
     let mut text = table(heading, &rows.collect::<Vec<_>>());
     if let Some(more @ 1..) = list.total.checked_sub(list.hosts.len()) {
-        let _ = writeln!(text, "and {more} more, which `dfnode peers` lists");
+        let _ = writeln!(text, "and {more} more, which `dfnode hosts` lists");
     }
     text
 }

@@ -36,6 +36,11 @@ pub trait Access {
         cursor: Option<String>,
     ) -> Result<Option<Page>, Self::Error>;
 
+    /// Fails if a folder of which `_count` files are selected so far is too large for the caller.
+    fn check_count(&self, _count: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// A reader with the caller's login, if the caller takes images.
     fn image(&self, name: &ImageName) -> Result<ImageReader, Self::Error> {
         let what = "this command takes no image".to_owned();
@@ -165,6 +170,7 @@ async fn folder<A: Access>(
                 .map_err(|what| access.failed(plain(&base.url), GetError::SourceFailed { what }))?,
             None => walk.skip(),
         }
+        access.check_count(walk.count())?;
     }
     let (listed, base) = (walk.finish(), Arc::new(base));
     let file = |(path, entry)| File::new(path, entry, Source::Url(Arc::clone(&base)));

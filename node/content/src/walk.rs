@@ -51,6 +51,11 @@ impl<'a> Walk<'a> {
         self.pending.last().cloned()
     }
 
+    /// The number of files selected so far, the unusable ones included.
+    pub(crate) fn count(&self) -> usize {
+        self.files.found.len() + self.files.unusable.len()
+    }
+
     /// Gives up on the next page.
     pub(crate) fn skip(&mut self) {
         self.pending.pop();

@@ -50,9 +50,7 @@ fn is_at(job: &Job, address: &Address) -> bool {
 
 pub(crate) fn not_found(target: &Target) -> Error {
     let url = plain(&target.url());
-    Error::NotFound(format!(
-        "{url} is not shared; `dfnode shares` lists what is"
-    ))
+    Error::NotFound(format!("{url} is not shared; `dfnode jobs` lists what is"))
 }
 
 /// Waits for a while until the newest version of `name` is another than `known`.

@@ -82,8 +82,8 @@ impl Jobs {
             let (what, command) = match (&job.spec.share, name.show_to(who)) {
                 (None, Some(name)) => (format!("the pin of {name}"), format!("jobs {id}")),
                 (None, None) => (format!("pin {id}"), format!("jobs {id}")),
-                (Some(_), Some(name)) => (format!("the share {name}"), "shares".to_owned()),
-                (Some(_), None) => ("a secret share".to_owned(), "shares".to_owned()),
+                (Some(_), Some(name)) => (format!("the share {name}"), "jobs".to_owned()),
+                (Some(_), None) => ("a secret share".to_owned(), "jobs".to_owned()),
             };
             Some(Warning {
                 kind: WarningKind::Other,

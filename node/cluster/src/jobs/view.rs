@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use dfnode_view::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,8 @@ use crate::members::roster::{Host, Roster};
 
 /// The limit on the hosts that a view names. The record keeps those of a preheat's end.
 const MAX_HOSTS: usize = 32;
+/// The limit on the hosts that a sentence names.
+const MAX_NAMED: usize = 8;
 /// The source is the limit while the slowest host needs at most this multiple of the asking host's time, and that
 /// much more.
 const SOURCE_FACTOR: f64 = 1.25;
@@ -240,6 +243,19 @@ impl JobView {
         };
         if self.state == JobState::Running {
             self.forecast = forecast(job, placement, survey);
+        }
+    }
+
+    /// The hosts that have all of it, for a sentence.
+    pub fn ready_hosts(&self) -> String {
+        let ready = self.hosts.iter().filter(|host| host.ready);
+        let mut names: Vec<_> = ready.map(|host| host.name.as_str()).collect();
+        names.sort_unstable();
+        names.truncate(MAX_NAMED);
+        match self.ready.saturating_sub(names.len()) {
+            all if names.is_empty() => counted(all as u64, "host"),
+            0 => names.join(", "),
+            more => format!("{} and {more} more", names.join(", ")),
         }
     }
 

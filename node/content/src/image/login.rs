@@ -14,8 +14,9 @@ use hyper::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use url::{Position, Url, form_urlencoded};
 
+use super::name::ImageName;
 use crate::registry::anonymous::token_of;
-use crate::upstream::tokens::{parameter_of, realm_of};
+use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
 use crate::upstream::{Client, body};
 
 /// What a user has for a registry.
@@ -63,7 +64,7 @@ impl RegistryLogin {
     pub(super) async fn answer(
         &self,
         client: &Client,
-        registry: &Origin,
+        image: &ImageName,
         headers: &HeaderMap,
     ) -> Result<HeaderValue, GetError> {
         let refused = || refusal(StatusCode::UNAUTHORIZED);
@@ -78,10 +79,13 @@ impl RegistryLogin {
             return Err(refused());
         }
         let origin = Origin::of_url(&realm).ok_or_else(refused)?;
-        if registry.scheme == Scheme::Https && origin.scheme == Scheme::Http {
+        if image.origin.scheme == Scheme::Https && origin.scheme == Scheme::Http {
             return Err(failed("the registry names a token server without TLS"));
         }
-        let request = self.token_request(realm, challenge).map_err(failed)?;
+        let (_, repository) = image.folder.split_once("/v2/").unwrap_or_default();
+        let request = self
+            .token_request(realm, challenge, repository)
+            .map_err(failed)?;
         let answer = client
             .send_in_time(&origin, request)
             .await
@@ -93,9 +97,16 @@ impl RegistryLogin {
         token.ok_or_else(|| failed("the registry's token server sent no token"))
     }
 
-    fn token_request(&self, mut realm: Url, challenge: &str) -> hyper::http::Result<Request<Body>> {
-        let named = ["service", "scope"].into_iter();
-        let named = named.filter_map(|name| Some((name, parameter_of(challenge, name)?)));
+    fn token_request(
+        &self,
+        mut realm: Url,
+        challenge: &str,
+        repository: &str,
+    ) -> hyper::http::Result<Request<Body>> {
+        let scope = pull_scope(repository);
+        let scope = ("scope", parameter_of(challenge, "scope").unwrap_or(&scope));
+        let service = parameter_of(challenge, "service").map(|it| ("service", it));
+        let named = service.into_iter().chain([scope]);
         if let Self::IdentityToken(token) = self {
             let form = form_urlencoded::Serializer::new(String::new())
                 .extend_pairs([("grant_type", "refresh_token"), ("client_id", "dfnode")])

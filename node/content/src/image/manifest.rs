@@ -3,6 +3,8 @@
 use dfnode_tracker::Digest;
 use serde::Deserialize;
 
+use super::platform::Platform;
+
 /// The limit on the parts that one manifest lists.
 const MAX_LISTED: usize = 1024;
 
@@ -36,13 +38,6 @@ struct Listed {
     urls: Vec<String>,
 }
 
-#[derive(Deserialize)]
-struct Platform {
-    os: String,
-    architecture: String,
-    variant: Option<String>,
-}
-
 impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
@@ -59,22 +54,6 @@ impl Manifest {
     }
 }
 
-impl Platform {
-    fn name(&self) -> String {
-        let variant = self.variant.iter().map(String::as_str);
-        let parts = [self.os.as_str(), &self.architecture]
-            .into_iter()
-            .chain(variant);
-        parts.collect::<Vec<_>>().join("/")
-    }
-
-    fn is(&self, wanted: &str) -> bool {
-        let rest = self.name();
-        let rest = rest.strip_prefix(wanted);
-        wanted == "all" || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-}
-
 /// The platform of this host, as images name it.
 pub(super) fn own_platform() -> String {
     match std::env::consts::ARCH {
@@ -82,6 +61,37 @@ pub(super) fn own_platform() -> String {
         "aarch64" => "linux/arm64".to_owned(),
         other => format!("linux/{other}"),
     }
+}
+
+/// Keeps the manifests that suit one of `platforms` best, and those that name no platform.
+fn for_platforms(mut manifests: Vec<Listed>, platforms: &[String]) -> Result<Vec<Listed>, String> {
+    let built: Vec<_> = manifests
+        .iter()
+        .filter_map(|it| it.platform.as_ref())
+        .collect();
+    let mut chosen = Vec::new();
+    for name in platforms {
+        let wanted = Platform::wanted(name);
+        if let Some(best) = built.iter().filter_map(|it| wanted.rank(it)).max() {
+            chosen.push((wanted, best));
+        } else if !built.is_empty() && built.len() == manifests.len() {
+            let known = built.iter().filter(|it| it.os != "unknown");
+            let known = known
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(", ");
+            return Err(format!(
+                "the image is not built for {name}, only for {known}"
+            ));
+        }
+    }
+    let is_chosen = |it: &Platform| {
+        chosen
+            .iter()
+            .any(|(wanted, best)| wanted.rank(it) == Some(*best))
+    };
+    manifests.retain(|it| it.platform.as_ref().is_none_or(is_chosen));
+    Ok(manifests)
 }
 
 /// The parts that a manifest lists; of an index, those for `platforms`.
@@ -93,29 +103,12 @@ pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<Part>, String> {
     let Manifest {
         config,
         layers,
-        mut manifests,
+        manifests,
     } = manifest.ok_or("the registry sent no valid manifest")?;
     if layers.len() + manifests.len() > MAX_LISTED {
         return Err(format!("the manifest lists over {MAX_LISTED} parts"));
     }
-    let fits = |it: &Listed, wanted: &String| it.platform.as_ref().is_none_or(|it| it.is(wanted));
-    let is_missing = |wanted: &&String| !manifests.iter().any(|it| fits(it, wanted));
-    if let Some(missing) = platforms
-        .iter()
-        .find(is_missing)
-        .filter(|_| !manifests.is_empty())
-    {
-        let known = manifests.iter().filter_map(|it| it.platform.as_ref());
-        let known: Vec<_> = known
-            .filter(|it| it.os != "unknown")
-            .map(Platform::name)
-            .collect();
-        return Err(format!(
-            "the image is not built for {missing}, only for {}",
-            known.join(", ")
-        ));
-    }
-    manifests.retain(|it| platforms.iter().any(|wanted| fits(it, wanted)));
+    let manifests = for_platforms(manifests, platforms)?;
     let blobs = config
         .into_iter()
         .chain(layers)
@@ -172,6 +165,42 @@ mod tests {
             lengths(&index, &["linux/amd64"]).unwrap_err(),
             "the image is not built for linux/amd64, only for linux/arm/v7, linux/arm64/v8"
         );
+    }
+
+    #[test]
+    fn variants_match_as_in_engines() {
+        let built = [
+            ("amd64", ""),
+            ("amd64", "v3"),
+            ("arm64", ""),
+            ("arm", "v5"),
+            ("arm", "v6"),
+        ];
+        let manifests = built.iter().zip(1..).map(|((name, variant), number)| {
+            let mut it = part(number);
+            it["platform"] = json!({"os": "linux", "architecture": name, "variant": variant});
+            it
+        });
+        let index = json!({"manifests": manifests.collect::<Value>()});
+        for (wanted, expected) in [
+            ("linux/x86_64", &[1, 2][..]),
+            ("linux/amd64/v2", &[1]),
+            ("linux/amd64/v4", &[2]),
+            ("linux/arm64/v8", &[3]),
+            ("Linux/aarch64/8.2", &[3]),
+            ("arm64", &[3]),
+            ("linux/arm/v7", &[5]),
+            ("linux", &[1, 2, 3, 4, 5]),
+            ("linux/arm/v4", &[]),
+            ("linux/arm/new", &[]),
+            ("windows/amd64", &[]),
+        ] {
+            assert_eq!(
+                lengths(&index, &[wanted]).unwrap_or_default(),
+                expected,
+                "{wanted}"
+            );
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod login;
 pub(crate) mod manifest;
 mod name;
+mod platform;
 mod reader;
 mod stored_logins;
 
@@ -10,4 +11,4 @@ pub use self::login::RegistryLogin;
 pub use self::manifest::{Part, listed as listed_parts};
 pub use self::name::{DOCKER_HUB, ImageName, ParseImageError};
 pub use self::reader::ImageReader;
-pub use self::stored_logins::find as stored_login;
+pub use self::stored_logins::StoredLogin;

@@ -229,9 +229,9 @@ impl ImageReader {
         let mut current = self.authorization.lock().await;
         // Another part may have logged in meanwhile.
         if current.as_ref() == request.headers().get(AUTHORIZATION) {
-            let answering =
-                self.login
-                    .answer(&self.registries.client, &self.name.origin, &head.headers);
+            let answering = self
+                .login
+                .answer(&self.registries.client, &self.name, &head.headers);
             *current = Some(Box::pin(answering).await?);
         }
         Ok(())

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use dfnode_base::text;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::{DOCKER_HUB, RegistryLogin};
+use super::{DOCKER_HUB, ImageName, RegistryLogin};
 
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 const HELPER_TIMEOUT: Duration = Duration::from_mins(1);
@@ -23,135 +23,235 @@ const HUB_SERVER: &str = "https://index.docker.io/v1/";
 /// The user with which a helper marks an identity token.
 const TOKEN_USER: &str = "<token>";
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+/// The outcome of the search for an image's login.
+#[derive(Debug, Default)]
+pub struct StoredLogin {
+    /// The login, which is anonymous if none was found.
+    pub login: RegistryLogin,
+    /// The files and helpers that could not be used, each with its cause. A public image needs none of them.
+    pub faults: Vec<String>,
+    /// Where the login is from, or why there is none, and what to do if the registry refuses.
+    pub advice: String,
+}
+
+/// Go's programs write `null` for what they lack.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Logins {
-    auths: BTreeMap<String, Stored>,
-    cred_helpers: BTreeMap<String, String>,
-    creds_store: String,
+    auths: Option<BTreeMap<String, Stored>>,
+    cred_helpers: Option<BTreeMap<String, String>>,
+    creds_store: Option<String>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Deserialize)]
 struct Stored {
-    auth: String,
+    auth: Option<String>,
     #[serde(alias = "Username")]
-    username: String,
+    username: Option<String>,
     #[serde(alias = "Secret")]
-    password: String,
-    identitytoken: String,
+    password: Option<String>,
+    identitytoken: Option<String>,
+    registrytoken: Option<String>,
 }
 
-/// The login for `registry`, from the first of the usual files that has one.
-///
-/// # Errors
-/// With a message for the user, if a file is malformed or a helper fails.
-pub async fn find(registry: &str) -> Result<RegistryLogin, String> {
-    let path = |variable: &str, rest: &str| {
-        let start = PathBuf::from(std::env::var_os(variable).filter(|value| !value.is_empty())?);
-        Some(if rest.is_empty() {
-            start
-        } else {
-            start.join(rest)
-        })
-    };
-    let files = [
-        path("REGISTRY_AUTH_FILE", ""),
-        path("DOCKER_CONFIG", "config.json").or_else(|| path("HOME", ".docker/config.json")),
-        path("XDG_RUNTIME_DIR", "containers/auth.json"),
-        path("HOME", ".config/containers/auth.json"),
-    ];
-    for file in files.into_iter().flatten() {
-        let text =
-            match std::fs::File::open(&file).and_then(|file| text::read(file, MAX_FILE_BYTES)) {
-                Ok(text) if !text.trim().is_empty() => text,
-                Err(error)
-                    if !matches!(
-                        error.kind(),
-                        ErrorKind::NotFound | ErrorKind::PermissionDenied
-                    ) =>
-                {
-                    return Err(format!("cannot read {}: {error}", file.display()));
-                }
-                Ok(_) | Err(_) => continue,
-            };
-        // The parser's own message could quote a password.
-        let malformed = |error: serde_json::Error| {
-            format!(
-                "{}, line {}: this is no file of docker's logins",
-                file.display(),
-                error.line()
-            )
+/// The search for one repository's login.
+struct Search {
+    registry: String,
+    /// `/REPOSITORY/`.
+    path: String,
+    faults: Vec<String>,
+    /// What the places without a login have instead.
+    misses: Vec<String>,
+}
+
+impl StoredLogin {
+    /// Takes the login for `image` from the first of the usual files that has one.
+    pub async fn find(image: &ImageName) -> Self {
+        Self::find_in(&usual_files(), image).await
+    }
+
+    async fn find_in(files: &[PathBuf], image: &ImageName) -> Self {
+        let registry = image.registry();
+        let mut search = Search {
+            registry: registry.clone(),
+            path: image.folder.replacen("/v2/", "/", 1) + "/",
+            faults: Vec::new(),
+            misses: Vec::new(),
         };
-        if let Some(login) = serde_json::from_str::<Logins>(&text)
-            .map_err(malformed)?
-            .find(registry)
-            .await?
-        {
-            return Ok(login);
+        for file in files {
+            if let Some((login, place)) = search.in_file(file).await {
+                return Self {
+                    login,
+                    faults: search.faults,
+                    advice: format!(
+                        "check the login from {place}, and its right to read this image"
+                    ),
+                };
+            }
+        }
+        let mut causes = [&search.faults[..], &search.misses].concat().join("; ");
+        if causes.is_empty() {
+            let files: Vec<_> = files.iter().map(|it| it.to_string_lossy()).collect();
+            causes = format!("none of these files exists: {}", files.join(", "));
+        }
+        Self {
+            login: RegistryLogin::Anonymous,
+            faults: search.faults,
+            advice: format!(
+                "found no login ({causes}); a private image needs `docker login {registry}` by this user"
+            ),
         }
     }
-    Ok(RegistryLogin::Anonymous)
 }
 
-fn names(key: &str, registry: &str) -> bool {
-    let key = key
-        .split_once("://")
-        .map_or(key, |(_, rest)| rest.split('/').next().unwrap_or(rest));
-    key == registry || registry == DOCKER_HUB && key == "index.docker.io"
+fn usual_files() -> Vec<PathBuf> {
+    let path = |name| {
+        std::env::var_os(name)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    };
+    let below = |name, rest| Some(path(name)?.join(rest));
+    let without_session = format!(
+        "/run/containers/{}/auth.json",
+        rustix::process::getuid().as_raw()
+    );
+    let mut files = vec![
+        path("REGISTRY_AUTH_FILE"),
+        below("DOCKER_CONFIG", "config.json").or_else(|| below("HOME", ".docker/config.json")),
+        below("XDG_RUNTIME_DIR", "containers/auth.json").or_else(|| Some(without_session.into())),
+        below("XDG_CONFIG_HOME", "containers/auth.json"),
+        below("HOME", ".config/containers/auth.json"),
+    ];
+    files.dedup();
+    files.into_iter().flatten().collect()
 }
 
-impl Logins {
-    async fn find(mut self, registry: &str) -> Result<Option<RegistryLogin>, String> {
-        self.auths.retain(|key, _| names(key, registry));
-        self.cred_helpers.retain(|key, _| names(key, registry));
-        let helper = self
-            .cred_helpers
-            .into_values()
-            .next()
-            .unwrap_or(self.creds_store);
-        let server = if registry == DOCKER_HUB {
-            HUB_SERVER
+impl Search {
+    fn read(&mut self, file: &Path) -> Option<Logins> {
+        let name = file.display();
+        match std::fs::File::open(file).and_then(|file| text::read(file, MAX_FILE_BYTES)) {
+            Ok(text) if text.trim().is_empty() => self.misses.push(format!("{name} is empty")),
+            Ok(text) => match serde_json::from_str(&text) {
+                Ok(logins) => return Some(logins),
+                // Only this kind of message could quote a password.
+                Err(error) if error.is_data() => self.faults.push(format!(
+                    "{name}, line {}: this is no file of docker's logins",
+                    error.line()
+                )),
+                Err(error) => self
+                    .faults
+                    .push(format!("{name} is not valid JSON: {error}")),
+            },
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                self.misses.push(format!("this user may not read {name}"));
+            }
+            Err(error) => self.faults.push(format!("cannot read {name}: {error}")),
+        }
+        None
+    }
+
+    /// The path of a file's `key`, if that is for this registry.
+    fn path_of<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let key = key.split_once("://").map_or(key, |(_, rest)| rest);
+        let (host, path) = key.split_once('/').unwrap_or((key, ""));
+        let host = host.to_ascii_lowercase();
+        let is_hub = ["index.docker.io", "registry-1.docker.io"].contains(&&*host);
+        let is_same = [&*host, host.trim_end_matches(":443")].contains(&&*self.registry);
+        (is_same || is_hub && self.registry == DOCKER_HUB).then(|| path.trim_end_matches('/'))
+    }
+
+    /// How much of the repository's path `key` names, if it covers the repository.
+    fn closeness(&self, key: &str) -> Option<usize> {
+        let path = self.path_of(key)?;
+        if self.path.starts_with(&format!("/{path}/")) {
+            return Some(path.len());
+        }
+        // Engines ignore the path of a whole URL.
+        (key.contains("://") || ["", "v1", "v2"].contains(&path)).then_some(0)
+    }
+
+    /// The login for the longest path, or else the helper's, or else the one for the registry; and where it is from.
+    async fn in_file(&mut self, file: &Path) -> Option<(RegistryLogin, String)> {
+        let (logins, name) = (self.read(file)?, file.display());
+        let (mut found, mut others) = (Vec::new(), Vec::new());
+        for (key, stored) in logins.auths.unwrap_or_default() {
+            let place = format!("the entry {key} of {name}");
+            match (self.closeness(&key), stored.login()) {
+                (Some(rank), Ok(login)) => found.extend(login.map(|it| (rank, (it, place)))),
+                (Some(_), Err(fault)) => self.faults.push(format!("{place} {fault}")),
+                (None, _) => others.extend(self.path_of(&key).is_some().then_some(key)),
+            }
+        }
+        let best = found.into_iter().rev().max_by_key(|(rank, _)| *rank);
+        let mut helpers = logins.cred_helpers.unwrap_or_default().into_iter();
+        let helper = helpers.find_map(|(key, helper)| self.closeness(&key).map(|_| helper));
+        if let Some(helper) = helper.or(logins.creds_store).filter(|it| !it.is_empty())
+            && best.as_ref().is_none_or(|(rank, _)| *rank == 0)
+        {
+            let program = format!("docker-credential-{helper}");
+            match ask_helper(&program, &self.registry).await {
+                Ok(Some(login)) => return Some((login, program)),
+                Ok(None) => self.misses.push(format!("{program} has none")),
+                Err(fault) => self
+                    .faults
+                    .push(format!("{program}, which {name} names, {fault}")),
+            }
+        }
+        self.misses.push(if others.is_empty() {
+            format!("{name} has none for {}", self.registry)
         } else {
-            registry
-        };
-        let given = if helper.is_empty() {
-            None
-        } else {
-            ask_helper(&helper, server).await?
-        };
-        Ok(given
-            .into_iter()
-            .chain(self.auths.into_values())
-            .find_map(Stored::login))
+            format!("{name} has one only for {}", others.join(", "))
+        });
+        best.map(|(_, found)| found)
     }
 }
 
 impl Stored {
-    fn login(self) -> Option<RegistryLogin> {
-        let both = STANDARD
-            .decode(&self.auth)
-            .ok()
-            .and_then(|bytes| String::from_utf8(bytes).ok());
-        let (user, password) = both
-            .as_ref()
-            .and_then(|both| both.split_once(':'))
-            .unwrap_or((&self.username, &self.password));
-        if !self.identitytoken.is_empty() {
-            Some(RegistryLogin::IdentityToken(self.identitytoken))
-        } else if user == TOKEN_USER {
-            Some(RegistryLogin::IdentityToken(password.to_owned()))
-        } else {
-            (!password.is_empty())
-                .then(|| RegistryLogin::Password(user.to_owned(), password.to_owned()))
+    fn login(self) -> Result<Option<RegistryLogin>, &'static str> {
+        let given = |text: Option<String>| text.filter(|it| !it.is_empty());
+        if let Some(token) = given(self.identitytoken) {
+            return Ok(Some(RegistryLogin::IdentityToken(token)));
         }
+        if let Some(token) = given(self.registrytoken) {
+            return Ok(Some(RegistryLogin::Header(format!("Bearer {token}"))));
+        }
+        let (user, password) = match (
+            given(self.auth).map(|it| decoded(&it)),
+            given(self.password),
+        ) {
+            (Some(Some(both)), _) => both,
+            (_, Some(password)) => (self.username.unwrap_or_default(), password),
+            (Some(None), None) => return Err("has an `auth` that is not USER:PASSWORD in base64"),
+            (None, None) => return Ok(None),
+        };
+        Ok(if user == TOKEN_USER {
+            Some(RegistryLogin::IdentityToken(password))
+        } else {
+            (!password.is_empty()).then_some(RegistryLogin::Password(user, password))
+        })
     }
 }
 
-async fn ask_helper(name: &str, server: &str) -> Result<Option<Stored>, String> {
-    let program = format!("docker-credential-{name}");
+/// Reads `auth`, also as `echo USER:PASSWORD | base64` writes it.
+fn decoded(auth: &str) -> Option<(String, String)> {
+    let bytes = STANDARD_NO_PAD
+        .decode(auth.replace([' ', '\r', '\n', '='], ""))
+        .ok()?;
+    let both = text::decode(&bytes).ok()?;
+    let (user, password) = both.trim_end_matches(['\r', '\n']).split_once(':')?;
+    Some((user.to_owned(), password.to_owned()))
+}
+
+/// An error ends a sentence about the program.
+async fn ask_helper(program: &str, registry: &str) -> Result<Option<RegistryLogin>, String> {
+    let server = if registry == DOCKER_HUB {
+        HUB_SERVER
+    } else {
+        registry
+    };
     let asking = async {
-        let mut command = Command::new(&program);
+        let mut command = Command::new(program);
         command
             .arg("get")
             .stdin(Stdio::piped())
@@ -167,56 +267,100 @@ async fn ask_helper(name: &str, server: &str) -> Result<Option<Stored>, String> 
     let output = timeout(HELPER_TIMEOUT, asking)
         .await
         .unwrap_or_else(|late| Err(late.into()));
-    let output = output.map_err(|error| {
-        format!("cannot run {program}, which docker's configuration names: {error}")
-    })?;
+    let output = output.map_err(|error| format!("cannot be run: {error}"))?;
+    let text = text::decode(&output.stdout).unwrap_or_default();
     if output.status.success() {
-        return serde_json::from_slice(&output.stdout)
-            .map(Some)
-            .map_err(|_| format!("{program} gave no login in JSON"));
-    }
-    let is_unknown = String::from_utf8_lossy(&output.stdout).contains("credentials not found");
-    if is_unknown {
+        let stored: Stored = serde_json::from_str(&text).map_err(|_| "gave no login in JSON")?;
+        Ok(stored.login()?)
+    } else if text.contains("credentials not found") {
         Ok(None)
     } else {
-        Err(format!(
-            "{program} has failed for {server}; run `docker login` again"
-        ))
+        Err(format!("has failed for {server}"))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::engine::general_purpose::STANDARD;
     use serde_json::json;
 
     use super::*;
 
+    async fn find(file: &[u8], image: &str) -> StoredLogin {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("config.json");
+        std::fs::write(&path, file).unwrap();
+        StoredLogin::find_in(&[path], &image.parse().unwrap()).await
+    }
+
     #[tokio::test]
-    async fn each_registry_gets_only_its_own_login() {
-        let file = json!({"auths": {
-            HUB_SERVER: {"auth": STANDARD.encode("me:a:b")},
+    async fn each_repository_gets_only_its_own_login() {
+        let auth = |both| json!({"auth": STANDARD.encode(both)});
+        let file = json!({"credHelpers": null, "auths": {
+            HUB_SERVER: auth("me:a:b"),
+            "docker.io/team": auth("hub:1\n"),
             "r.lan:5000": {"username": "you", "password": "c"},
+            "r.lan:5000/team": auth("team:2"),
+            "r.lan:5000/team/app": auth("app:3"),
+            "R.lan:443/only/": auth("only:4"),
             "azure.lan": {"auth": STANDARD.encode("0000:"), "identitytoken": "t"},
             "empty.lan": {},
         }});
-        let password = |user: &str, password: &str| {
-            Some(RegistryLogin::Password(
-                user.to_owned(),
-                password.to_owned(),
-            ))
-        };
-        for (registry, expected) in [
-            ("docker.io", password("me", "a:b")),
-            ("r.lan:5000", password("you", "c")),
-            (
-                "azure.lan",
-                Some(RegistryLogin::IdentityToken("t".to_owned())),
-            ),
-            ("r.lan", None),
-            ("empty.lan", None),
+        let password = |user: &str, it: &str| RegistryLogin::Password(user.into(), it.into());
+        let edited = format!("\u{feff}{file:#}\n").replace('\n', "\r\n");
+        let wide = edited.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let forms: [Vec<u8>; 3] = [file.to_string().into(), edited.into(), wide];
+        for (image, expected) in [
+            ("alpine", password("me", "a:b")),
+            ("team/app", password("hub", "1")),
+            ("r.lan:5000/teams/app", password("you", "c")),
+            ("r.lan:5000/team/apps", password("team", "2")),
+            ("r.lan:5000/team/app:1", password("app", "3")),
+            ("r.lan/only/a", password("only", "4")),
+            ("azure.lan/a", RegistryLogin::IdentityToken("t".to_owned())),
+            ("r.lan/team/app", RegistryLogin::Anonymous),
+            ("empty.lan/a", RegistryLogin::Anonymous),
         ] {
-            let logins: Logins = serde_json::from_value(file.clone()).unwrap();
-            assert_eq!(logins.find(registry).await, Ok(expected), "{registry}");
+            for form in &forms {
+                assert_eq!(find(form, image).await.login, expected, "{image}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn advice_names_the_cause_but_no_password() {
+        for (file, cause) in [
+            (
+                &br#"{"auths": {"r.lan": {"auth": "secret"},}}"#[..],
+                "trailing comma at line 1",
+            ),
+            (
+                br#"{"auths": {"r.lan": "secret"}}"#,
+                "line 1: this is no file",
+            ),
+            (
+                br#"{"auths": {"r.lan": {"auth": "me:secret"}}}"#,
+                "in base64",
+            ),
+            (
+                br#"{"auths": {"r.lan/b": {"password": "secret"}}}"#,
+                "only for r.lan/b",
+            ),
+            (
+                br#"{"auths": {"r.lan": {"password": "secret"}}}"#,
+                "from the entry r.lan",
+            ),
+            (br#"{"credsStore": "absent"}"#, "docker-credential-absent"),
+            (b"{\"\xfc\": 1}", "save it as UTF-8"),
+            (b"{}", "has none for r.lan"),
+            (b"\r\n", "is empty"),
+        ] {
+            let advice = find(file, "r.lan/a").await.advice;
+            assert!(
+                advice.contains(cause) && advice.contains("config.json"),
+                "{advice}"
+            );
+            assert!(!advice.contains("secret"), "{advice}");
         }
     }
 }

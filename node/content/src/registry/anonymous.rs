@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use url::{Position, Url};
 
 use super::ContentPath;
-use crate::upstream::tokens::{parameter_of, realm_of};
+use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
 use crate::upstream::{Client, UpstreamError, body, head};
 
 /// Maximum size of a token server's response.
@@ -37,9 +37,13 @@ where
     };
     let used = client.tokens.anonymous.get(&key);
     let answer = send(with(used.clone())).await?;
-    let Some(url) = token_url(client, answer.status(), answer.headers()) else {
+    let Some(mut url) = token_url(client, answer.status(), answer.headers()) else {
         return Ok(answer);
     };
+    if let Some(path) = path.filter(|_| url.query_pairs().all(|(name, _)| name != "scope")) {
+        url.query_pairs_mut()
+            .append_pair("scope", &pull_scope(path.repository));
+    }
     let guard = client.tokens.fetching.enter(key.clone()).await;
     let known = client.tokens.anonymous.get(&key);
     let token = if let Some(token) = known.filter(|known| Some(known) != used.as_ref()) {
@@ -108,6 +112,11 @@ pub(crate) async fn token_of(
         Ok(Err(_)) => None,
         Err(_) => return Err(UpstreamError::Silent(origin.authority.to_string())),
     };
-    let token = tokens.and_then(|tokens| tokens.token.or(tokens.access_token));
+    let token = tokens.and_then(|tokens| {
+        tokens
+            .token
+            .filter(|it| !it.is_empty())
+            .or(tokens.access_token)
+    });
     Ok(token.and_then(|token| format!("Bearer {token}").try_into().ok()))
 }

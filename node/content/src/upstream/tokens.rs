@@ -171,10 +171,30 @@ pub fn realm_of(challenge: &str) -> Option<Url> {
     Url::parse(parameter_of(rest, "realm")?).ok()
 }
 
-/// Returns a quoted parameter of a challenge.
+/// Returns a parameter of a challenge, with or without quotes. An empty one counts as missing.
 pub(crate) fn parameter_of<'a>(challenge: &'a str, name: &str) -> Option<&'a str> {
-    let (_, rest) = challenge.split_once(&format!("{name}=\""))?;
-    Some(rest.split_once('"')?.0)
+    let mut rest = challenge;
+    loop {
+        let (before, after) = rest.split_once('=')?;
+        let value;
+        (value, rest) = match after.trim_start().strip_prefix('"') {
+            Some(quoted) => quoted.split_once('"')?,
+            None => after.split_once(',').unwrap_or((after, "")),
+        };
+        if before
+            .trim_end()
+            .rsplit([' ', '\t', ','])
+            .next()?
+            .eq_ignore_ascii_case(name)
+        {
+            return Some(value.trim()).filter(|value| !value.is_empty());
+        }
+    }
+}
+
+/// The scope that a client asks for if the challenge names none.
+pub(crate) fn pull_scope(repository: &str) -> String {
+    format!("repository:{repository}:pull")
 }
 
 /// Whether two hosts are equal or have the same registrable domain, according to the Public Suffix List.
@@ -213,6 +233,15 @@ mod tests {
         ] {
             assert_eq!(realm(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn parameters_need_no_quotes_or_lower_case() {
+        let challenge = r#"Bearer Realm="https://a/?scope=x,y", service=r.lan ,scope = """#;
+        assert_eq!(
+            ["realm", "service", "scope"].map(|name| parameter_of(challenge, name)),
+            [Some("https://a/?scope=x,y"), Some("r.lan"), None]
+        );
     }
 
     #[test]

@@ -1,0 +1,122 @@
+//! Finds the user's credential for each name of a job, and says what to do if a source refuses it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::anyhow;
+use dfnode_base::locality::is_name_of_host;
+use dfnode_cluster::Error;
+use dfnode_cluster::jobs::Prepared;
+use dfnode_content::Target;
+use dfnode_content::image::{ImageName, RegistryLogin, StoredLogin};
+use dfnode_node::get::GetError;
+use url::Url;
+
+use crate::args::JobArgs;
+use crate::exit::{Exit, Failure};
+use crate::get::opener::Opened;
+use crate::{get, print, value_parsers};
+
+/// The credentials, by the names as they were typed.
+pub(super) struct Logins {
+    images: BTreeMap<String, (ImageName, StoredLogin)>,
+    urls: BTreeMap<String, Opened>,
+}
+
+impl Logins {
+    pub(super) async fn find(args: &JobArgs) -> Result<Self, Failure> {
+        let (mut images, mut names, mut urls) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for name in &args.names {
+            let target: Target = name.parse().map_err(|error| no_target(name, error))?;
+            if let Target::Image(image) = target {
+                let login = StoredLogin::find(&image).await;
+                images.insert(name.clone(), (image, login));
+            } else {
+                urls.push(url_of(name, args.recursive || target.is_folder())?);
+                names.push(name.clone());
+            }
+        }
+        let opened = get::prepare::for_job(args, urls).await?;
+        let urls = names.into_iter().zip(opened).collect();
+        Ok(Self { images, urls })
+    }
+
+    pub(super) fn prepared(&self) -> BTreeMap<String, Prepared> {
+        let images = self.images.iter();
+        let images =
+            images.map(|(name, (_, it))| (name.clone(), Prepared::Image(it.login.clone())));
+        let urls = self.urls.iter();
+        let urls = urls.map(|(name, it)| (name.clone(), Prepared::Url(it.request.clone().into())));
+        images.chain(urls).collect()
+    }
+
+    /// Names the files and helpers that could not be used, although the job has not needed them.
+    pub(super) fn warn(&self) {
+        let faults = self.images.values().flat_map(|(_, it)| &it.faults);
+        print::warnings(faults.collect::<BTreeSet<_>>());
+    }
+
+    /// Adds advice to a source's failure.
+    pub(super) async fn explain(&self, mut failure: Failure) -> Failure {
+        let Some(Error::Source(name, error)) = failure.error.downcast_ref().cloned() else {
+            return failure;
+        };
+        if let Some((_, login)) = self.images.values().find(|it| it.0.to_string() == name) {
+            if failure.exit == Exit::SourceRefused && !login.faults.is_empty() {
+                failure.exit = Exit::Usage;
+            }
+            return with_advice(failure, login);
+        }
+        let printed = |it: &Opened| Target::of_url(&it.request.url, false).to_string();
+        let Some(opened) = self
+            .urls
+            .values()
+            .rfind(|it| name.starts_with(&printed(it)))
+        else {
+            return failure;
+        };
+        let explained = opened.explain(error.into()).await.error;
+        Failure::new(failure.exit, explained.context(name))
+    }
+}
+
+/// Adds to a registry's refusal which login was used, or why none. Some registries call a private image missing.
+pub(super) fn with_advice(failure: Failure, stored: &StoredLogin) -> Failure {
+    let is_relevant = match failure.error.downcast_ref() {
+        Some(Error::Source(_, GetError::SourceRefused { .. })) => true,
+        Some(Error::Source(_, GetError::NotFound)) => stored.login == RegistryLogin::Anonymous,
+        _ => false,
+    };
+    if !is_relevant || stored.advice.is_empty() {
+        return failure;
+    }
+    Failure::new(
+        failure.exit,
+        anyhow!("{:#}; {}", failure.error, stored.advice),
+    )
+}
+
+fn no_target(name: &str, error: String) -> Failure {
+    Failure::usage(if Path::new(name).exists() {
+        format!("that is a path on this host; `dfnode share {name}` offers it to the others")
+    } else {
+        error
+    })
+}
+
+fn url_of(name: &str, is_folder: bool) -> Result<Url, Failure> {
+    let url = value_parsers::source_url(name).map_err(|error| Failure::usage(error.to_string()))?;
+    let is_loopback =
+        |host: &str| is_name_of_host(host) || host.starts_with("127.") || host == "[::1]";
+    if url.host_str().is_some_and(is_loopback) {
+        print::warnings([
+            "on other hosts that URL means another server, so their downloads will not use this copy",
+        ]);
+    }
+    if !is_folder && url.path().ends_with('/') {
+        print::warnings([
+            "a web server's URL that ends in `/` is one page; for the files below it, add -r",
+        ]);
+    }
+    Ok(url)
+}
