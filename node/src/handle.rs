@@ -85,11 +85,17 @@ impl Handle {
                 Box::pin(make_if_empty(&self.ops, &store, &request.url)).await;
             }
             let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
+            let revision = Place::of(&request.url).and_then(|place| Some(place.ok()?.revision));
             let prepared = Box::pin(self.ops.sources.prepare(settings, caller.uid, request));
             match timeout(limit.unwrap_or(Duration::MAX), prepared).await {
                 Ok(Ok(prepared)) => {
                     self.ops.news.journal.prepared(ticket, &prepared);
                     request = prepared;
+                    if let Some((observer, revision)) = self.ops.observer.get().zip(revision) {
+                        observer
+                            .pinned(Some(caller.uid), revision, request.clone())
+                            .await;
+                    }
                 }
                 failed => {
                     sender.fail(

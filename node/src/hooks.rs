@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dfnode_api::get::{GetError, RemoveError, TaskName};
+use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
+use dfnode_api::names::Confidential;
 use dfnode_api::policy::Policy;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
@@ -13,9 +14,11 @@ use dfnode_source::share::Key;
 use dfnode_store::Store;
 use dfnode_tracker::TaskId;
 use dfnode_transport::requests;
+use url::Url;
 
 use crate::driver::Command;
 pub use crate::journal::{Journal, Record, Request as RecordedRequest};
+pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
@@ -45,6 +48,35 @@ impl<'a> Hooks<'a> {
     /// The cache, until the node has stopped.
     pub fn store(self) -> Option<Store> {
         self.0.store.upgrade().map(|store| Store::clone(&store))
+    }
+
+    /// The node's only observer, which the first call makes.
+    pub fn observer(self, make: fn(Local) -> Arc<dyn Observer>) -> Arc<dyn Observer> {
+        Arc::clone(self.0.ops.observer.get_or_init(|| {
+            make(Local {
+                data: self.0.ops.data.clone(),
+                store: std::sync::Weak::clone(&self.0.store),
+                host: Arc::clone(&self.0.ops.host_local),
+            })
+        }))
+    }
+
+    /// `url` in the spelling and with the endpoint that a download would give it.
+    pub async fn normalized(self, url: &Url) -> Url {
+        let settings = self.0.ops.settings.borrow().of_sources();
+        Box::pin(self.0.ops.sources.name(settings, url)).await
+    }
+
+    /// A request of the user `uid` with the server and the credential that a download would give it.
+    pub async fn directed(self, uid: u32, request: Fetch) -> Option<Fetch> {
+        let settings = self.0.ops.settings.borrow().of_sources();
+        Box::pin(self.0.ops.sources.directed(settings, uid, request)).await
+    }
+
+    /// Describes those of a few tasks that the node knows.
+    pub async fn views_of(self, tasks: Vec<TaskId>) -> Vec<Confidential<TaskView>> {
+        let command = |reply| Command::TheseTasks(tasks, reply);
+        self.0.ops.ask_driver(command).await.unwrap_or_default()
     }
 
     /// Ends the wait of a node that [answers later](crate::StartOptions::answers_later).

@@ -21,6 +21,7 @@ mod listeners;
 mod names;
 mod news;
 mod node;
+mod observer;
 pub mod ops;
 mod replica;
 mod settings;

@@ -213,6 +213,7 @@ impl Node {
             has_twin: context.transport.twins().found.clone(),
             leave: context.leave.clone(),
             further_warnings: OnceLock::new(),
+            observer: OnceLock::new(),
         });
         ops.table.add(ops::rows(&Arc::downgrade(&ops)));
         let handle = Handle {

@@ -202,6 +202,17 @@ impl Sources {
         Ok(page)
     }
 
+    /// A request of the local user `uid` with the server and the credential that the node gives it.
+    pub async fn directed(
+        &self,
+        settings: SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+    ) -> Option<Fetch> {
+        self.direct(&settings, uid, &mut request).await.ok()?;
+        Some(request)
+    }
+
     /// The URL that names the task of `url`, or `url` itself if that is malformed.
     pub async fn name(&self, settings: SourceSettings, url: &Url) -> Url {
         let applied = self.keys.apply(&settings.keys, url, User::Nobody).await;

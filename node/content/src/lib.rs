@@ -2,6 +2,7 @@
 //!
 //! A [`Target`] is a file, a folder, a model, an image or a share, and [`resolve()`] finds its [`Contents`].
 //!
+//! - [`catalogue`] remembers what each name stood for.
 //! - [`image`] has the names, manifests and logins of images. [`registry`] asks for them through [`upstream`], for
 //!   preheats and for the proxy alike.
 //! - [`local`] and [`helper`] are the two sources that the caller reads itself, with its own rights.
@@ -10,6 +11,7 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
+pub mod catalogue;
 pub mod destination;
 pub mod helper;
 pub mod hub_cache;

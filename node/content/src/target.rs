@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use dfnode_api::policy::plain;
 use dfnode_source::hubs::Place;
-use dfnode_source::is_web;
 use dfnode_source::share::is_share;
-use url::Url;
+use dfnode_source::{is_web, normalize};
+use url::{Position, Url};
 
 use crate::image::ImageName;
 
@@ -58,6 +58,79 @@ impl Target {
             Self::File(_) | Self::Image(_) => false,
         }
     }
+
+    /// Its place, if it is at a hub. The path of a folder ends in `/`.
+    pub fn place(&self) -> Option<Place> {
+        let mut place = Place::of(self.url()?)?.ok()?;
+        if self.is_folder() && !place.path.is_empty() && !place.path.ends_with('/') {
+            place.path.push('/');
+        }
+        Some(place)
+    }
+
+    /// The one spelling of its name, without an endpoint. A folder ends in `/`, and a model does not.
+    pub fn key(&self) -> String {
+        match self {
+            Self::File(url) | Self::Model(url) => key_of_url(url),
+            Self::Folder(url) => format!("{}/", key_of_url(url).trim_end_matches('/')),
+            Self::Image(_) | Self::Share(_) => self.to_string(),
+        }
+    }
+
+    /// Its repository, bucket or server: the key without version and path.
+    pub fn family(&self) -> String {
+        match (self, self.place()) {
+            (_, Some(place)) => key_of_place(&place.at(place.hub.default_revision(), "")),
+            (Self::Image(image), None) => image.repository(),
+            (Self::Share(_), None) => self.to_string(),
+            (Self::File(url) | Self::Folder(url) | Self::Model(url), None) => {
+                format!(
+                    "{}://{}",
+                    url.scheme(),
+                    &url[Position::BeforeHost..Position::AfterPort]
+                )
+            }
+        }
+    }
+
+    /// The URL that the cache keeps of a file, or how those of a folder begin. It names no revision.
+    pub fn stored_url(&self) -> String {
+        let url = self.place().and_then(|place| place.url().ok());
+        url.as_ref().map_or_else(|| self.key(), plain)
+    }
+}
+
+pub(crate) fn key_of_url(url: &Url) -> String {
+    match Place::of(url) {
+        Some(Ok(place)) => key_of_place(&place),
+        Some(Err(_)) | None => plain(normalize(url).as_ref().unwrap_or(url)),
+    }
+}
+
+pub(crate) fn key_of_place(place: &Place) -> String {
+    let url = |path| {
+        place
+            .at(&place.revision, path)
+            .url()
+            .as_ref()
+            .map(plain)
+            .unwrap_or_default()
+    };
+    let (top, whole) = (url(""), url(&place.path));
+    let mut key = top.trim_end_matches('/').to_owned();
+    let path = whole.get(key.len()..).filter(|_| !place.path.is_empty());
+    if place.revision != place.hub.default_revision() {
+        let revision: String =
+            url::form_urlencoded::byte_serialize(place.revision.as_bytes()).collect();
+        key.extend(["@", &revision.replace('+', "%20")]);
+    }
+    key + path.unwrap_or_default()
+}
+
+/// Splits the key of an image into its repository and its tag or digest.
+pub(crate) fn split_image(key: &str) -> Option<(&str, &str)> {
+    let parts = key.split_once('@').or_else(|| key.rsplit_once(':'));
+    parts.filter(|(_, reference)| !key.contains("://") && !reference.contains('/'))
 }
 
 impl FromStr for Target {
@@ -119,6 +192,25 @@ mod tests {
                 assert_eq!(kind(&target), expected, "{text}");
                 assert_eq!(target.to_string(), printed);
             }
+        }
+    }
+
+    #[test]
+    fn all_spellings_have_one_key() {
+        for (text, key) in [
+            ("hf://models/a/b@main/?endpoint=http://h", "hf://a/b"),
+            (
+                "hf://a/b/c d?revision=refs/pr/1",
+                "hf://a/b@refs%2Fpr%2F1/c%20d",
+            ),
+            ("hf://datasets/a/b@v1/c/", "hf://datasets/a/b@v1/c/"),
+            ("s3://bucket", "s3://bucket/"),
+            ("http://r.lan/v2/a/manifests/1", "r.lan/a:1"),
+        ] {
+            assert_eq!(
+                [text, key].map(|it| it.parse::<Target>().unwrap().key()),
+                [key; 2]
+            );
         }
     }
 

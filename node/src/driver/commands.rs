@@ -34,6 +34,8 @@ pub(crate) enum Command {
     Peers(oneshot::Sender<Vec<PeerView>>),
     /// List a page of the tasks after this one, in id order.
     Tasks(Option<TaskId>, oneshot::Sender<Vec<Confidential<TaskView>>>),
+    /// Describe these tasks.
+    TheseTasks(Vec<TaskId>, oneshot::Sender<Vec<Confidential<TaskView>>>),
     /// List up to this many recently used tasks that the principal may see.
     NewestTasks(
         Principal,
@@ -95,6 +97,7 @@ impl Driver {
             Command::Tasks(last, reply) => {
                 drop(reply.send(views.task_views(self.tasks.after(last))));
             }
+            Command::TheseTasks(tasks, reply) => drop(reply.send(views.task_views(tasks))),
             Command::NewestTasks(who, count, reply) => {
                 let newest = self.tasks.newest(&self.machines, who, count);
                 drop(reply.send(views.task_views(newest)));
@@ -142,7 +145,9 @@ impl Driver {
 
     fn may_see(&self, who: Principal, task: TaskId) -> bool {
         let access = &self.machines.access;
-        who.may_see(access.private_users(task, self.tasks.meta(task)))
+        // A look at the version opens a packed task.
+        who.may_see(access.private_users(task, None))
+            || who.may_see(access.private_users(task, self.tasks.meta(task)))
     }
 
     fn remove(

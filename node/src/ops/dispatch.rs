@@ -20,6 +20,7 @@ use crate::checkup::Checker;
 use crate::driver::Command;
 use crate::here::HostLocal;
 use crate::news::News;
+use crate::observer::Observer;
 use crate::settings::Settings;
 use crate::traces::Traces;
 
@@ -51,6 +52,7 @@ pub(crate) struct Operations {
     pub(crate) has_twin: CancellationToken,
     pub(crate) leave: CancellationToken,
     pub(crate) further_warnings: OnceLock<Warnings>,
+    pub(crate) observer: OnceLock<Arc<dyn Observer>>,
 }
 
 impl Operations {

@@ -30,5 +30,16 @@ pub(super) async fn list(
         rustix::process::getuid().as_raw()
     };
     let settings = node.settings.borrow().of_sources();
-    Ok(Box::pin(node.sources.list(settings, uid, request, cursor.as_deref())).await)
+    let listed =
+        Box::pin(
+            node.sources
+                .list(settings.clone(), uid, request.clone(), cursor.as_deref()),
+        )
+        .await;
+    if let (Ok(page), Some(observer)) = (&listed, node.observer.get())
+        && let Some(request) = Box::pin(node.sources.directed(settings, uid, request)).await
+    {
+        observer.listed(Some(uid), request, cursor, page).await;
+    }
+    Ok(listed)
 }

@@ -337,6 +337,18 @@ impl Catalog {
         self.slots.peek(&task, |slot| look(&slot.entry))
     }
 
+    /// Returns `None` for an unknown task.
+    pub(super) fn is_packed(&self, task: TaskId) -> Option<bool> {
+        self.slots
+            .contains_key(&task)
+            .then(|| self.slots.get_open(&task).is_none())
+    }
+
+    /// The tasks after `last`, in id order.
+    pub(super) fn after(&self, last: Option<TaskId>) -> impl Iterator<Item = TaskId> {
+        self.slots.after(last).map(|(task, _)| task)
+    }
+
     /// [Peeks](Self::peek) at every task that this release can read.
     pub(super) fn scan<T>(&self, look: impl Fn(&Entry) -> T) -> impl Iterator<Item = T> {
         let all = self.slots.after(None);

@@ -37,6 +37,7 @@ mod record;
 mod reopen;
 mod reserve;
 mod room;
+mod search;
 mod set_aside;
 mod space_watch;
 mod span;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dfnode_content::catalogue::Catalogue;
 use dfnode_content::registry::outage::{self, Asked, HasAlternative};
 use dfnode_content::registry::{ContentPath, question, witness};
 use dfnode_content::upstream::redirect::FinalResponse;
@@ -51,6 +52,9 @@ pub(crate) async fn serve(
             .registries
             .images
             .attribute(origin, path, &content.digest, &[]);
+        Catalogue::of(&shared.node)
+            .saw_manifest(origin, request, &content.digest, None)
+            .await;
         witness::saw(&shared.registries, origin, request, Some(content));
     }
     shared.bypasses.add(&origin.authority, Bypass::NoContent);

@@ -55,7 +55,7 @@ impl Manifest {
 }
 
 /// The platform of this host, as images name it.
-pub(super) fn own_platform() -> String {
+pub(crate) fn own_platform() -> String {
     match std::env::consts::ARCH {
         "x86_64" => "linux/amd64".to_owned(),
         "aarch64" => "linux/arm64".to_owned(),

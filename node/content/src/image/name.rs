@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use dfnode_http::origin::Origin;
+use dfnode_tracker::Digest;
 use url::Url;
 
 use crate::registry::ContentPath;
@@ -45,7 +46,48 @@ impl ImageName {
         self.origin.url(&format!("{folder}/manifests/{reference}"))
     }
 
-    fn of_url(url: &Url) -> Option<Self> {
+    /// `REGISTRY/REPOSITORY`.
+    pub fn repository(&self) -> String {
+        format!(
+            "{}{}",
+            self.registry(),
+            self.folder.replacen("/v2/", "/", 1)
+        )
+    }
+
+    /// Its tag or digest.
+    pub fn reference(&self) -> &str {
+        &self.reference
+    }
+
+    /// Its digest, unless it is named by a tag.
+    pub fn digest(&self) -> Option<Digest> {
+        self.reference
+            .contains(':')
+            .then(|| self.reference.parse().ok())?
+    }
+
+    /// Another tag or digest of its repository.
+    #[must_use]
+    pub fn at(&self, reference: &str) -> Self {
+        Self {
+            reference: reference.to_owned(),
+            ..self.clone()
+        }
+    }
+
+    /// The manifest or blob that `url` names by its digest, and whether it is a manifest.
+    pub fn of_part(url: &Url) -> Option<(Self, bool)> {
+        let path = ContentPath::of(url.path()).filter(|path| !path.is_tag())?;
+        let name = Self {
+            origin: Origin::of_url(url)?,
+            folder: format!("{}/v2/{}", path.prefix, path.repository),
+            reference: path.reference.to_owned(),
+        };
+        Some((name, path.is_manifest))
+    }
+
+    pub(crate) fn of_url(url: &Url) -> Option<Self> {
         let path = ContentPath::of(url.path()).filter(|path| path.is_manifest)?;
         let is_plain = url.query().is_none() && url.username().is_empty();
         Some(Self {
@@ -106,13 +148,7 @@ impl fmt::Display for ImageName {
         } else {
             ':'
         };
-        let repository = self.folder.replacen("/v2/", "/", 1);
-        write!(
-            f,
-            "{}{repository}{separator}{}",
-            self.registry(),
-            self.reference
-        )
+        write!(f, "{}{separator}{}", self.repository(), self.reference)
     }
 }
 

@@ -16,6 +16,7 @@ use tracing::{debug, warn};
 
 use super::outage::{self, Asked, HasAlternative};
 use super::{ContentPath, Registries, authorize, question, witness};
+use crate::catalogue::Catalogue;
 use crate::upstream::credential::for_source;
 use crate::upstream::{Event, UpstreamError, redirect, strip, url_of};
 
@@ -92,6 +93,10 @@ pub async fn fetch(
     registries
         .images
         .attribute(origin, path, &content.digest, &bytes);
+    let catalogue = Catalogue::of(&registries.client.node);
+    catalogue
+        .saw_manifest(origin, request, &content.digest, Some(bytes.clone()))
+        .await;
     if source == SourcePolicy::Auto {
         if let Some(request) =
             witness::by_digest(request, &content.digest).filter(|_| path.is_tag())

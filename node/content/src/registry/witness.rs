@@ -19,6 +19,7 @@ use super::images::{
     Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note, for_all_note,
 };
 use super::{ContentPath, Registries, anonymous, question};
+use crate::catalogue::Catalogue;
 use crate::upstream::credential::remove_login;
 use crate::upstream::{head, redirect};
 
@@ -162,6 +163,9 @@ async fn judge(
     let is_confirmed = is_given && is_fresh && was_public_here;
     if path.is_manifest && (access == Access::Given || is_confirmed) {
         registries.images.open(origin, path, place, &content.digest);
+        Catalogue::of(&registries.client.node)
+            .saw_public(origin, request)
+            .await;
     }
     let mut notes = Vec::new();
     if access == Access::WantsLogin && !was_closed {

@@ -24,7 +24,8 @@ pub struct File {
 }
 
 impl File {
-    pub(super) fn new(revision: &str, digest: Option<&str>, length: Option<u64>) -> Self {
+    /// A file as a listing describes it.
+    pub fn new(revision: &str, digest: Option<&str>, length: Option<u64>) -> Self {
         Self {
             revision: revision.to_owned(),
             // A gated repository lists asterisks.

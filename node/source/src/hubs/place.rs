@@ -98,6 +98,11 @@ impl Place {
         })
     }
 
+    /// Parses the URL of a prepared request. Returns `None` if it is not a hub's.
+    pub fn of_pinned(url: &Url) -> Option<Self> {
+        Self::of_request(Hub::of(url)?, url).ok()
+    }
+
     /// Parses a normalized or a [pinned](Self::pinned) URL.
     pub(super) fn of_request(hub: Hub, url: &Url) -> Result<Self, SourceFailure> {
         let Some(revision) = url.fragment().map(decode) else {

@@ -1,0 +1,400 @@
+//! Lists the images, models and folders of which this host has something, each with its files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dfnode_api::names::{Audience, Confidential};
+use dfnode_node::store::Store;
+use dfnode_source::hubs::is_hash;
+use dfnode_tracker::TaskId;
+
+use super::entry::{Entry, Form, Item};
+use super::listings::below;
+use super::presence::holder;
+use super::shelf::Shelf;
+use super::{Catalogue, images};
+use crate::Target;
+use crate::target::{key_of_place, split_image};
+
+/// One version of an image, a model or a folder.
+#[derive(Debug, Clone)]
+pub struct Group {
+    /// Its [key](Target::key), with a tag or branch if one stands for this version.
+    pub name: String,
+    /// Its key with the digest or commit.
+    pub exact_name: String,
+    /// Its [family](Target::family).
+    pub family: String,
+    /// What `exact_name` means.
+    pub target: Target,
+    /// The endpoint of its store or hub, or an empty text.
+    pub source: String,
+    /// Those who may see the names. The cached files may show that more may.
+    pub audience: Audience,
+    /// Whether this host is known to have all of it.
+    pub is_whole: bool,
+    /// Its files, and for an image those of each platform whose manifest is here.
+    pub members: Vec<Member>,
+}
+
+/// A file of a [`Group`].
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// Its key. That of a layer is `REPOSITORY@DIGEST`.
+    pub name: String,
+    /// Its length, or zero if the source has named none.
+    pub length: u64,
+    /// The tasks in which the cache has some of it.
+    pub tasks: Vec<TaskId>,
+    /// Whether the cache has all of it.
+    pub is_whole: bool,
+    /// Whether it is a manifest of an image.
+    pub is_manifest: bool,
+}
+
+impl Group {
+    /// The cached tasks of its files.
+    pub fn tasks(&self) -> impl Iterator<Item = TaskId> {
+        self.members.iter().flat_map(|it| it.tasks.iter().copied())
+    }
+
+    /// Its files that `key` names. A model without a revision stands for all revisions.
+    fn named<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Member> {
+        let spellings = [&self.name, &self.exact_name, &self.family];
+        let is_model = matches!(self.target, Target::Model(_));
+        let path = spellings
+            .iter()
+            .filter(|_| is_model)
+            .find_map(|top| below(top, key));
+        let is_all = spellings[..2 + usize::from(is_model)]
+            .iter()
+            .any(|it| *it == key);
+        let key = path.map_or_else(|| key.to_owned(), |path| format!("{}/{path}", self.name));
+        self.members
+            .iter()
+            .filter(move |it| is_all || covers(&key, &it.name))
+    }
+}
+
+/// Whether `name` is `key`, perhaps with a revision or a path.
+fn is_within(key: &str, name: &str) -> bool {
+    name.strip_prefix(key)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with(['@', '/']))
+}
+
+fn covers(key: &str, name: &str) -> bool {
+    name == key || key.ends_with('/') && name.starts_with(key)
+}
+
+impl Catalogue {
+    /// Reads all images and models, and `with_folders` the folders. That takes time in proportion to their files.
+    pub async fn groups(&self, with_folders: bool) -> Vec<Group> {
+        self.with_disk(move |shelf, store| groups(shelf, store, with_folders))
+            .await
+    }
+
+    /// The cached tasks of a target, whoever fetched them and from whichever endpoint.
+    pub async fn tasks_of(&self, target: &Target) -> BTreeSet<TaskId> {
+        let (target, key) = (target.clone(), target.key());
+        self.with_disk(move |shelf, store| {
+            let mut tasks = BTreeSet::new();
+            if let Target::Image(name) = &target {
+                if let Some(name) = images::by_digest(shelf, name) {
+                    let manifests = images::manifests(shelf, &name.repository(), name.reference());
+                    tasks.extend(
+                        manifests
+                            .into_iter()
+                            .flat_map(|it| it.0)
+                            .flat_map(|it| it.tasks),
+                    );
+                    tasks.extend(images::tasks_of(&name));
+                }
+                tasks.retain(|task| store.has_any(*task));
+                return tasks;
+            }
+            for group in groups(shelf, store, true) {
+                tasks.extend(group.named(&key).flat_map(|it| &it.tasks));
+            }
+            if target
+                .place()
+                .is_none_or(|it| it.revision == it.hub.default_revision())
+            {
+                let own = target.stored_url();
+                let found = store.find_urls(|url| {
+                    covers(&own, url.split(['?', '#']).next().unwrap_or_default())
+                });
+                tasks.extend(found.into_iter().map(|(task, _)| task));
+            }
+            tasks
+        })
+        .await
+    }
+
+    /// Those of `tasks` that an image or model needs of which `target` names no part, each with the name of that.
+    pub async fn needed_by_others(
+        &self,
+        target: &Target,
+        tasks: &BTreeSet<TaskId>,
+    ) -> BTreeMap<TaskId, Confidential<String>> {
+        let (key, mut needed) = (target.key(), BTreeMap::new());
+        for group in self.groups(false).await {
+            // A URL of a registry may name all of an image, or one blob.
+            let mut manifests = group
+                .members
+                .iter()
+                .filter(|it| it.is_manifest)
+                .flat_map(|it| &it.tasks);
+            let is_below = target.url().is_some() && manifests.any(|task| tasks.contains(task));
+            if !is_below && group.named(&key).next().is_none() {
+                let name = Confidential::new(group.name.clone(), group.audience.clone());
+                needed.extend(
+                    group
+                        .tasks()
+                        .filter(|it| tasks.contains(it))
+                        .map(|it| (it, name.clone())),
+                );
+            }
+        }
+        needed
+    }
+
+    /// Forgets a tag or a model that was removed, so that it does not count as needing the files that others kept.
+    pub async fn forget(&self, target: &Target) {
+        let (key, is_model) = (target.key(), matches!(target, Target::Model(_)));
+        self.with_disk(move |shelf, _| {
+            for entry in if is_model {
+                shelf.all()
+            } else {
+                shelf.named(&key)
+            } {
+                if is_within(&key, &entry.head.name) && (is_model || entry.version().is_some()) {
+                    shelf.remove(&entry);
+                }
+            }
+        })
+        .await;
+    }
+
+    /// The digests or commits that a tag or branch stood for, the newest first.
+    pub async fn versions_of(&self, target: &Target) -> Vec<String> {
+        let top = target
+            .place()
+            .map(|it| key_of_place(&it.at(&it.revision, "")));
+        let name = top.unwrap_or_else(|| target.key());
+        let entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;
+        entries
+            .iter()
+            .filter_map(Entry::version)
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// The endpoints from which something of the target's repository or bucket was listed.
+    pub async fn sources_of(&self, target: &Target) -> Vec<String> {
+        let (family, entries) = (
+            target.family(),
+            self.with_disk(|shelf, _| shelf.all()).await,
+        );
+        let own = entries
+            .into_iter()
+            .filter(|it| is_within(&family, &it.head.name));
+        let sources: BTreeSet<_> = own.filter_map(|it| it.head.witness.source).collect();
+        sources.into_iter().filter(|it| !it.is_empty()).collect()
+    }
+
+    /// Every name that has an entry.
+    pub async fn names(&self) -> Vec<Target> {
+        let entries = self.with_disk(|shelf, _| shelf.all()).await.into_iter();
+        let names: BTreeSet<_> = entries.map(|it| it.head.name).collect();
+        names
+            .iter()
+            .filter(|it| it.contains("://") || split_image(it).is_some())
+            .filter_map(|it| it.parse().ok())
+            .collect()
+    }
+}
+
+fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
+    // The entries of each version and source, the newest first, and the tags and branches of each.
+    let (mut versions, mut tags) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut newest = BTreeMap::new();
+    for entry in shelf.all() {
+        let Ok(target) = entry.head.name.parse::<Target>() else {
+            continue;
+        };
+        let (name, source) = (entry.head.name.clone(), entry.head.witness.source.clone());
+        let exact = match (target.place(), split_image(&name)) {
+            (Some(place), _) => {
+                key_of_place(&place.at(entry.version().unwrap_or(&place.revision), ""))
+            }
+            (None, Some((repository, own))) => {
+                format!("{repository}@{}", entry.version().unwrap_or(own))
+            }
+            (None, None) if with_folders && target.url().is_some() => name.clone(),
+            (None, None) => continue,
+        };
+        if entry.version().is_none() {
+            versions.entry((exact, source)).or_default().push(entry);
+        } else if *newest
+            .entry((name, source.clone()))
+            .or_insert_with(|| exact.clone())
+            == exact
+        {
+            tags.entry((exact, source)).or_default().push(entry);
+        }
+    }
+    let (mut found, mut untagged, mut whole) = (Vec::new(), Vec::new(), BTreeSet::new());
+    // A folder comes after those in it.
+    for (version, entries) in versions.iter().rev() {
+        let Some(group) = group(shelf, store, &version.0, entries, &mut whole) else {
+            continue;
+        };
+        match tags.get(version) {
+            Some(tags) => found.extend(tagged(&group, tags)),
+            None if group.target.url().is_none()
+                || group.target.place().is_some_and(|it| is_hash(&it.revision)) =>
+            {
+                untagged.push(group)
+            }
+            None => found.push(group),
+        }
+    }
+    // A version without a name counts only if it adds a file, which the manifest of one platform does not.
+    untagged.sort_by_key(|it| std::cmp::Reverse(it.members.len()));
+    let mut listed = BTreeMap::<_, BTreeSet<_>>::new();
+    for group in found.iter().filter(|it| it.name != it.exact_name) {
+        listed
+            .entry(group.family.clone())
+            .or_default()
+            .extend(group.tasks());
+    }
+    found.extend(untagged.into_iter().filter(|group| {
+        let listed = listed.entry(group.family.clone()).or_default();
+        group.tasks().filter(|task| listed.insert(*task)).count() > 0
+    }));
+    found
+}
+
+/// `group` under each of its tags or branches.
+fn tagged(group: &Group, tags: &[Entry]) -> Vec<Group> {
+    let names: BTreeSet<_> = tags.iter().map(|it| &it.head.name).collect();
+    let rename = |name: &String| {
+        let mut group = Group {
+            name: name.clone(),
+            ..group.clone()
+        };
+        if group.target.url().is_some() {
+            group.audience = audience(tags.iter().filter(|it| it.head.name == *name));
+            for member in &mut group.members {
+                member.name = member.name.replacen(&group.exact_name, name, 1);
+            }
+        }
+        group
+    };
+    names.into_iter().map(rename).collect()
+}
+
+fn audience<'a>(entries: impl Iterator<Item = &'a Entry>) -> Audience {
+    let witnesses: Vec<_> = entries.map(|it| &it.head.witness).collect();
+    if witnesses.iter().any(|it| it.is_public) {
+        return Audience::Everybody;
+    }
+    Audience::Users(witnesses.iter().filter_map(|it| it.user).collect())
+}
+
+/// Returns `None` if nothing of its own is cached. `whole` has the folders of which nothing is missing.
+fn group(
+    shelf: &Shelf,
+    store: &Store,
+    name: &str,
+    entries: &[Entry],
+    whole: &mut BTreeSet<String>,
+) -> Option<Group> {
+    let target: Target = name.parse().ok()?;
+    let mut group = Group {
+        name: name.to_owned(),
+        exact_name: name.to_owned(),
+        family: target.family(),
+        target,
+        source: entries[0].head.witness.source.clone().unwrap_or_default(),
+        audience: audience(entries.iter()),
+        is_whole: false,
+        members: Vec::new(),
+    };
+    if let Some((repository, digest)) = split_image(name) {
+        repository.clone_into(&mut group.family);
+        for (items, _) in images::manifests(shelf, repository, digest) {
+            let is_here = items[0].tasks.iter().any(|task| store.has_any(*task));
+            let parts = items
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| is_here && !it.tasks.is_empty());
+            group.members.extend(parts.map(|(index, item)| Member {
+                is_manifest: index == 0,
+                ..member(
+                    store,
+                    &entries[0],
+                    format!("{repository}@{}", item.path),
+                    item,
+                )
+            }));
+        }
+        group.is_whole = group.members.iter().all(|it| it.is_whole);
+        group.audience = audience(shelf.named(repository).iter());
+        return Some(group).filter(|it| !it.members.is_empty());
+    }
+    add_files(&mut group, store, entries, whole);
+    whole.extend(group.is_whole.then(|| name.to_owned()));
+    // Models have large files in common.
+    let is_own = |task| {
+        let url = store.summary(task).and_then(|it| it.about.url);
+        url.is_some_and(|url| below(&group.family, &url).is_some())
+    };
+    let is_cached = group.tasks().any(|task| group.is_whole || is_own(task));
+    is_cached.then_some(group)
+}
+
+fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeSet<String>) {
+    let place = group.target.place();
+    let is_commit = place.as_ref().is_some_and(|it| is_hash(&it.revision));
+    let (mut members, mut optional) = (BTreeMap::<_, Member>::new(), BTreeSet::new());
+    let (mut is_listed, mut lacks_folder) = (false, false);
+    for entry in entries {
+        if is_listed && !is_commit && entry.head.form != Form::Asked {
+            continue;
+        }
+        let mut items = entry.items();
+        for item in items.by_ref() {
+            let key = entry.key_of(&item.path);
+            if key.ends_with('/') {
+                lacks_folder |=
+                    !whole.contains(&key) && !entries.iter().any(|it| it.head.name == key);
+                continue;
+            }
+            optional.extend(item.is_optional.then(|| key.clone()));
+            let new = member(store, entry, key.clone(), &item);
+            let old = members.entry(key).or_insert_with(|| new.clone());
+            (old.length, old.is_whole) = (old.length.max(new.length), old.is_whole || new.is_whole);
+            old.tasks.retain(|task| !new.tasks.contains(task));
+            old.tasks.extend(new.tasks);
+        }
+        is_listed |= items.is_whole && entry.head.name == group.name;
+    }
+    group.members = members.into_values().collect();
+    let has = |it: &Member| it.is_whole || optional.contains(&it.name);
+    group.is_whole = is_listed && !lacks_folder && group.members.iter().all(has);
+}
+
+fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> Member {
+    Member {
+        name,
+        length: item.length,
+        tasks: item
+            .tasks
+            .iter()
+            .copied()
+            .filter(|task| store.has_any(*task))
+            .collect(),
+        is_whole: holder(store, entry, item).is_some(),
+        is_manifest: false,
+    }
+}

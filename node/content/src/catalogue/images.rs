@@ -1,0 +1,274 @@
+//! The entries of images. A tag has the digest that it stood for, and each manifest has a listing under its digest.
+//!
+//! The first item of a listing is the manifest itself. An item without tasks is a manifest that an index lists.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use bytes::Bytes;
+use dfnode_base::ambient::unix_millis;
+use dfnode_base::text::read_bytes;
+use dfnode_http::origin::Origin;
+use dfnode_node::notes::Note;
+use dfnode_node::store::Store;
+use dfnode_tracker::TaskId;
+use hyper::Request;
+use ring::digest::{SHA256, digest};
+use url::Url;
+
+use super::Catalogue;
+use super::entry::{Entry, Form, Head, Item, Witness};
+use super::shelf::Shelf;
+use crate::image::ImageName;
+use crate::image::manifest::{listed, own_platform};
+use crate::registry::images::ImagePart;
+use crate::registry::question::MAX_MANIFEST_BYTES;
+use crate::registry::tasks_at;
+
+/// The limit on the manifests that are followed from one name.
+const MAX_MANIFESTS: usize = 256;
+
+impl Catalogue {
+    /// Remembers that a registry answered `request` with the manifest `digest`, which has these verified `bytes`.
+    pub async fn saw_manifest(
+        &self,
+        origin: &Origin,
+        request: &Request<()>,
+        digest: &str,
+        bytes: Option<Bytes>,
+    ) {
+        let Some(name) = origin
+            .url(request.uri().path())
+            .as_ref()
+            .and_then(ImageName::of_url)
+        else {
+            return;
+        };
+        let digest = digest.to_owned();
+        self.write(move |shelf| {
+            if let Some(bytes) = bytes {
+                put_manifest(shelf, &name.at(&digest), &bytes)?;
+            }
+            put_tag(shelf, &name, &digest, unix_millis())
+        })
+        .await;
+    }
+
+    /// Remembers that the repository of `request` gives images without a login. Engines send a token even for those.
+    pub(crate) async fn saw_public(&self, origin: &Origin, request: &Request<()>) {
+        let name = origin
+            .url(request.uri().path())
+            .as_ref()
+            .and_then(ImageName::of_url);
+        if let Some(name) = name {
+            self.write(move |shelf| put_public(shelf, &name)).await;
+        }
+    }
+
+    /// Whether the repository of `name` has given an image without a login.
+    pub async fn is_public(&self, name: &ImageName) -> bool {
+        let name = name.clone();
+        self.with_disk(move |shelf, _| is_public(shelf, &name))
+            .await
+    }
+
+    /// Enters the cached manifests that have no entry, such as those of an older release. `notes` know their tags.
+    pub async fn adopt_images(&self, notes: Vec<Note>) {
+        self.with_disk(move |shelf, store| {
+            let mut adopted = BTreeSet::new();
+            for (task, url) in store.find_urls(|url| url.contains("/manifests/sha256:")) {
+                let new = manifest_at(&url).filter(|name| listing(shelf, name).is_none());
+                if let Some(name) = new.filter(|name| adopt(shelf, store, name, task).is_ok()) {
+                    adopted.insert(name.to_string());
+                }
+            }
+            let mut tags = BTreeMap::<_, Vec<_>>::new();
+            for note in notes.into_iter().filter(|_| !adopted.is_empty()) {
+                let age = note.age.as_millis().try_into().unwrap_or(u64::MAX);
+                let Some(part) = ImagePart::all_of(vec![note]).pop() else {
+                    continue;
+                };
+                let Some(name) = labelled(&part.image) else {
+                    continue;
+                };
+                let manifest = name.at(&part.digest);
+                if adopted.contains(&manifest.to_string()) {
+                    let _ = part.is_image_public.then(|| put_public(shelf, &name));
+                    tags.entry(part.image).or_default().push((age, manifest));
+                }
+            }
+            for (label, mut manifests) in tags {
+                manifests.sort_by_key(|(age, _)| *age);
+                let unix_ms = unix_millis().saturating_sub(manifests[0].0);
+                let roots = roots(shelf, manifests.into_iter().map(|it| it.1).collect());
+                let name =
+                    labelled(&label).filter(|it| label.ends_with(&format!(":{}", it.reference())));
+                if let Some((name, root)) = name.zip(roots.first()) {
+                    let _ = put_tag(shelf, &name, root.reference(), unix_ms);
+                }
+            }
+        })
+        .await;
+    }
+}
+
+/// The image in a note's label, whose host has its port unless that is 443.
+fn labelled(label: &str) -> Option<ImageName> {
+    let (host, rest) = label.split_once('/')?;
+    let (repository, tag) = rest.split_once(':').unwrap_or((rest, "latest"));
+    let scheme = if host.ends_with(":80") {
+        "http"
+    } else {
+        "https"
+    };
+    format!("{scheme}://{host}/v2/{repository}/manifests/{tag}")
+        .parse()
+        .ok()
+}
+
+/// The manifest that a stored URL names by its digest.
+pub(super) fn manifest_at(url: &str) -> Option<ImageName> {
+    let (name, is_manifest) = ImageName::of_part(&url.parse::<Url>().ok()?)?;
+    is_manifest.then_some(name)
+}
+
+/// Enters a manifest from the cache.
+pub(super) fn adopt(
+    shelf: &Shelf,
+    store: &Store,
+    name: &ImageName,
+    task: TaskId,
+) -> io::Result<()> {
+    let file = store.open_file(task).map_err(io::Error::other)?;
+    let bytes = read_bytes(file, MAX_MANIFEST_BYTES).map_err(io::Error::other)?;
+    if !name
+        .reference()
+        .ends_with(&hex::encode(digest(&SHA256, &bytes)))
+    {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    put_manifest(shelf, name, &bytes)
+}
+
+/// Those of `manifests` that none of the others lists.
+pub(super) fn roots(shelf: &Shelf, mut manifests: Vec<ImageName>) -> Vec<ImageName> {
+    let items = manifests.iter().filter_map(|name| listing(shelf, name));
+    let listed: BTreeSet<_> = items
+        .flat_map(|items| items.into_iter().skip(1))
+        .map(|it| it.path)
+        .collect();
+    manifests.retain(|name| !listed.contains(name.reference()));
+    manifests
+}
+
+/// The registry is a part of an image's name, so all callers are one witness.
+fn head(name: String, form: Form) -> Head {
+    Head::new(name, form, &Witness::default())
+}
+
+pub(super) fn put_tag(
+    shelf: &Shelf,
+    name: &ImageName,
+    digest: &str,
+    unix_ms: u64,
+) -> io::Result<()> {
+    if name.digest().is_some() {
+        return Ok(());
+    }
+    shelf.put(
+        &head(name.to_string(), Form::Version(digest.to_owned())),
+        &[],
+        false,
+        unix_ms,
+    )
+}
+
+fn put_public(shelf: &Shelf, name: &ImageName) -> io::Result<()> {
+    let mut head = head(name.repository(), Form::Asked);
+    head.witness.is_public = true;
+    shelf.put(&head, &[], false, unix_millis())
+}
+
+pub(super) fn is_public(shelf: &Shelf, name: &ImageName) -> bool {
+    shelf
+        .named(&name.repository())
+        .iter()
+        .any(|it| it.head.witness.is_public)
+}
+
+fn put_manifest(shelf: &Shelf, name: &ImageName, bytes: &[u8]) -> io::Result<()> {
+    let own = listed(bytes, &[own_platform()]).unwrap_or_default();
+    let mut items = vec![Item {
+        path: name.reference().to_owned(),
+        length: bytes.len() as u64,
+        tasks: tasks_of(name),
+        // An engine may have the manifest from the registry itself.
+        is_optional: true,
+        outdated: None,
+    }];
+    for part in listed(bytes, &["all".to_owned()]).unwrap_or_default() {
+        let path = part.digest.to_string();
+        items.push(Item {
+            tasks: if part.is_manifest {
+                Vec::new()
+            } else {
+                tasks_of(&name.at(&path))
+            },
+            path,
+            length: part.length,
+            is_optional: !own.contains(&part),
+            outdated: None,
+        });
+    }
+    shelf.put(
+        &head(name.to_string(), Form::Listing),
+        &items,
+        true,
+        unix_millis(),
+    )
+}
+
+/// The tasks that may hold the manifest or layer with the digest of `name`.
+pub(super) fn tasks_of(name: &ImageName) -> Vec<TaskId> {
+    name.url()
+        .as_ref()
+        .and_then(tasks_at)
+        .map(Vec::from)
+        .unwrap_or_default()
+}
+
+/// `name` with its digest, if that is known.
+pub(super) fn by_digest(shelf: &Shelf, name: &ImageName) -> Option<ImageName> {
+    if name.digest().is_some() {
+        return Some(name.clone());
+    }
+    Some(
+        name.at(shelf
+            .named(&name.to_string())
+            .iter()
+            .find_map(Entry::version)?),
+    )
+}
+
+fn listing(shelf: &Shelf, name: &ImageName) -> Option<Vec<Item>> {
+    listing_of(shelf, name.to_string())
+}
+
+fn listing_of(shelf: &Shelf, key: String) -> Option<Vec<Item>> {
+    let mut items = shelf.get(&head(key, Form::Listing))?.items();
+    let all: Vec<_> = items.by_ref().collect();
+    (items.is_whole && !all.is_empty()).then_some(all)
+}
+
+/// The known listings of a manifest and of those below it, each with whether it is for this host's platform.
+pub(super) fn manifests(shelf: &Shelf, repository: &str, digest: &str) -> Vec<(Vec<Item>, bool)> {
+    let (mut pending, mut found) = (vec![(digest.to_owned(), true)], Vec::new());
+    while let Some((digest, is_own)) = pending.pop().filter(|_| found.len() < MAX_MANIFESTS) {
+        if let Some(items) = listing_of(shelf, format!("{repository}@{digest}")) {
+            let listed = items[1..].iter().filter(|it| it.tasks.is_empty());
+            pending.extend(listed.map(|it| (it.path.clone(), is_own && !it.is_optional)));
+            found.push((items, is_own));
+        }
+    }
+    found
+}

@@ -1,0 +1,84 @@
+//! What names stood for when this node last resolved them.
+//!
+//! The catalogue is on disk, and only the node writes it, from what sources have told the node itself. It never grants
+//! access to content. A lost entry costs a question to the source, so entries are not synced.
+//!
+//! - `entry` is the format, and `shelf` keeps the entries within their bounds.
+//! - `images` and `listings` write and read the entries of images, and of folders and models.
+//! - `presence` says whether this host has all of a target.
+//! - `groups` lists the cached files by target.
+
+mod entry;
+mod groups;
+mod images;
+mod listings;
+mod presence;
+mod shelf;
+#[cfg(test)]
+mod tests;
+
+use std::any::Any;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::Handle;
+use dfnode_node::hooks::Local;
+use dfnode_node::store::Store;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tracing::debug;
+
+pub use self::groups::{Group, Member};
+pub use self::listings::{JobFile, Resolved};
+pub use self::presence::{Presence, presence};
+use self::shelf::Shelf;
+
+/// The catalogue's place in the data folder.
+const FOLDER: &str = "catalogue";
+/// How long a slow disk may delay a caller. The write goes on without it.
+const WRITE_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The catalogue of one node.
+#[derive(Debug)]
+pub struct Catalogue {
+    local: Local,
+    shelf: Arc<Shelf>,
+}
+
+impl Catalogue {
+    /// The catalogue of `node`. From the first call on, it follows the node's listings and downloads.
+    pub fn of(node: &Handle) -> Arc<Self> {
+        let observer: Arc<dyn Any + Send + Sync> = node.hooks().observer(|local| {
+            let shelf = Arc::new(Shelf::new(local.data().join(FOLDER)));
+            Arc::new(Self { local, shelf })
+        });
+        observer.downcast().expect("a node has no other observer")
+    }
+
+    /// Runs blocking `work`. Returns the default value if the node is stopping.
+    async fn with_disk<T: Default + Send + 'static>(
+        &self,
+        work: impl FnOnce(&Shelf, &Store) -> T + Send + 'static,
+    ) -> T {
+        let (shelf, local) = (Arc::clone(&self.shelf), self.local.clone());
+        let done = spawn_blocking(move || local.store().map(|store| work(&shelf, &store)));
+        done.await.ok().flatten().unwrap_or_default()
+    }
+
+    /// No download fails because its name cannot be written.
+    async fn write(&self, work: impl FnOnce(&Shelf) -> io::Result<()> + Send + 'static) {
+        let writing = async {
+            let turn = self.shelf.turn().await;
+            let shelf = Arc::clone(&self.shelf);
+            let write = move || {
+                if let Err(error) = work(&shelf) {
+                    debug!(%error, "cannot write to the catalogue");
+                }
+                drop(turn);
+            };
+            spawn_blocking(write).await
+        };
+        let _ = timeout(WRITE_PATIENCE, writing).await;
+    }
+}
