@@ -11,7 +11,7 @@ use crate::row::{Row, Trial};
 use crate::ways::{Seen, WAYS, Way, go};
 
 /// Downloads that run at once. They mostly wait.
-const AT_ONCE: usize = 12;
+const AT_ONCE: usize = 8;
 /// Rows with such a time limit run after the others, because their large files would use up each other's time.
 const SHORT_LIMIT: Duration = Duration::from_secs(30);
 const SHORT_AT_ONCE: usize = 3;

@@ -182,7 +182,8 @@ pub(super) const ROWS: &[Row] = &[
         "RFC 9110, 14.2",
         Downloads {
             bytes: 40_000_000,
-            limit: Duration::from_secs(14),
+            // Four requests in a row fit, and five do not.
+            limit: Duration::from_secs(15),
             ..Downloads::of(|it| {
                 thread::sleep(Duration::from_secs(3));
                 it.file()
