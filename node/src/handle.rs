@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_api::claims::ClaimRequest;
 use dfnode_api::get::{
     Caller, Claim, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
-    RemoveRequest, Status, TaskView, check_header_count,
+    RemoveRequest, SourcePolicy, Status, TaskView, check_header_count,
 };
 use dfnode_base::ambient::Clock;
 use dfnode_base::metrics::MetricRow;
@@ -35,6 +35,7 @@ use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,
 };
+use crate::proofs;
 use crate::settings::Settings;
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
@@ -70,7 +71,11 @@ impl Handle {
         let (sender, download) = Download::channel();
         let ticket = self.ops.news.journal.begin(caller, &request, &download);
         let begun = Begun::new(&self.ops, caller, &request, ticket);
-        download.on_end(|ending| begun.finish(&ending));
+        let proofs = proofs::Recorder::new(&self.ops, &self.store, &request);
+        download.on_end(move |ending| {
+            proofs.finish(&ending);
+            begun.finish(&ending);
+        });
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
             return Ok(download);
@@ -115,6 +120,9 @@ impl Handle {
             return Ok(download);
         }
         self.ops.host_local.localise(&mut request).await;
+        if request.source == SourcePolicy::Never {
+            Box::pin(proofs::recall(&self.ops, &self.store, &mut request)).await;
+        }
         let job = DownloadJob {
             caller,
             request: Arc::new(request),
@@ -224,7 +232,12 @@ impl Handle {
 
     /// Looks up the [notes](crate::notes) of each name. This takes a few seconds if members are silent.
     pub async fn find_notes(&self, topic: &Url, names: &[String], reach: Reach) -> Vec<Found> {
-        Topic::of(&self.ops, topic).await.find(names, reach).await
+        let topic = if reach == Reach::Here {
+            Topic::here(&self.ops, topic).await
+        } else {
+            Topic::of(&self.ops, topic).await
+        };
+        topic.find(names, reach).await
     }
 
     /// Replaces this host's notes of these names. The topic's keepers get those that travel and have no age.

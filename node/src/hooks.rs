@@ -12,6 +12,9 @@ use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_source::share::Key;
 use dfnode_store::Store;
+use dfnode_store::notes::Note;
+use dfnode_store::notes::book::Book;
+pub use dfnode_store::notes::book::JobNote;
 use dfnode_tracker::TaskId;
 use dfnode_transport::requests;
 use url::Url;
@@ -123,6 +126,44 @@ impl<'a> Hooks<'a> {
         self.0.ops.host_local.localise_name(&mut name).await;
         let command = |reply| Command::Name(name, reply);
         self.0.ops.ask_driver(command).await.ok()
+    }
+
+    /// `url` with the full name of its model, if it lacks an owner and the notes or the hub know one. Otherwise `url`.
+    pub async fn with_owner(self, url: &Url) -> Url {
+        let settings = self.0.ops.settings.borrow().of_sources();
+        let full = Box::pin(self.0.ops.sources.with_owner(settings, url)).await;
+        full.unwrap_or_else(|| url.clone())
+    }
+
+    /// The request of the user `uid` with the URL and the credential that its source would get.
+    ///
+    /// # Errors
+    /// If it is malformed, or a hub fails to say whose its model is.
+    pub async fn as_sent(self, uid: u32, mut request: Fetch) -> Result<Fetch, GetError> {
+        let settings = self.0.ops.settings.borrow().of_sources();
+        Box::pin(self.0.ops.sources.direct(&settings, uid, &mut request)).await?;
+        Ok(request)
+    }
+
+    /// The notes on this host.
+    pub fn notes(self) -> &'a Book {
+        &self.0.ops.notes
+    }
+
+    /// Gives notes the form in which a job carries them.
+    pub async fn for_job(self, topic: &Url, notes: Vec<(String, Note)>) -> Vec<JobNote> {
+        let topic = ops::Topic::here(&self.0.ops, topic).await;
+        let carried = |(name, note): (String, Note)| JobNote::new(&topic.name(&name), note);
+        notes.into_iter().map(carried).collect()
+    }
+
+    /// The notes of the authorities that hold the content of `task`, all of which the caller has just downloaded.
+    pub async fn proofs(self, task: TaskId, with_supplier: bool) -> Vec<JobNote> {
+        let stored = self.store().and_then(|store| store.summary(task));
+        match stored.and_then(|stored| crate::proofs::of(&stored, with_supplier)) {
+            Some((topic, notes)) => self.for_job(&topic, notes).await,
+            None => Vec::new(),
+        }
     }
 
     /// Whether `who` may know that the bytes of each of these tasks are here. That says nothing about their URLs.

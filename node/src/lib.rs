@@ -23,6 +23,7 @@ mod news;
 mod node;
 mod observer;
 pub mod ops;
+mod proofs;
 mod replica;
 mod settings;
 mod start_error;

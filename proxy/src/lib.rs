@@ -23,7 +23,6 @@ mod error_response;
 pub mod fuzzing;
 mod hub;
 mod intercept;
-mod long_notes;
 mod ops;
 mod proxy;
 mod pulls;

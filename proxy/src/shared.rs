@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::Blocked;
+use dfnode_content::catalogue::notes::Notes;
 use dfnode_content::registry::{Base, ContentPath, Registries};
 use dfnode_content::upstream::{Client, Event, KeyedLocks, Recent};
 use dfnode_node::Handle;
@@ -49,6 +50,7 @@ pub(crate) struct ProxyContext {
     pub(crate) rules: watch::Sender<Vec<Rule>>,
     servers: watch::Sender<Arc<Servers>>,
     pub(crate) hubs: Hubs,
+    pub(crate) notes: Arc<Notes>,
     pub(crate) s3_grants: Grants,
     pub(crate) s3_readers: Readers,
     /// The tasks that have delivered bytes for one of many ranges within the stall timeout.
@@ -112,6 +114,7 @@ impl ProxyContext {
         Ok(Self {
             listen: config.listen,
             registries: Registries::new(Arc::clone(&client)),
+            notes: Notes::new(node.clone(), client.tasks.clone(), client.stop.clone()),
             client,
             given_to_pods: Recent::new(Duration::MAX),
             distrust: Distrust::default(),

@@ -12,6 +12,7 @@ use url::Url;
 use super::opener::unreadable;
 use super::shared::Shared;
 use crate::exit::Failure;
+use crate::print;
 use crate::value_parsers::helper_of;
 
 /// How many attempts in a row may end without progress, although something was corrected for each.
@@ -54,7 +55,15 @@ impl Access for Listing<'_> {
             Box::pin(page(self.shared, request, cursor)).await
         };
         match page {
-            Ok(page) => Ok(Some(page)),
+            Ok(page) => {
+                if page.is_unconfirmed() {
+                    let folder = Redacted(&self.base.url);
+                    print::note(format!(
+                        "the source of {folder} is down or busy; using the last listing that the cluster knows"
+                    ));
+                }
+                Ok(Some(page))
+            }
             Err(failure) if path.is_empty() => {
                 let what = format!("cannot list {}", Redacted(&self.base.url));
                 Err(Failure::new(failure.exit, failure.error.context(what)))

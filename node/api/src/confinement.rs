@@ -46,7 +46,7 @@ impl Confinement {
             request.for_source(Extent::Probe, Vec::new()),
             Instant::now(),
         );
-        let version = with_retries(|| source.reach(&read)).await?;
+        let version = with_retries(|_| source.reach(&read)).await?;
         request.seen = version
             .filter(|_| !request.has_credentials())
             .map(|version| (version, asked));

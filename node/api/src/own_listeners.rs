@@ -47,6 +47,13 @@ impl OwnListeners {
         place.url().ok()
     }
 
+    /// The URL of the hub behind the endpoint `/hf`.
+    pub(crate) fn hugging_face(&self) -> Option<String> {
+        let all = self.0.lock();
+        let found = all.values().flatten().find(|(path, _)| *path == "/hf");
+        found.map(|(_, hub)| hub.clone())
+    }
+
     fn at_port_of(&self, url: &Url) -> Vec<SocketAddr> {
         let has_port = |listen: &SocketAddr| url.port_or_known_default() == Some(listen.port());
         self.0.lock().keys().copied().filter(has_port).collect()

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
@@ -15,12 +15,13 @@ use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
 use dfnode_source::{Auth, Page, Source, check_scheme, is_web, normalize};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
 use crate::confinement::Confinement;
 use crate::get::{Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
+use crate::stand_in::{Attempt, StandIn, Witness};
 
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
@@ -33,6 +34,8 @@ const RETRY_PAUSES: [Duration; 4] = [
 ];
 /// The longest pause that a busy source may ask for.
 const MAX_BUSY_PAUSE: Duration = Duration::from_mins(5);
+/// How long a command that downloads nothing waits for the owner of a model.
+const OWNER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const ALONE: &str = "a share's name or folder needs a `dfnode get` of its own";
 
@@ -55,6 +58,7 @@ pub struct Sources {
     listings: Semaphore,
     confinement: Confinement,
     own: OwnListeners,
+    stand_in: OnceLock<Weak<dyn StandIn>>,
 }
 
 const fn usage(what: String) -> GetError {
@@ -70,7 +74,18 @@ impl Sources {
             listings: Semaphore::new(MAX_LISTINGS),
             confinement: Confinement::default(),
             own: OwnListeners::default(),
+            stand_in: OnceLock::new(),
         }
+    }
+
+    /// Sends the questions to hubs and folders through `stand_in`. Only the first call has an effect.
+    pub fn set_stand_in(&self, stand_in: Weak<dyn StandIn>) {
+        let _ = self.stand_in.set(stand_in);
+    }
+
+    fn stand_in(&self, request: &Fetch) -> Option<Arc<dyn StandIn>> {
+        let stand_in = self.stand_in.get()?.upgrade();
+        stand_in.filter(|_| request.source != SourcePolicy::Only)
     }
 
     /// The listeners of this node's proxy.
@@ -119,7 +134,19 @@ impl Sources {
             max_age: request.max_age.unwrap_or(settings.max_age),
             wants_details: true,
         };
-        let file = with_retries(|| self.describe(&request, &place, question)).await?;
+        let ask = |is_last| {
+            let (request, place) = (&request, &place);
+            async move {
+                match self.stand_in(request) {
+                    Some(it) => it.file(Attempt { request, is_last }, place, question).await,
+                    None => Ok((self.describe(request, place, question).await?, Witness::Hub)),
+                }
+            }
+        };
+        let (file, witness) = with_retries(ask).await?;
+        if witness == Witness::Notes {
+            request = request.unconfirmed();
+        }
         request.pinned_to(&place, &file).map_err(usage)
     }
 
@@ -143,7 +170,7 @@ impl Sources {
     /// If the allowlist forbids a hop, or the source fails or refuses.
     pub async fn confine(&self, request: &mut Fetch) -> Result<(), GetError> {
         let limit = request.timeout.unwrap_or(Duration::MAX);
-        let checked = tokio::time::timeout(limit, self.confinement.check(&self.source, request));
+        let checked = timeout(limit, self.confinement.check(&self.source, request));
         checked.await.unwrap_or(Err(GetError::Timeout))
     }
 
@@ -182,9 +209,13 @@ impl Sources {
             request.url.set_path(&path);
         }
         let named = self.direct(&settings, uid, &mut request).await?;
-        let read = request.for_source(Extent::Probe, Vec::new());
-        let mut page = with_retries(|| async {
+        let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
+        let mut page = with_retries(|is_last| async move {
             let _turn = self.listings.acquire().await;
+            if let Some(stand_in) = self.stand_in(request).filter(|_| cursor.is_none()) {
+                return stand_in.first_page(Attempt { request, is_last }).await;
+            }
+            let read = request.for_source(Extent::Probe, Vec::new());
             self.source.list(&read, cursor).await
         })
         .await?;
@@ -192,10 +223,8 @@ impl Sources {
         if let Some(Ok(named)) = named.as_ref().and_then(Place::of) {
             for entry in &mut page.entries {
                 if let Some(Ok(place)) = Place::of(&entry.url) {
-                    entry.url = named
-                        .at(&place.revision, &place.path)
-                        .url()
-                        .map_err(usage)?;
+                    let endpoint = named.endpoint.clone();
+                    entry.url = Place { endpoint, ..place }.url().map_err(usage)?;
                 }
             }
         }
@@ -220,9 +249,52 @@ impl Sources {
         self.own.behind(&url).await.unwrap_or(url)
     }
 
-    /// Gives a request its server and its credential. If it names this node's own endpoint, it goes to the hub behind
-    /// that, and the URL that it had is returned.
-    async fn direct(
+    /// `url` with the full name of its model, if it lacks an owner and the notes or the hub know one. The hub is that of
+    /// the URL, or else the proxy's. With a final slash the name may be an owner's, so no hub is asked.
+    pub async fn with_owner(&self, settings: SourceSettings, url: &Url) -> Option<Url> {
+        Place::of(url)?.ok().filter(|place| !place.has_owner())?;
+        let mut place = Place::of(&self.name(settings, url).await)?.ok()?;
+        if !url.query_pairs().any(|(name, _)| name == "endpoint") {
+            place.endpoint = self.own.hugging_face().unwrap_or(place.endpoint);
+        }
+        let mut request = Fetch::new(place.url().ok()?);
+        request.source = SourcePolicy::Never;
+        let mut full = self.find_owner(&request, &place).await.ok().flatten();
+        if full.is_none() && !url.path().ends_with('/') {
+            request.source = SourcePolicy::Auto;
+            let asking = timeout(OWNER_TIMEOUT, self.find_owner(&request, &place));
+            full = asking.await.ok()?.ok()?;
+        }
+        let mut full = full?.url().ok()?;
+        full.set_query(url.query());
+        if Place::of(&full)?.ok()?.revision != place.revision {
+            full.query_pairs_mut()
+                .append_pair("revision", &place.revision);
+        }
+        Some(full)
+    }
+
+    async fn find_owner(
+        &self,
+        request: &Fetch,
+        place: &Place,
+    ) -> Result<Option<Place>, SourceFailure> {
+        match self.stand_in(request) {
+            Some(stand_in) => stand_in.with_owner(request, place).await,
+            None if request.source == SourcePolicy::Never => Ok(None),
+            None => {
+                let read = request.for_source(Extent::Probe, Vec::new());
+                Box::pin(self.source.with_owner(&read, place)).await
+            }
+        }
+    }
+
+    /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint,
+    /// it goes to the hub behind that, and the URL that it had is returned.
+    ///
+    /// # Errors
+    /// If the request is malformed, or a hub fails to say whose the model is.
+    pub async fn direct(
         &self,
         settings: &SourceSettings,
         uid: u32,
@@ -231,12 +303,19 @@ impl Sources {
         self.log_in(settings, uid, request).await?;
         let behind = self.own.behind(&request.url).await;
         // An allowlist was checked against the URL as the caller wrote it.
-        let Some(behind) = behind.filter(|_| request.allowlist().is_none()) else {
-            return Ok(None);
-        };
-        let named = std::mem::replace(&mut request.url, behind);
-        self.log_in(settings, uid, request).await?;
-        Ok(Some(named))
+        let behind = behind.filter(|_| request.allowlist().is_none());
+        let named = behind.map(|behind| std::mem::replace(&mut request.url, behind));
+        if named.is_some() {
+            self.log_in(settings, uid, request).await?;
+        }
+        if let Some(Ok(place)) = Place::of(&request.url)
+            && !place.has_owner()
+            && let Some(full) = with_retries(|_| self.find_owner(request, &place)).await?
+        {
+            request.url = full.url().map_err(usage)?;
+            self.log_in(settings, uid, request).await?;
+        }
+        Ok(named)
     }
 
     /// Normalizes the URL, and gives a caller without a credential that of the node, if it may use one.
@@ -327,12 +406,16 @@ async fn supply(mounts: Vec<PathBuf>, uid: u32, mut request: Fetch) -> Result<Fe
         .with_supply(supply, unshared))
 }
 
-pub(crate) async fn with_retries<T, F>(ask: impl Fn() -> F) -> Result<T, GetError>
+/// Repeats `ask` while the source is down or busy, and tells it which attempt is the last.
+///
+/// # Errors
+/// With the last failure.
+pub async fn with_retries<T, F>(ask: impl Fn(bool) -> F) -> Result<T, GetError>
 where
     F: Future<Output = Result<T, SourceFailure>>,
 {
     for pause in RETRY_PAUSES {
-        match ask().await {
+        match ask(false).await {
             Err(SourceFailure::Transient { .. }) => sleep(pause).await,
             Err(SourceFailure::Busy { retry_after_ms, .. }) => {
                 sleep(Duration::from_millis(retry_after_ms).clamp(pause, MAX_BUSY_PAUSE)).await;
@@ -340,7 +423,7 @@ where
             outcome => return Ok(outcome?),
         }
     }
-    Ok(ask().await?)
+    Ok(ask(true).await?)
 }
 
 #[cfg(test)]

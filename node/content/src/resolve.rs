@@ -8,6 +8,7 @@ use dfnode_source::share::Address;
 use dfnode_source::{Entry, Page, is_web};
 use url::Url;
 
+use crate::catalogue::notes::tree::{Pages, Tree};
 use crate::image::{ImageName, ImageReader, Part};
 use crate::walk::Walk;
 use crate::{Selection, Target};
@@ -21,6 +22,9 @@ use crate::{Selection, Target};
 pub trait Access {
     /// The caller's kind of error.
     type Error;
+
+    /// Whether a job asks. It keeps each listing for outages, and takes none that the source has not confirmed.
+    const IS_JOB: bool = false;
 
     /// Describes a failure to resolve `name`.
     fn failed(&self, name: String, error: GetError) -> Self::Error;
@@ -73,12 +77,20 @@ pub struct File {
     pub entry: Entry,
     /// The shared file of which it is the next version.
     pub base: Option<Address>,
-    source: Source,
+    pub(crate) source: Source,
 }
 
-enum Source {
-    /// The request for the file or its folder.
+/// A folder that was listed.
+pub(crate) struct Folder {
+    pub(crate) request: Fetch,
+    /// All that a job has found in it, unless that is too much.
+    pub(crate) tree: Option<Tree>,
+}
+
+pub(crate) enum Source {
+    /// The request for the file.
     Url(Arc<Fetch>),
+    Listed(Arc<Folder>),
     /// A part of the image with this name.
     Image(String, Arc<ImageReader>, Part),
 }
@@ -102,7 +114,7 @@ impl File {
     /// The name that an error shows.
     pub fn name(&self) -> String {
         match &self.source {
-            Source::Url(_) => plain(&self.entry.url),
+            Source::Url(_) | Source::Listed(_) => plain(&self.entry.url),
             Source::Image(name, ..) => name.clone(),
         }
     }
@@ -110,7 +122,7 @@ impl File {
     /// The part of an image that it is, if any.
     pub const fn part(&self) -> Option<&Part> {
         match &self.source {
-            Source::Url(_) => None,
+            Source::Url(_) | Source::Listed(_) => None,
             Source::Image(.., part) => Some(part),
         }
     }
@@ -122,6 +134,7 @@ impl File {
     pub async fn request(&self) -> Result<Fetch, GetError> {
         match &self.source {
             Source::Url(base) => Ok(moved(base, self.entry.url.clone())),
+            Source::Listed(folder) => Ok(moved(&folder.request, self.entry.url.clone())),
             Source::Image(_, reader, part) => Ok(Box::pin(reader.request(part)).await?.0),
         }
     }
@@ -163,8 +176,23 @@ async fn folder<A: Access>(
         base.url.set_path(&path);
     }
     let mut walk = Walk::new(base.url.clone(), selection);
+    let mut pages = Pages::default();
     while let Some((path, url, cursor)) = walk.next_page() {
-        match access.page(&path, moved(&base, url), cursor).await? {
+        let page = access.page(&path, moved(&base, url), cursor).await?;
+        if let Some(page) = page.as_ref().filter(|_| A::IS_JOB) {
+            if page.is_unconfirmed() {
+                let what = "it is down or busy".to_owned();
+                return Err(access.failed(plain(&base.url), GetError::SourceFailed { what }));
+            }
+            pages.add(&path, page, |path, url| {
+                if path.ends_with('/') {
+                    selection.enters(path, url)
+                } else {
+                    selection.takes(path, url)
+                }
+            });
+        }
+        match page {
             Some(page) => walk
                 .add(page)
                 .map_err(|what| access.failed(plain(&base.url), GetError::SourceFailed { what }))?,
@@ -172,8 +200,9 @@ async fn folder<A: Access>(
         }
         access.check_count(walk.count())?;
     }
-    let (listed, base) = (walk.finish(), Arc::new(base));
-    let file = |(path, entry)| File::new(path, entry, Source::Url(Arc::clone(&base)));
+    let (request, tree) = (base, pages.finish());
+    let (listed, base) = (walk.finish(), Arc::new(Folder { request, tree }));
+    let file = |(path, entry)| File::new(path, entry, Source::Listed(Arc::clone(&base)));
     Ok(Contents {
         version: listed.commit,
         files: listed.found.into_iter().map(file).collect(),

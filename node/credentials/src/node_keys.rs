@@ -86,9 +86,11 @@ impl NodeKey {
     /// Whether the normalized `url` is this key's, or lies below that.
     fn covers(&self, url: &Url) -> bool {
         let mut own = self.url.clone();
-        // Any endpoint will do, and an owner alone is no URL of a hub.
+        // Any endpoint will do. At a hub, a single name is that of an owner.
         own.set_query(url.query());
-        let own = normalize(&own).unwrap_or(own);
+        if !matches!(Place::of(&own), Some(Ok(place)) if !place.has_owner()) {
+            own = normalize(&own).unwrap_or(own);
+        }
         let rest = url.path().strip_prefix(own.path().trim_end_matches('/'));
         (url.scheme(), url.authority()) == (own.scheme(), own.authority())
             && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

@@ -96,7 +96,7 @@ pub use self::response::FirstResponse;
 pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::sign::RingCrypto;
 pub use self::timeouts::Patience;
-pub use self::url_parts::{below, is_web};
+pub use self::url_parts::{below, decode, is_web};
 pub use self::validators::{is_from_own_url, settles_in};
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.

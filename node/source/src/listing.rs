@@ -23,6 +23,15 @@ pub struct Page {
 }
 
 impl Page {
+    /// The value of [`Self::for_folders`] that marks a page which the source gave before it went down.
+    #[doc(hidden)]
+    pub const UNCONFIRMED: &str = "unconfirmed";
+
+    /// Whether the source is down, and this is the last listing that the cluster knows.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.for_folders.as_deref() == Some(Self::UNCONFIRMED)
+    }
+
     /// Creates a page. An empty cursor is none.
     pub fn new(entries: Vec<Entry>, next: Option<String>) -> Self {
         Self {

@@ -82,7 +82,8 @@ pub(crate) fn encode_path(text: &str) -> String {
     utf8_percent_encode(text, IN_PATH).to_string()
 }
 
-pub(crate) fn decode(text: &str) -> String {
+/// Undoes the encoding of a path.
+pub fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 

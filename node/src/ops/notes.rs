@@ -93,13 +93,22 @@ pub(crate) struct Topic<'a> {
 }
 
 impl<'a> Topic<'a> {
-    /// A host-local URL is another topic on every host.
-    pub(crate) async fn of(node: &'a Operations, url: &Url) -> Self {
+    /// The topic without members. A host-local URL is another topic on every host.
+    pub(crate) async fn here(node: &'a Operations, url: &Url) -> Self {
         let mut text = url.to_string();
         if node.host_local.is_any_here(std::slice::from_ref(url)).await {
             text = node.host_local.tag(&text);
         }
-        let hash = blake3::derive_key("dfnode 1 topic of notes", text.as_bytes());
+        Self {
+            node,
+            hash: blake3::derive_key("dfnode 1 topic of notes", text.as_bytes()),
+            transport: None,
+            members: Vec::new(),
+        }
+    }
+
+    pub(crate) async fn of(node: &'a Operations, url: &Url) -> Self {
+        let hash = Self::here(node, url).await.hash;
         let view = node.ask_driver(Command::ClusterView).await.ok();
         let (transport, members) = view.map(|view| (view.transport, view.members)).unzip();
         let mut members = members.unwrap_or_default();
@@ -114,7 +123,7 @@ impl<'a> Topic<'a> {
         }
     }
 
-    fn name(&self, name: &str) -> Name {
+    pub(crate) fn name(&self, name: &str) -> Name {
         blake3::keyed_hash(&self.hash, name.as_bytes()).into()
     }
 

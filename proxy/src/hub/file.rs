@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::stand_in::Witness;
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
 use dfnode_content::upstream::{body, set};
 use dfnode_http::Body;
@@ -13,13 +14,13 @@ use hyper::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
     USER_AGENT, WARNING,
 };
-use hyper::{Method, Request, Response, StatusCode};
-use tracing::{debug, warn};
+use hyper::{Method, Request, Response};
+use tracing::debug;
 use url::Position;
 
-use super::notes::{self, Record};
-use super::state::{Witness, key_of};
-use super::{STAND_IN, ask_or_recall, checked};
+use super::checked;
+use super::page::{COMMIT, STAND_IN, absent};
+use super::state::{key_of, repository_key};
 use crate::bypass::{Bypass, check_for_content};
 use crate::serve::download::{OpenError, Whole, open, part};
 use crate::serve::failover::Validator;
@@ -27,9 +28,6 @@ use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
 use crate::tools::Site;
 
-pub(super) const COMMIT: HeaderName = HeaderName::from_static("x-repo-commit");
-pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-error-code");
-pub(super) const NO_SUCH_FILE: &str = "EntryNotFound";
 const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
 const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 
@@ -58,7 +56,7 @@ pub(super) async fn serve(
         Some(announced) => announced,
         None => match describe(shared, site, place, &fetch).await? {
             Described::File(file, witness) => (file, witness),
-            Described::Absent { commit } => return Ok(absent(commit)),
+            Described::Absent { commit } => return Ok(absent(Some(commit))),
         },
     };
     let pinned = fetch.clone().pinned_to(place, &file).ok();
@@ -99,6 +97,17 @@ pub(super) fn fetch_of(shared: &ProxyContext, place: &Place, headers: &HeaderMap
     Some(fetch)
 }
 
+/// `place` under the full name of its repository, if it lacks an owner and the hub or the notes know one.
+pub(super) async fn with_owner(shared: &ProxyContext, place: Place, headers: &HeaderMap) -> Place {
+    if !place.has_owner()
+        && let Some(fetch) = fetch_of(shared, &place, headers)
+        && let Ok(Some(full)) = shared.notes.find_owner(&fetch, &place).await
+    {
+        return full;
+    }
+    place
+}
+
 enum Described {
     File(File, Witness),
     /// The notes say that this commit lacks the file.
@@ -114,29 +123,17 @@ async fn describe(
     fetch: &Fetch,
 ) -> Result<Described, Bypass> {
     // A digest must not be older than the listing against which the client checks the file.
-    let listed = shared.hubs.listed.get(&notes::repository_key(place));
+    let listed = shared.hubs.listed.get(&repository_key(place));
     let question = Question {
         max_age: listed.map_or(Duration::ZERO, |at| at.elapsed()),
         wants_details: true,
     };
     shared.stats.authorisations.add(1);
-    let asking = shared.node.describe(fetch, place, question);
-    let is_down = |answer: &Result<_, _>| {
-        matches!(
-            answer,
-            Err(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })
-        )
-    };
-    let recalling = notes::recall_file(shared, place);
-    match ask_or_recall(shared, site, asking, is_down, Box::pin(recalling)).await {
-        Ok(Ok(file)) => {
-            notes::saw_file(shared, place, fetch, &file);
-            Ok(Described::File(file, Witness::Hub))
-        }
+    match shared.notes.describe(fetch, place, question).await {
+        Ok(Ok(file)) => Ok(Described::File(file, Witness::Hub)),
         // The client must see the hub's own words.
         Ok(Err(SourceFailure::Refused { .. })) => {
             shared.stats.refusals.add(1);
-            notes::saw_refusal(shared, place);
             Err(Bypass::Refused)
         }
         Ok(Err(SourceFailure::NotFound)) => Err(Bypass::Refused),
@@ -144,27 +141,16 @@ async fn describe(
             debug!(hub = site.endpoint, %error, "the hub does not describe a file");
             Err(Bypass::Response)
         }
-        Err((_, Record::File(file))) => {
-            let (model, file_name) = (&place.repository, &place.path);
-            warn!(
-                model,
-                file = file_name,
-                "the hub is down or busy; looking for the file in the cluster, unconfirmed"
-            );
-            Ok(Described::File(file, Witness::Notes))
+        Err(noted) => {
+            shared.stats.outage_responses.add(1);
+            Ok(match noted.file {
+                Some(file) => Described::File(file, Witness::Notes),
+                None => Described::Absent {
+                    commit: noted.commit,
+                },
+            })
         }
-        Err((commit, _)) => Ok(Described::Absent { commit }),
     }
-}
-
-fn absent(commit: String) -> Response<Body> {
-    let mut answer = Response::new(body::empty());
-    *answer.status_mut() = StatusCode::NOT_FOUND;
-    let headers = answer.headers_mut();
-    set(headers, COMMIT, commit);
-    headers.insert(ERROR_CODE, HeaderValue::from_static(NO_SUCH_FILE));
-    headers.insert(WARNING, STAND_IN);
-    answer
 }
 
 /// The headers from which a client learns a file's commit and digest. `None` if it has no digest.

@@ -2,26 +2,26 @@
 //!
 //! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
 //! `modelscope://` URLs have. `listing` relays what leads to the files, without the offers of Xet, which would bypass
-//! the node. `notes` keeps what the hub gives to anybody, so that both can stand in for a hub that is down.
+//! the node. `witness` has relayed responses noted, and `stand_in` words the notes as a hub that is down would.
 //! `checked` keeps a wrong file from reaching a client whole.
 
 mod checked;
 mod file;
 mod listing;
-mod notes;
+mod page;
 mod path;
+mod stand_in;
 mod state;
+mod witness;
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dfnode_content::upstream::{head, redirect};
 use dfnode_http::{Body, copy};
+use dfnode_source::hubs::is_plain_404;
 use hyper::body::Body as _;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderMap, HeaderValue, LINK};
 use hyper::{Method, Request, Response};
-use tokio::time::timeout;
 
 pub(crate) use self::path::Target;
 pub(crate) use self::state::Hubs;
@@ -29,9 +29,6 @@ use crate::bypass::Bypass;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
 use crate::tools::Site;
-
-/// How long a hub may take before the cluster stands in. Its clients give up after 10 s.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Serves a request to a hub. `shareable` is its head without the headers that are addressed to a proxy.
 pub(crate) async fn serve(
@@ -48,6 +45,7 @@ pub(crate) async fn serve(
         Target::Listing(top) => return listing::serve(shared, site, top, request).await,
         _ if !is_read => return relay::relay(shared, &site.origin, request, Bypass::Write).await,
         Target::File(place) => {
+            let place = Box::pin(file::with_owner(shared, place, shareable.headers())).await;
             match Box::pin(file::serve(shared, site, &place, shareable, &mut described)).await {
                 Ok(answer) => return answer,
                 Err(why) => (Some(place), why),
@@ -74,7 +72,12 @@ pub(crate) async fn serve(
     }
     hide_xet(answer.headers_mut());
     if let Some(place) = place {
-        notes::saw_relayed(shared, site, place, &asked, &answer);
+        witness::saw_relayed(shared, site, &place, &asked, &answer);
+        if is_plain_404(answer.status(), answer.headers())
+            && let Some(absent) = Box::pin(stand_in::absent_file(shared, &place)).await
+        {
+            return absent;
+        }
     }
     match described {
         Some(pinned) => Box::pin(checked::response(shared, pinned, answer)).await,
@@ -87,34 +90,3 @@ fn hide_xet(headers: &mut HeaderMap) {
         headers.remove(LINK);
     }
 }
-
-/// Waits for the hub. If it is slow or `is_down`, returns what `recalling` finds instead, if anything.
-async fn ask_or_recall<T, N>(
-    shared: &ProxyContext,
-    site: &Site,
-    asking: impl Future<Output = T>,
-    is_down: impl FnOnce(&T) -> bool,
-    recalling: impl Future<Output = Option<N>>,
-) -> Result<T, N> {
-    let (mut asking, host) = (pin!(asking), &site.origin.authority);
-    let patience = shared.client.connections.patience(host, PATIENCE);
-    let answered = timeout(patience, &mut asking).await.ok();
-    if answered.is_none() {
-        shared.client.connections.note_timeout(host);
-    }
-    if answered.as_ref().is_none_or(is_down)
-        && let Some(noted) = recalling.await
-    {
-        shared.stats.outage_responses.add(1);
-        return Err(noted);
-    }
-    match answered {
-        Some(answer) => Ok(answer),
-        None => Ok(asking.await),
-    }
-}
-
-/// The `Warning` of a response that the hub has not confirmed.
-const STAND_IN: HeaderValue = HeaderValue::from_static(
-    "299 - \"dfnode: the hub is down or busy; the cluster serves this model\"",
-);

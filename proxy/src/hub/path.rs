@@ -13,7 +13,7 @@ pub(crate) enum Target {
     File(Place),
     /// A file that no URL of the node names.
     OtherFile,
-    /// A repository's description or a list of its files, with its top folder if it has an owner.
+    /// A repository's description or a list of its files, with its top folder if its name is valid.
     Listing(Option<Place>),
 }
 
@@ -29,8 +29,9 @@ impl Target {
             let place = place.filter(|place| is_file(place) && place.is_exact());
             Some(place.map_or(Self::OtherFile, Self::File))
         };
-        let resolved = |kind, owner, name, revision, path: &[&str]| {
-            let top = top(kind, owner, name).filter(|_| matches!(query, "" | "download=true"))?;
+        let short = |kind, name| Place::top_without_owner(&site.endpoint, kind, name);
+        let resolved = |top: Option<Place>, revision, path: &[&str]| {
+            let top = top.filter(|_| matches!(query, "" | "download=true"))?;
             Some(top.at(&decode(revision)?, &decode(&path.join("/"))?))
         };
         match (site.hub, &segments[..]) {
@@ -39,7 +40,9 @@ impl Target {
                     [owner, name] | [owner, name, "revision" | "tree" | "paths-info", ..] => {
                         Some(Self::Listing(top(kind, owner, name)))
                     }
-                    [_, "tree" | "paths-info", ..] => Some(Self::Listing(None)),
+                    [name] | [name, "revision" | "tree" | "paths-info", ..] => {
+                        Some(Self::Listing(short(kind, name)))
+                    }
                     _ => None,
                 }
             }
@@ -63,15 +66,57 @@ impl Target {
                     revision,
                     path @ ..,
                 ],
-            ) => file(resolved(kind, owner, name, revision, path)),
+            ) => file(resolved(top(kind, owner, name), revision, path)),
             (Hub::HuggingFace, [owner, name, "resolve", revision, path @ ..])
                 if !matches!(*owner, "datasets" | "spaces") =>
             {
-                file(resolved("models", owner, name, revision, path))
+                file(resolved(top("models", owner, name), revision, path))
+            }
+            (Hub::HuggingFace, [kind @ "datasets", name, "resolve", revision, path @ ..]) => {
+                file(resolved(short(kind, name), revision, path))
+            }
+            (Hub::HuggingFace, [name, "resolve", revision, path @ ..]) => {
+                file(resolved(short("models", name), revision, path))
             }
             (Hub::HuggingFace, [_, "resolve", ..] | [_, _, "resolve", ..]) => Some(Self::OtherFile),
             _ => None,
         }
+    }
+}
+
+/// What a request to the API of Hugging Face asks of a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listing {
+    /// Its commit, and the names of its files.
+    Description,
+    Folder {
+        is_recursive: bool,
+    },
+    /// The files and folders that the body names.
+    Paths,
+}
+
+impl Listing {
+    /// Also returns the revision and folder. Returns `None` for a later page.
+    pub(super) fn of(top: &Place, uri: &Uri) -> Option<(Self, Place)> {
+        let (_, rest) = uri.path().split_once(&format!("/api/{}", top.name()))?;
+        let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+        let is_recursive = { query }
+            .any(|(name, value)| name == "recursive" && matches!(&*value, "true" | "True" | "1"));
+        let segments: Vec<_> = rest.trim_end_matches('/').split('/').skip(1).collect();
+        let (listing, revision, folder) = match segments[..] {
+            _ if query.any(|(name, _)| name == "cursor") => return None,
+            [] => return Some((Self::Description, top.clone())),
+            ["revision", ref revision @ ..] => (Self::Description, revision.join("/"), &[][..]),
+            ["paths-info", revision] => (Self::Paths, revision.to_owned(), &[][..]),
+            ["tree", revision, ref folder @ ..] => {
+                (Self::Folder { is_recursive }, revision.to_owned(), folder)
+            }
+            _ => return None,
+        };
+        let folder = decode(&[folder, &[""]].concat().join("/"))?;
+        let place = top.at(&decode(&revision)?, &folder);
+        place.is_exact().then_some((listing, place))
     }
 }
 
@@ -119,9 +164,9 @@ mod tests {
                 "datasets/o/r refs/pr/1 a",
             ),
             ("/api/models/o/r/tree/main", "list Some(\"models/o/r\")"),
-            ("/api/models/gpt2/tree/main", "list None"),
-            ("/gpt2/resolve/main/a", "Some(OtherFile)"),
-            ("/datasets/squad/resolve/main/a", "Some(OtherFile)"),
+            ("/api/models/gpt2/tree/main", "list Some(\"models/gpt2\")"),
+            ("/gpt2/resolve/main/a", "models/gpt2 main a"),
+            ("/datasets/squad/resolve/main/a", "datasets/squad main a"),
             ("/o/r/resolve/main/a?other=1", "Some(OtherFile)"),
             ("/o/r/resolve/main/%2e%2e/a", "Some(OtherFile)"),
             ("/o/r/resolve/main/a//b", "Some(OtherFile)"),

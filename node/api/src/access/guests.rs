@@ -1,7 +1,8 @@
 //! The rule for *guests*: callers of content by digest whose task was read from another authority than their own.
 //!
 //! **A guest gets no byte until the whole content has matched its digest, and its own authority has proved that it holds
-//! the same.** The digest shows that the bytes are right, and the proof that the guest may read them.
+//! the same.** The digest shows that the bytes are right, and the proof that the guest may read them. While the
+//! authority is down, its earlier proof to another member counts.
 //!
 //! Nothing that another authority does can fail a guest. It leaves the digest's *common task* for the task of its own
 //! authority instead.

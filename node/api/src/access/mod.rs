@@ -276,7 +276,7 @@ impl Access {
             let (request, credential) = (&applicant.request, applicant.credential);
             let is_granted = |age| known.is_granted(now, meta.version, credential, age);
             let is_authorized = match &request.content {
-                Some(content) => known.is_held_by(meta.version, content),
+                Some(content) => request.is_proved() || known.is_held_by(meta.version, content),
                 // Even at a public URL, a request with credentials may get other content.
                 None => {
                     (meta.public && !credential.is_some())

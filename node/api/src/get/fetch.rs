@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use url::{Position, Url};
 
-use super::{Claim, GetRequest, TraceParent};
+use super::{Claim, GetRequest, SourcePolicy, TraceParent};
 use crate::access::task_of;
 
 /// What to download, with which credential and which options. It prints no secret.
@@ -35,6 +35,10 @@ pub struct Fetch {
     claim: Option<Box<Claim>>,
     #[serde(skip)]
     is_background: bool,
+    #[serde(skip)]
+    is_unconfirmed: bool,
+    #[serde(skip)]
+    is_proved: bool,
     #[serde(skip)]
     proxied: Option<Box<Proxied>>,
     #[serde(skip)]
@@ -162,6 +166,28 @@ impl Fetch {
     #[doc(hidden)]
     pub const fn is_background(&self) -> bool {
         self.is_background
+    }
+
+    /// Marks the request as one for the version that the notes name, because its source is down.
+    pub(crate) const fn unconfirmed(mut self) -> Self {
+        (self.is_unconfirmed, self.request.source) = (true, SourcePolicy::Never);
+        self
+    }
+
+    /// Whether the notes have named the version, and not the source.
+    #[doc(hidden)]
+    pub const fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed
+    }
+
+    /// Says that the authority of its content has proved to a member that it holds the bytes of that digest.
+    #[doc(hidden)]
+    pub const fn set_proved(&mut self) {
+        self.is_proved = true;
+    }
+
+    pub(crate) const fn is_proved(&self) -> bool {
+        self.is_proved
     }
 
     /// Marks the request as one for a client of the proxy, whose own request may be part of a trace.
@@ -301,6 +327,8 @@ impl Fetch {
             allowlist: None,
             claim: _,
             is_background: _,
+            is_unconfirmed: _,
+            is_proved: _,
             proxied: _,
             expected: _,
             supplied: None,
@@ -331,6 +359,8 @@ impl From<GetRequest> for Fetch {
             allowlist: None,
             claim: None,
             is_background: false,
+            is_unconfirmed: false,
+            is_proved: false,
             proxied: None,
             expected: None,
             supplied: None,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::ambient::seed;
 use dfnode_gossip::PeerId;
-use dfnode_node::hooks::ReplicaName;
+use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_record::{Entry, MAX_VALUE_BYTES, Record, child_key};
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
@@ -20,6 +20,7 @@ use crate::error::printable;
 pub(crate) const PREFIX: &str = "job/";
 const FEED: &str = "feed";
 const FILES: &str = "files/";
+const NOTES: &str = "notes/";
 
 /// The jobs of the record, by their ids.
 pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
@@ -66,6 +67,9 @@ pub(crate) struct Feed {
     pub(crate) files: usize,
     /// The number of entries that list them, once all files are read.
     pub(crate) lists: Option<usize>,
+    /// The number of entries with its notes for outages, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) notes: Option<usize>,
     /// Why the job has failed.
     pub(crate) error: Option<String>,
     /// The end of a preheat.
@@ -191,6 +195,18 @@ pub(crate) fn list_key(job: &str, number: usize) -> String {
     child_key(job, &format!("{FILES}{number:06}"))
 }
 
+pub(crate) fn notes_key(job: &str, number: usize) -> String {
+    child_key(job, &format!("{NOTES}{number:06}"))
+}
+
+/// The entries with the notes of job `id`.
+fn notes_among(id: u32, entries: &[Arc<Entry>]) -> impl Iterator<Item = &Arc<Entry>> {
+    let prefix = child_key(&key_of(id), NOTES);
+    entries
+        .iter()
+        .filter(move |it| it.body.key.starts_with(&prefix))
+}
+
 /// A random id of nine digits.
 pub(crate) fn new_id(is_free: impl Fn(u32) -> bool) -> u32 {
     let random = || u32::try_from(100_000_000 + seed() % 900_000_000).unwrap_or(0);
@@ -198,12 +214,12 @@ pub(crate) fn new_id(is_free: impl Fn(u32) -> bool) -> u32 {
     ids.find(|id| is_free(*id)).unwrap_or(0)
 }
 
-/// Divides files into lists that each fit an entry.
-pub(crate) fn in_lists(files: Vec<File>) -> Vec<Vec<File>> {
+/// Divides files or notes into lists that each fit an entry.
+pub(crate) fn in_lists<T: Serialize>(files: Vec<T>) -> Vec<Vec<T>> {
     let (mut files, mut lists) = (files.into_iter().peekable(), Vec::new());
     while files.peek().is_some() {
         let mut room = MAX_VALUE_BYTES;
-        let mut fits = |file: &File| {
+        let mut fits = |file: &T| {
             room = room.saturating_sub(serde_json::to_string(file).map_or(0, |it| it.len()) + 2);
             room > 0
         };
@@ -226,6 +242,7 @@ impl Job {
         let lists: Vec<Vec<File>> = lists.filter_map(|entry| entry.value()).collect();
         let (is_listed, mut places, mut files) =
             (feed.lists == Some(lists.len()), BTreeMap::new(), Vec::new());
+        let is_listed = is_listed && feed.notes <= Some(notes_among(id, children).count());
         // Without a role, nobody may have other content copied.
         let is_allowed = |file: &File| {
             let is_task = matches!(file.name, ReplicaName::Task(_));
@@ -264,6 +281,12 @@ impl Job {
             bytes,
             entries,
         })
+    }
+
+    /// What its names stood for. A share has no notes, because its entries have other keys.
+    pub(crate) fn notes(&self) -> Vec<JobNote> {
+        let lists = notes_among(self.id, &self.entries).filter_map(|it| it.value::<Vec<_>>());
+        lists.flatten().collect()
     }
 
     /// Whether hosts still act on it.

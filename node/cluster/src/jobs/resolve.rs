@@ -139,6 +139,8 @@ pub(super) struct JobAccess<'a> {
 impl Access for JobAccess<'_> {
     type Error = Error;
 
+    const IS_JOB: bool = true;
+
     fn failed(&self, name: String, error: GetError) -> Error {
         Error::Source(name, error)
     }

@@ -8,8 +8,9 @@ use dfnode_api::names::url_for_replicas;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
+use dfnode_content::catalogue::notes;
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started, WaitReason};
-use dfnode_node::hooks::ReplicaName;
+use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_node::store::Pin;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
@@ -22,7 +23,7 @@ use tracing::{info, warn};
 use super::copy::FILES_AT_ONCE;
 use super::{Jobs, ending, survey};
 use crate::entries::draft;
-use crate::entries::job::{Feed, File, feed_key, in_lists, key_of, list_key};
+use crate::entries::job::{Feed, File, feed_key, in_lists, key_of, list_key, notes_key};
 use crate::error::{Error, printable};
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
@@ -32,6 +33,8 @@ const MAX_LIST_PAUSE: Duration = Duration::from_secs(3);
 const START_POLL: Duration = Duration::from_secs(1);
 /// The limit on the length of a listed URL.
 const MAX_URL_BYTES: usize = 2048;
+/// Up to this many files, a job notes for each that its source holds the content.
+const MAX_PROVED: usize = 1000;
 /// How often the hosts are asked whether they are ready.
 const SURVEY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -55,6 +58,7 @@ struct Begun {
 struct Known {
     unlisted: Vec<File>,
     lists: usize,
+    notes: Vec<JobNote>,
     /// The files stay here until the hosts have them.
     pins: BTreeMap<TaskId, Pin>,
 }
@@ -100,7 +104,11 @@ impl JobSource {
         // The credentials are not needed any longer.
         drop((std::mem::take(&mut self.files), permit));
         match outcome {
-            Ok(()) => feed.lists = Some(self.known.lock().lists),
+            Ok(()) => {
+                let known = self.known.get_mut();
+                feed.lists = Some(known.lists);
+                feed.notes = write_notes(&jobs, id, std::mem::take(&mut known.notes));
+            }
             Err(error) => feed.error = Some(printable(&error.to_string())),
         }
         conclude(&jobs, id, &feed);
@@ -110,10 +118,18 @@ impl JobSource {
     async fn read_all(&self, jobs: &Jobs, mut first: Option<Begun>) -> Result<(), Error> {
         let reads =
             (0..self.files.len()).map(|index| Box::pin(self.read(jobs, index, first.take())));
-        stream::iter(reads)
+        let reads = stream::iter(reads)
             .buffer_unordered(FILES_AT_ONCE)
-            .try_collect()
-            .await
+            .try_collect();
+        let noting = Box::pin(notes::job::of_listings(
+            &jobs.notes,
+            self.caller.uid,
+            &self.files,
+        ));
+        let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
+        noted.extend(notes::job::of_images(&self.files).await);
+        self.known.lock().notes.extend(noted);
+        Ok(())
     }
 
     async fn read(&self, jobs: &Jobs, index: usize, begun: Option<Begun>) -> Result<(), Error> {
@@ -153,6 +169,15 @@ impl JobSource {
                     self.note(jobs, &started, started.length, listed)?;
                 }
                 GetEvent::Done(summary) => {
+                    // Hosts often have a layer from another registry. A data set has too many files to provide for that.
+                    let with_supplier = wanted.part().is_some() || self.files.len() <= MAX_PROVED;
+                    let proofs = jobs
+                        .cx
+                        .node
+                        .hooks()
+                        .proofs(started.task, with_supplier)
+                        .await;
+                    self.known.lock().notes.extend(proofs);
                     return self.note(
                         jobs,
                         &started,
@@ -255,6 +280,23 @@ async fn start_of(download: &mut Download) -> Result<Started, GetError> {
             return Ok(started);
         }
     }
+}
+
+/// Returns the number of entries that hold the notes, if there are any. The files are worth having without them.
+fn write_notes(jobs: &Jobs, id: u32, notes: Vec<JobNote>) -> Option<usize> {
+    let lists = Some(in_lists(notes)).filter(|lists| !lists.is_empty())?;
+    let drafts = lists.iter().enumerate();
+    let drafts: Result<_, _> = drafts
+        .map(|(at, list)| draft(notes_key(&key_of(id), at), Some(list)))
+        .collect();
+    if let Err(error) = drafts.and_then(|it| jobs.record.write(&jobs.record.identity, "", it)) {
+        warn!(
+            job = id,
+            "a job's names will not work during an outage: {error}"
+        );
+        return None;
+    }
+    Some(lists.len())
 }
 
 pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {

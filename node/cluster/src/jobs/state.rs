@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_content::catalogue::notes::Notes;
 use dfnode_node::ops::Principal;
 use dfnode_node::{Warning, WarningKind};
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ pub(crate) struct Jobs {
     pub(crate) cx: Arc<Context>,
     pub(crate) members: Arc<Members>,
     pub(crate) record: Arc<RecordStore>,
+    pub(super) notes: Arc<Notes>,
     all: watch::Sender<Arc<AllJobs>>,
     pub(super) local: Mutex<BTreeMap<u32, Local>>,
     pub(super) surveys: Mutex<BTreeMap<u32, Survey>>,
@@ -33,7 +35,11 @@ pub(crate) struct Jobs {
 
 impl Jobs {
     pub(super) fn new(record: &Arc<RecordStore>) -> Self {
+        let cx = &record.cx;
+        let notes = Notes::new(cx.node.clone(), cx.tasks.clone(), cx.stop.clone());
+        notes.stand_in();
         Self {
+            notes,
             cx: Arc::clone(&record.cx),
             members: Arc::clone(&record.members),
             record: Arc::clone(record),
@@ -52,7 +58,24 @@ impl Jobs {
         let all = job::read(&record, &before, unix_millis());
         let mut pairs = all.values().zip(before.values());
         if all.len() != before.len() || pairs.any(|(new, old)| !Arc::ptr_eq(new, old)) {
+            self.carry_notes(&before, &all);
             self.all.send_replace(Arc::new(all));
+        }
+    }
+
+    /// Gives the node the notes of the listed jobs, before this host can call one of them ready.
+    fn carry_notes(&self, before: &AllJobs, after: &AllJobs) {
+        let book = self.cx.node.hooks().notes();
+        let has_notes =
+            |job: &Arc<Job>| job.is_listed && job.feed.notes.is_some() && job.spec.share.is_none();
+        let lacks = |other: &AllJobs, job: &Arc<Job>| {
+            has_notes(job) && !other.get(&job.id).is_some_and(has_notes)
+        };
+        for job in before.values().filter(|job| lacks(after, job)) {
+            book.release(job.id);
+        }
+        for job in after.values().filter(|job| lacks(before, job)) {
+            book.carry(job.id, job.notes());
         }
     }
 

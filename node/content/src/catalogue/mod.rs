@@ -12,6 +12,7 @@ mod entry;
 mod groups;
 mod images;
 mod listings;
+pub mod notes;
 mod presence;
 mod shelf;
 #[cfg(test)]

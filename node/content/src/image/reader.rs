@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dfnode_http::{Body, copy};
 use dfnode_node::Handle;
 use dfnode_node::get::{Fetch, GetError, SourcePolicy};
+use dfnode_node::hooks::JobNote;
 use dfnode_node::outbound::Allowlist;
 use dfnode_tracker::Digest;
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
@@ -21,7 +22,7 @@ use super::manifest::{Part, listed, own_platform};
 use super::name::ImageName;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::question::{self, MAX_MANIFEST_BYTES};
-use crate::registry::{Base, ContentPath, Registries, manifest};
+use crate::registry::{Base, ContentPath, Registries, for_job, manifest};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{Client, ClientConfig, body, redirect, url_of};
 
@@ -115,6 +116,13 @@ impl ImageReader {
         Err(failed(format!(
             "the image has over {MAX_MANIFESTS} manifests"
         )))
+    }
+
+    /// The notes that a job carries for the image, after it has read these `parts`. The named manifest is the first.
+    pub(crate) async fn notes(&self, parts: &[&Part]) -> Vec<JobNote> {
+        let named = format!("{}/manifests/{}", self.name.folder, self.name.reference);
+        let parts: Vec<_> = parts.iter().map(|part| self.path(part)).collect();
+        for_job::notes(&self.registries, &self.name.origin, &named, &parts).await
     }
 
     /// The URL of a part.

@@ -9,6 +9,7 @@ pub mod anonymous;
 pub mod authorization_cache;
 pub mod authorize;
 mod base;
+pub(crate) mod for_job;
 pub mod images;
 pub mod manifest;
 pub mod outage;

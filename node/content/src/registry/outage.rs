@@ -8,6 +8,7 @@ use dfnode_http::Body;
 use dfnode_http::origin::Origin;
 use dfnode_node::OutagePulls;
 use dfnode_node::notes::{Found, Reach};
+use dfnode_source::hubs::is_plain_404;
 use hyper::header::{
     ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, WARNING,
 };
@@ -17,16 +18,17 @@ use tracing::warn;
 use url::Url;
 
 use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
-use super::question::{Answered, DIGEST};
+use super::question::{Answered, DIGEST, is_replaced};
 use super::{ContentPath, Registries, anonymous, witness};
+use crate::catalogue::notes::topic::Topic;
 use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 
 /// How long members may delay the challenge of a registry that is up.
 const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
 
 const DOWN: &str = "the registry is down or busy";
-const NOT_NOTED: &str = "the cluster does not stand in: the image is not known to be public, or this host never \
-    resolved its tag; see --outage-pulls";
+const NOT_NOTED: &str = "the cluster does not stand in: the image is not known to be public, or neither this \
+    host nor a job has resolved its tag; see --outage-pulls";
 
 /// Marks a request that goes to another upstream if this one is down or busy.
 #[derive(Clone, Copy)]
@@ -48,6 +50,8 @@ pub enum Asked {
 enum Health {
     Up,
     Down,
+    /// It is down if this 404 comes from an ingress in front of it.
+    Unmarked,
     /// It is down if this token server is.
     AsksForToken(Url),
 }
@@ -80,6 +84,12 @@ pub async fn ask(
             return Asked::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
         }
         Health::Down => recall(registries, origin, request, Reach::Wide).await,
+        Health::Unmarked => match recall(registries, origin, request, Reach::Keepers).await {
+            Some(content) if is_replaced(&registries.client, origin, request).await => {
+                Some(content)
+            }
+            Some(_) | None => None,
+        },
         Health::AsksForToken(url) => {
             let recalling = recall(registries, origin, request, Reach::Keepers);
             let has_no_tokens =
@@ -147,6 +157,10 @@ fn observe(
     if is_content && matches!(answer.status().as_u16(), 401 | 403 | 404) {
         witness::saw(registries, origin, request, None);
     }
+    let is_last = request.extensions().get::<HasAlternative>().is_none();
+    if is_last && is_plain_404(answer.status(), answer.headers()) {
+        return Health::Unmarked;
+    }
     Health::Up
 }
 
@@ -168,26 +182,16 @@ async fn recall(
     request: &Request<()>,
     reach: Reach,
 ) -> Option<Content> {
+    let node = &registries.client.node;
     let (mode, topic) = (
-        registries.client.node.settings().outage_pulls(),
-        origin.url("/")?,
+        node.settings().outage_pulls(),
+        Topic::of(node, origin.url("/")?)?,
     );
-    if mode == OutagePulls::Off {
-        return None;
-    }
-    let find = async |name, reach| {
-        registries
-            .client
-            .node
-            .find_notes(&topic, &[name], reach)
-            .await
-            .pop()
-    };
     let Some(path) = ContentPath::of(request.uri().path()) else {
-        return allowed(&find(REGISTRY_NOTE.to_owned(), reach).await?, mode, false);
+        return allowed(&topic.find(REGISTRY_NOTE, reach).await, mode, false);
     };
     let place = Place::of(request, path)?;
-    let found = find(place.name.clone(), reach).await?;
+    let found = topic.find(&place.name, reach).await;
     let (content, youngest) = (allowed(&found, mode, path.is_tag())?, found.youngest?);
     let public_in = Record::of(&youngest)?.public_in;
     // A member wrote these.
@@ -206,14 +210,14 @@ async fn recall(
         return None;
     }
     if let Some(repository) = public_in {
-        let closed = find(closed_note(&repository), Reach::Keepers)
-            .await?
-            .youngest;
-        if closed.is_some_and(|closed| closed.age <= youngest.age) {
+        let closure = topic
+            .closure(&closed_note(&repository), Reach::Keepers)
+            .await;
+        if !closure.spares(&youngest) {
             if mode != OutagePulls::All {
                 return None;
             }
-            let pulled = find(for_all_note(&place.name), Reach::Keepers).await?;
+            let pulled = topic.find(&for_all_note(&place.name), Reach::Keepers).await;
             return allowed(&pulled, mode, false).filter(|pulled| *pulled == content);
         }
     }

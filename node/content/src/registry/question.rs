@@ -4,9 +4,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
+use dfnode_http::origin::Origin;
 use dfnode_http::{Body, HttpError, drain};
 use dfnode_node::ambient;
 use dfnode_node::source::{Held, held};
+use dfnode_source::hubs::is_plain_404;
 use hyper::header::{
     ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RANGE, RETRY_AFTER,
 };
@@ -16,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::ContentPath;
 use super::images::Content;
 use crate::upstream::redirect::FinalResponse;
-use crate::upstream::{UpstreamError, head};
+use crate::upstream::{Client, UpstreamError, body, head};
 
 /// The header in which a registry names a digest.
 pub const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
@@ -71,6 +73,20 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content
         length,
         media_type: text(CONTENT_TYPE).unwrap_or_default().to_owned(),
     })
+}
+
+/// Whether even `/v2/` gets a plain 404, so that something else than the registry of `request` answers.
+pub(crate) async fn is_replaced(client: &Client, origin: &Origin, request: &Request<()>) -> bool {
+    let prefix = ContentPath::of(request.uri().path()).map_or("", |path| path.prefix);
+    let Ok(ping) = Request::get(format!("{prefix}/v2/")).body(body::empty()) else {
+        return false;
+    };
+    match client.send_in_time(origin, ping).await {
+        Ok(answer) => {
+            is_plain_404(answer.status(), answer.headers()) || answer.status().is_server_error()
+        }
+        Err(error) => error.is_outage(),
+    }
 }
 
 /// Returns the resource's length from the response to a first-byte request, if given.

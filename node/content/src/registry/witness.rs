@@ -10,6 +10,7 @@ use dfnode_http::copy;
 use dfnode_http::origin::Origin;
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::{OutagePulls, ambient};
+use dfnode_source::hubs::is_plain_404;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
@@ -226,6 +227,10 @@ async fn ask(
     let Ok(answer) = anonymous::send(&registries.client, origin, &question, send).await else {
         return Access::Unknown;
     };
+    let is_plain = is_plain_404(answer.status(), answer.headers());
+    if is_plain && question::is_replaced(&registries.client, origin, request).await {
+        return Access::Unknown;
+    }
     match answer.status() {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Access::WantsLogin,
         StatusCode::NOT_FOUND => Access::Missing,

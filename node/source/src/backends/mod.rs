@@ -154,7 +154,7 @@ mod tests {
             ("s3://b/a?endpoint=ftp://h", "endpoint"),
             ("abs://c/a", "--endpoint"),
             ("oss://b/a", "--endpoint"),
-            ("hf://gpt2", "OWNER/REPOSITORY"),
+            ("modelscope://gpt2", "OWNER/REPOSITORY"),
             ("hf://o/r/a?revision=..", "revision"),
             ("hf://o/r/a?blob=1", "%3F"),
         ] {

@@ -20,7 +20,7 @@ pub struct File {
     pub(super) kind: Option<DigestKind>,
     /// Whether the hub is the endpoint of a node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_from_node: bool,
+    pub is_from_node: bool,
 }
 
 impl File {
@@ -33,6 +33,15 @@ impl File {
             length,
             kind: None,
             is_from_node: false,
+        }
+    }
+
+    /// The file that a listing names. Only git has digests of 40 digits.
+    pub fn listed(revision: &str, digest: Option<&str>, length: Option<u64>) -> Self {
+        let is_in_git = digest.is_some_and(|digest| digest.len() == SHA1_DIGITS);
+        Self {
+            kind: is_in_git.then_some(DigestKind::Git),
+            ..Self::new(revision, digest, length)
         }
     }
 

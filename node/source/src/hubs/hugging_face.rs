@@ -2,8 +2,8 @@
 
 use dfnode_http::Via;
 use dfnode_tracker::SourceFailure;
-use hyper::Method;
-use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LINK, LOCATION};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, LINK, LOCATION};
+use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use url::Url;
 
@@ -67,6 +67,44 @@ pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
         place.endpoint,
         place.short_name()
     ))
+}
+
+/// Asks for the name under which the hub keeps a repository.
+pub(super) async fn full_name(
+    requester: &Requester<'_>,
+    place: &Place,
+) -> Result<String, SourceFailure> {
+    #[derive(Deserialize)]
+    struct Repository {
+        id: String,
+    }
+    let url = url(&format!("{}/api/{}", place.endpoint, place.name()))?;
+    Ok(requester.json::<Repository>(url).await?.id)
+}
+
+/// Whether a request about the repository gets a 404 that no hub would send.
+pub(super) async fn is_replaced(
+    requester: &Requester<'_>,
+    place: &Place,
+) -> Result<bool, SourceFailure> {
+    let (name, revision) = (place.name(), place.hub.default_revision());
+    let url = url(&format!(
+        "{}/api/{name}/revision/{revision}",
+        place.endpoint
+    ))?;
+    let answer = requester.ask(Method::GET, url, &HeaderMap::new()).await?;
+    Ok(is_plain_404(
+        answer.response.status(),
+        answer.response.headers(),
+    ))
+}
+
+/// Whether a response is a 404 without the marks of a hub or registry, as an ingress sends while its service is away.
+pub fn is_plain_404(status: StatusCode, headers: &HeaderMap) -> bool {
+    let marks = ["x-error-code", COMMIT, "docker-distribution-api-version"];
+    status == StatusCode::NOT_FOUND
+        && !marks.into_iter().any(|name| headers.contains_key(name))
+        && !text(headers, CONTENT_TYPE).is_some_and(|it| it.contains("json"))
 }
 
 /// Asks for the head of a file, which the hub gives only to those who may read it.

@@ -24,6 +24,7 @@ use url::Url;
 pub use self::expected::{DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch};
 pub use self::file::{File, is_hash};
 pub use self::hub::Hub;
+pub use self::hugging_face::is_plain_404;
 pub(crate) use self::lookups::Lookups;
 pub use self::place::Place;
 pub(crate) use self::repositories::Repositories;
@@ -131,6 +132,29 @@ impl Source {
         repositories
             .file(request, place, question.max_age, ask)
             .await
+    }
+
+    /// Asks the hub for the owner that `place` lacks. Returns `None` if it names none.
+    ///
+    /// # Errors
+    /// If the hub fails, refuses the caller, or has no such repository.
+    #[doc(hidden)]
+    pub async fn with_owner(
+        &self,
+        request: &ReadRequest,
+        place: &Place,
+    ) -> Result<Option<Place>, SourceFailure> {
+        let name = hugging_face::full_name(&self.requester(request)?, place).await?;
+        Ok(place.in_repository(&name))
+    }
+
+    /// Whether something else than the hub answers at its address, so that a 404 says nothing about `place`.
+    #[doc(hidden)]
+    pub async fn is_hub_replaced(&self, request: &ReadRequest, place: &Place) -> bool {
+        let (Hub::HuggingFace, Ok(requester)) = (place.hub, self.requester(request)) else {
+            return false;
+        };
+        hugging_face::is_replaced(&requester, place).await == Ok(true)
     }
 
     /// Compares the whole content of a hub's file with what `request` expects.

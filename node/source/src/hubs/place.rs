@@ -1,4 +1,6 @@
 //! The URL of a file or folder at a hub: `SCHEME://[KIND/]OWNER/REPOSITORY[@REVISION]/PATH?endpoint=URL&revision=NAME`.
+//!
+//! An old repository of Hugging Face also answers to a name without an owner, `hf://[KIND/]REPOSITORY`.
 
 use dfnode_tracker::SourceFailure;
 use url::Url;
@@ -8,8 +10,12 @@ use crate::failure::final_;
 use crate::url_parts::{self, decode, encode_path, is_name, with_query};
 
 const KINDS: [&str; 3] = ["models", "datasets", "spaces"];
+/// Stands for the missing owner in a URL that may have a path. No owner's name begins with a hyphen.
+const NO_OWNER: &str = "-";
 /// The limit on the name of a revision, which the node keeps for each listed file.
 const MAX_REVISION_BYTES: usize = 255;
+/// The limit on a full name that a hub gives.
+const MAX_NAME_BYTES: usize = 255;
 
 /// A path in a revision of a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +26,7 @@ pub struct Place {
     pub endpoint: String,
     /// `models`, `datasets` or `spaces`.
     pub kind: &'static str,
-    /// `OWNER/REPOSITORY`.
+    /// `OWNER/REPOSITORY`, unless it [has no owner](Self::has_owner).
     pub repository: String,
     /// A branch, tag or commit.
     pub revision: String,
@@ -40,11 +46,29 @@ impl Place {
             hub,
             endpoint: url_parts::endpoint(endpoint).ok()?,
             kind: KINDS.into_iter().find(|known| *known == kind)?,
-            repository: format!("{owner}/{name}"),
+            repository: repository(hub, owner, name),
             revision: hub.default_revision().to_owned(),
             path: String::new(),
         };
         (is_name(owner) && is_name(name)).then_some(place)
+    }
+
+    /// Like [`Self::top`], for a name without an owner at Hugging Face.
+    pub fn top_without_owner(endpoint: &str, kind: &str, name: &str) -> Option<Self> {
+        Self::top(Hub::HuggingFace, endpoint, kind, NO_OWNER, name)
+    }
+
+    /// Whether the repository is named in full.
+    pub fn has_owner(&self) -> bool {
+        self.repository.contains('/')
+    }
+
+    /// The same revision and path in `OWNER/REPOSITORY`. Returns `None` if that is no such name.
+    pub fn in_repository(&self, full_name: &str) -> Option<Self> {
+        let (owner, name) = full_name.split_once('/')?;
+        let top = Self::top(self.hub, &self.endpoint, self.kind, owner, name)?;
+        let is_sound = top.has_owner() && full_name.len() <= MAX_NAME_BYTES;
+        is_sound.then(|| top.at(&self.revision, &self.path))
     }
 
     /// Whether the URL names exactly this place. It does not if the path has `..`, for example.
@@ -60,10 +84,13 @@ impl Place {
         let whole = format!("{}{}", parts.host, url.path());
         let kind = KINDS.into_iter().find(|kind| *kind == parts.host);
         let mut segments = whole.split('/').skip(kind.iter().len()).map(decode);
-        let (owner, name) = (
+        let (mut owner, mut name) = (
             segments.next().unwrap_or_default(),
             segments.next().unwrap_or_default(),
         );
+        if hub == Hub::HuggingFace && name.is_empty() && segments.next().is_none() {
+            name = std::mem::replace(&mut owner, NO_OWNER.to_owned());
+        }
         let (name, in_name) = name
             .split_once('@')
             .map_or((&*name, None), |(name, at)| (name, Some(at)));
@@ -92,7 +119,7 @@ impl Place {
                     .unwrap_or_else(|| hub.default_endpoint()),
             )?,
             kind: kind.unwrap_or(KINDS[0]),
-            repository: format!("{owner}/{name}"),
+            repository: repository(hub, &owner, name),
             revision: revision.to_owned(),
             path: segments.collect::<Vec<_>>().join("/"),
         })
@@ -139,11 +166,15 @@ impl Place {
         let is_plain = !KINDS
             .iter()
             .any(|kind| self.repository.starts_with(&format!("{kind}/")));
-        let name_with_kind = if is_plain {
+        let mut name_with_kind = if is_plain {
             self.short_name()
         } else {
             self.name()
         };
+        if !self.has_owner() {
+            let at = name_with_kind.len() - self.repository.len();
+            name_with_kind.insert_str(at, &format!("{NO_OWNER}/"));
+        }
         let query = [("endpoint", Some(&*self.endpoint)), (name, Some(value))];
         with_query(&format!("{scheme}://{name_with_kind}/{path}"), &query)
     }
@@ -171,4 +202,11 @@ impl Place {
             ..self.clone()
         }
     }
+}
+
+fn repository(hub: Hub, owner: &str, name: &str) -> String {
+    if hub == Hub::HuggingFace && owner == NO_OWNER {
+        return name.to_owned();
+    }
+    format!("{owner}/{name}")
 }

@@ -473,7 +473,7 @@ impl Session {
         let is_confirmed = self
             .admission
             .borrow()
-            .is_some_and(|admission| admission.is_confirmed);
+            .is_some_and(|admission| admission.is_confirmed && !self.request.is_unconfirmed());
         self.context.stats.unconfirmed.add(u64::from(!is_confirmed));
         let summary = GetSummary {
             bytes,

@@ -22,6 +22,8 @@ use super::{Found, MAX_NOTE_BYTES, Note};
 const FILE: &str = "notes";
 /// The limit on this host's own notes, and on those that it keeps for members. The oldest go first.
 const MAX_NOTES: usize = 16 * 1024;
+/// A job's notes outlast it only if they are at most this many, so that one job cannot push out all others.
+const MAX_ADOPTED: usize = 2048;
 /// JSON takes at most six bytes for one.
 const MAX_FILE_BYTES: u64 = (2 * MAX_NOTES * (12 * MAX_NOTE_BYTES + 256)) as u64;
 /// The least time between two writes of the file.
@@ -48,7 +50,28 @@ pub struct Book {
 struct Pages {
     own: BTreeMap<Id, Entry>,
     kept: BTreeMap<Id, Entry>,
+    /// By their ids and jobs. The cluster's record stores and bounds these.
+    carried: BTreeMap<(Id, u32), Entry>,
     is_changed: bool,
+}
+
+/// A note that a job carries: its [`Name`] in hex, its text, and when that was learned, in milliseconds since 1970.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobNote(String, String, u64);
+
+impl JobNote {
+    /// Gives `note` a time that does not depend on when it is read.
+    pub fn new(name: &Name, note: Note) -> Self {
+        let age = u64::try_from(note.age.as_millis()).unwrap_or(u64::MAX);
+        Self(to_hex(name), note.text, unix_millis().saturating_sub(age))
+    }
+}
+
+impl Pages {
+    fn of_job(&self, id: Id) -> Option<&Entry> {
+        let all = self.carried.range((id, 0)..=(id, u32::MAX));
+        all.map(|(_, entry)| entry).max_by_key(|it| it.unix_ms)
+    }
 }
 
 /// A note as the file has it.
@@ -135,11 +158,40 @@ impl Book {
         });
     }
 
+    /// Takes the notes of a job as if this host had written them then. None is dropped until the job is released.
+    pub fn carry(&self, job: u32, notes: Vec<JobNote>) {
+        let (adopts, now) = (notes.len() <= MAX_ADOPTED, unix_millis());
+        let entries = notes.into_iter().filter_map(|JobNote(name, text, at)| {
+            let name = from_hex(&name)?;
+            let mut entry = Entry::of(&name, true, Note::new(text))?;
+            (entry.unix_ms, entry.travels) = (at.min(now), true);
+            Some((self.ids(&name).next()?, entry))
+        });
+        self.change(|pages| {
+            for (id, mut entry) in entries {
+                let had = pages.own.get(&id);
+                entry.label = had.map(|had| had.label.clone()).unwrap_or_default();
+                if adopts && had.is_none_or(|had| had.unix_ms < entry.unix_ms) {
+                    self.insert(&mut pages.own, id, entry.clone());
+                }
+                pages.carried.insert((id, job), entry);
+            }
+        });
+    }
+
+    /// Ends the protection of a job's notes.
+    pub fn release(&self, job: u32) {
+        self.lock().carried.retain(|(_, of), _| *of != job);
+    }
+
     /// The notes of a name that are on this host.
     pub fn find(&self, name: &Name) -> Found {
         let (pages, mut found) = (self.lock(), Found::default());
         for id in self.ids(name) {
-            let own = pages.own.get(&id).map(Entry::note);
+            let of_job = pages.of_job(id);
+            let own = of_job.into_iter().chain(pages.own.get(&id));
+            let own = own.max_by_key(|entry| entry.unix_ms).map(Entry::note);
+            found.of_job = found.of_job.or_else(|| of_job.map(Entry::note));
             let kept = pages.kept.get(&id).map(Entry::note);
             own.iter()
                 .cloned()
@@ -153,7 +205,7 @@ impl Book {
     /// The youngest note of `id` that a member may read.
     pub fn for_member(&self, id: &Id) -> Option<Note> {
         let pages = self.lock();
-        let entries = [pages.own.get(id), pages.kept.get(id)]
+        let entries = [pages.own.get(id), pages.kept.get(id), pages.of_job(*id)]
             .into_iter()
             .flatten();
         let entries = entries.filter(|entry| entry.travels);
@@ -273,6 +325,35 @@ mod tests {
         assert_eq!([found.own, found.youngest].map(text), ["own", "young"]);
         book.write(&NAME, note("secret", 0, false));
         assert_eq!(text(book.for_member(&id)), "young");
+    }
+
+    #[test]
+    fn a_jobs_note_counts_until_a_later_one() {
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+        book.write(&NAME, note("before", 3000, true));
+        book.carry(1, vec![JobNote::new(&NAME, note("job", 2000, true))]);
+        assert_eq!(text(book.find(&NAME).own), "job");
+        book.write(&NAME, note("since", 0, true));
+        book.carry(2, vec![JobNote::new(&NAME, note("late", 1000, true))]);
+        let found = book.find(&NAME);
+        assert_eq!([found.own, found.of_job].map(text), ["since", "late"]);
+    }
+
+    #[test]
+    fn only_a_released_jobs_note_is_displaced() {
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+        let stored = format!(r#"[["{}","job",1]]"#, "07".repeat(32));
+        book.carry(1, serde_json::from_str(&stored).unwrap());
+        assert_eq!(book.own().len(), 1);
+        for number in 0..MAX_NOTES {
+            book.write(
+                blake3::hash(&number.to_le_bytes()).as_bytes(),
+                note("", 0, true),
+            );
+        }
+        assert_eq!(text(book.find(&NAME).own), "job");
+        book.release(1);
+        assert_eq!(book.find(&NAME), Found::default());
     }
 
     #[test]

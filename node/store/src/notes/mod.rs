@@ -3,6 +3,7 @@
 //! A note has a name within a *topic*, which is a URL. Its writer keeps it, and may send it to the topic's *keepers*:
 //! the first members in an order that follows from the topic. Names travel only as hashes under the cluster key. Of two
 //! notes with one name, the younger counts. Notes are hints: they are lost when their writers and keepers are.
+//! Only the notes that a job carries are on every member, for as long as the job is.
 
 pub mod book;
 
@@ -41,8 +42,10 @@ impl Note {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Found {
-    /// The one that this host wrote.
+    /// The one that this host wrote, or a job's if that is younger.
     pub own: Option<Note>,
+    /// The youngest that a preheat or pin carries.
+    pub of_job: Option<Note>,
     /// The youngest of all.
     pub youngest: Option<Note>,
 }
@@ -64,4 +67,6 @@ pub enum Reach {
     Keepers,
     /// Further members too, if the keepers have nothing.
     Wide,
+    /// None.
+    Here,
 }

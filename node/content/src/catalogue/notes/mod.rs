@@ -1,0 +1,23 @@
+//! The part of the catalogue that answers for a source that is down, on every member.
+//!
+//! A note says what a source gave to anybody, as a node itself has seen it. It counts until a refusal closes its
+//! repository or folder. A job carries the notes of its names in the cluster's record, so every host has them as its own.
+//!
+//! - `topic` reads and writes the notes of one registry, repository or folder. `long` divides long ones.
+//! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
+//!   `tree`. [`crate::registry`] words those of images.
+//! - `stand_in` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
+//! - `job` collects what a job carries.
+
+mod folder;
+pub mod job;
+mod long;
+mod repository;
+mod stand_in;
+mod state;
+pub(crate) mod topic;
+pub(crate) mod tree;
+
+pub use self::repository::{HubPage, MAX_PAGE_BYTES, Recalled, Record, Repository};
+pub use self::state::Notes;
+pub use self::tree::{Item, Tree};

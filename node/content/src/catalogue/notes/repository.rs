@@ -1,0 +1,380 @@
+//! The notes of a hub's repository.
+//!
+//! A response to a caller with a login is noted only after the hub has shown that it needs none.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::get::Fetch;
+use dfnode_node::hooks::JobNote;
+use dfnode_node::notes::{Note, Reach};
+use dfnode_source::hubs::{File, Hub, Place, Question, is_hash, may_be_on_display};
+use dfnode_tracker::SourceFailure;
+use serde::{Deserialize, Serialize};
+
+use super::state::{Key, Notes, key_of};
+use super::topic::{CLOSED, Closure, Topic};
+use super::tree::{Tree, folders_of};
+
+/// The limit on a page of a hub's API that is held in memory. The hub's have 1,000 entries.
+pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
+/// The kind of tree whose files anybody may read.
+const FILES: &str = "files";
+/// The kind of tree that anybody may list. A gated repository allows only that.
+const LISTING: &str = "listing";
+const FULL_NAME: &str = "full name";
+
+/// What a note says.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Record {
+    /// The commit of a branch or tag.
+    Commit(String),
+    /// A file of a commit.
+    File(File),
+    /// A commit lacks the file or folder. Clients look for many optional ones.
+    Absent,
+    /// A response of the hub's API.
+    Page(HubPage),
+    /// The repository that a name without an owner means.
+    FullName(String),
+}
+
+/// A response of a hub's API, without Xet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HubPage {
+    /// Its body.
+    pub json: String,
+    /// The `Link` header, which leads to the next page.
+    pub link: Option<String>,
+}
+
+/// What the notes say of a file.
+pub struct Recalled {
+    /// The commit that its revision had.
+    pub commit: String,
+    /// `None` if that commit lacks it.
+    pub file: Option<File>,
+    /// Whether a job has brought it into the cluster.
+    pub(super) is_held: bool,
+}
+
+/// A place at a hub, with the notes of its repository.
+#[derive(Clone)]
+pub struct Repository {
+    notes: Arc<Notes>,
+    topic: Topic,
+    pub(super) place: Place,
+}
+
+fn text(name: String, record: &impl Serialize) -> (String, String) {
+    (name, serde_json::to_string(record).unwrap_or_default())
+}
+
+/// The request of `caller` for `place`, without its login.
+pub(super) fn anonymous(caller: &Fetch, place: &Place) -> Option<Fetch> {
+    let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(caller.allowlist().cloned());
+    fetch.cacert.clone_from(&caller.cacert);
+    Some(fetch)
+}
+
+impl Repository {
+    /// A caller's own `roots` may vouch for another server, so they have their own notes. Returns `None` if this host
+    /// does not stand in for sources.
+    pub fn of(notes: &Arc<Notes>, place: &Place, roots: Option<&[u8]>) -> Option<Self> {
+        let roots = roots.map(|pem| format!("?{}", blake3::hash(pem)));
+        let url = format!(
+            "{}/{}{}",
+            place.endpoint,
+            place.name(),
+            roots.unwrap_or_default()
+        );
+        Some(Self {
+            topic: Topic::of(&notes.node, url.parse().ok()?)?,
+            notes: Arc::clone(notes),
+            place: place.clone(),
+        })
+    }
+
+    /// Whether callers' requests are noted. The many files of data sets would push out the notes of models and images.
+    pub fn takes_notes(&self) -> bool {
+        self.place.kind == "models"
+    }
+
+    fn file_name(&self, commit: &str) -> String {
+        format!("file {commit} {}", self.place.path)
+    }
+
+    fn branch_name(&self) -> String {
+        format!("branch {}", self.place.revision)
+    }
+
+    /// `note`, and which commit the branch has.
+    fn at(&self, commit: Option<&str>, note: (String, String)) -> Vec<(String, String)> {
+        let commit = commit.filter(|commit| *commit != self.place.revision);
+        let branch = commit.map(|it| text(self.branch_name(), &Record::Commit(it.to_owned())));
+        [note].into_iter().chain(branch).collect()
+    }
+
+    /// Whether this host has not lately seen this under that name. It counts as seen from then on.
+    pub fn is_news(&self, name: &str, text: &str) -> bool {
+        let (key, hash) = (key_of((self.topic.url.as_str(), name)), key_of(text));
+        let is_news = self.notes.written.get(&key) != Some(hash);
+        if is_news {
+            self.notes.written.insert(key, hash);
+        }
+        is_news
+    }
+
+    async fn write(&self, mut texts: Vec<(String, String)>) {
+        // The proxy, `get` and jobs all move the branch.
+        let branch = self.topic.find(&self.branch_name(), Reach::Here).await.own;
+        let moves = |name: &str, text: &str| {
+            name == self.branch_name() && branch.as_ref().is_some_and(|it| it.text != text)
+        };
+        texts.retain(|(name, text)| self.is_news(name, text) || moves(name, text));
+        self.topic.write(texts).await;
+    }
+
+    /// Notes the [`Record::File`] or [`Record::Absent`] of the place.
+    pub async fn write_file(&self, commit: &str, record: &Record) {
+        self.write(self.at(Some(commit), text(self.file_name(commit), record)))
+            .await;
+    }
+
+    /// Notes the [`Record::Page`] or [`Record::Absent`] of a path and query, which may name the revision's `commit`.
+    pub async fn write_page(&self, target: &str, record: &Record, commit: Option<&str>) {
+        self.write(self.at(commit, text(format!("page {target}"), record)))
+            .await;
+    }
+
+    /// Notes all that lies in the place's folder.
+    pub async fn write_tree(&self, commit: &str, tree: &Tree) {
+        let name = format!("{LISTING} {commit} {}", self.place.path);
+        self.write(self.at(Some(commit), text(name, tree))).await;
+    }
+
+    pub(super) async fn write_full_name(&self, name: String) {
+        self.write(vec![text(FULL_NAME.to_owned(), &Record::FullName(name))])
+            .await;
+    }
+
+    /// Notes that the hub has refused a caller without a login. No earlier note counts.
+    pub async fn close(&self) {
+        self.topic.close().await;
+    }
+
+    /// The notes of a job that has read the `file` at the place, or the folder's `tree` with that file in it.
+    pub(super) async fn for_job(&self, file: File, tree: Option<Tree>) -> Option<Vec<JobNote>> {
+        let (commit, is_from_node) = (file.revision.clone(), file.is_from_node);
+        let note = match tree {
+            Some(tree) => text(
+                format!("{FILES} {commit} {}", self.place.path),
+                &Tree {
+                    is_from_node,
+                    ..tree
+                },
+            ),
+            None => text(self.file_name(&commit), &Record::File(file)),
+        };
+        self.topic.for_job(self.at(Some(&commit), note)).await
+    }
+
+    pub(super) async fn full_name_for_job(&self, name: String) -> Option<Vec<JobNote>> {
+        self.topic
+            .for_job(vec![text(FULL_NAME.to_owned(), &Record::FullName(name))])
+            .await
+    }
+
+    fn revision_key(&self, revision: &str) -> Key {
+        key_of((self.topic.url.as_str(), revision))
+    }
+
+    /// Whether the hub has lately given a file of `commit` to a caller without a login.
+    pub fn was_public(&self, commit: &str) -> bool {
+        self.notes.public.get(&self.revision_key(commit)) == Some(true)
+    }
+
+    /// Whether the hub gives a file to anybody. One file tells for its revision, unless a gated model may display it.
+    pub(super) async fn is_public(&self, caller: &Fetch, file: &Place) -> bool {
+        let (notes, key) = (&self.notes, self.revision_key(&file.revision));
+        let _turn = notes.turns.enter(key).await;
+        if let Some(known) = notes.public.get(&key) {
+            return known;
+        }
+        let Some(fetch) = anonymous(caller, file) else {
+            return false;
+        };
+        let question = Question {
+            max_age: Duration::ZERO,
+            wants_details: false,
+        };
+        let described = notes.node.describe(&fetch, file, question).await;
+        if described.is_err() || !may_be_on_display(&file.path) {
+            notes.public.insert(key, described.is_ok());
+        }
+        if matches!(described, Err(SourceFailure::Refused { .. })) {
+            self.close().await;
+        }
+        described.is_ok()
+    }
+
+    /// Closes the repository if the hub also refuses the file to a caller without a login.
+    pub(super) async fn check_refusal(&self, caller: &Fetch) {
+        // An earlier success must not outweigh the refusal.
+        if self.was_public(&self.place.revision) {
+            self.notes
+                .public
+                .remove(&self.revision_key(&self.place.revision));
+        }
+        self.is_public(caller, &self.place).await;
+    }
+
+    async fn record(&self, note: Option<Note>, closure: Closure) -> Option<Record> {
+        let note = note.filter(|note| closure.spares(note))?;
+        serde_json::from_str(&self.topic.whole(&note, 2 * MAX_PAGE_BYTES).await?).ok()
+    }
+
+    /// The commit that the revision last had, and then the one that it had for a job.
+    async fn commits(&self, closure: Closure, reach: Reach) -> Vec<String> {
+        if self.place.hub != Hub::HuggingFace || is_hash(&self.place.revision) {
+            return vec![self.place.revision.clone()];
+        }
+        let (name, mut commits) = (self.branch_name(), Vec::new());
+        let of_job = self.topic.find(&name, Reach::Here).await.of_job;
+        for note in [self.topic.current(&name, reach).await, of_job] {
+            if let Some(Record::Commit(commit)) = self.record(note, closure).await {
+                commits.extend(is_hash(&commit).then_some(commit));
+            }
+        }
+        commits.dedup();
+        commits
+    }
+
+    /// A tree that covers the place, and the place's path in it. Members are asked only for the top folder's.
+    async fn tree(
+        &self,
+        (kind, commit): (&str, &str),
+        closure: Closure,
+        reach: Reach,
+    ) -> Option<(Arc<Tree>, &str)> {
+        let folders: Vec<_> = folders_of(&self.place.path).collect();
+        for (folder, rest) in folders {
+            let reach = if folder.is_empty() {
+                reach
+            } else {
+                Reach::Here
+            };
+            let note = self
+                .topic
+                .current(&format!("{kind} {commit} {folder}"), reach)
+                .await;
+            if let Some(note) = note.filter(|note| closure.spares(note))
+                && let Some(tree) = self.notes.tree(&self.topic, &note).await
+                && tree.covers(rest)
+            {
+                return Some((tree, rest));
+            }
+        }
+        None
+    }
+
+    /// What the notes say of the file at the place.
+    pub async fn recall_file(&self, reach: Reach) -> Option<Recalled> {
+        let closure = self.topic.closure(CLOSED, reach).await;
+        let commit = self.commits(closure, reach).await.into_iter().next()?;
+        let (file, is_held) = match self.file_at(&commit, closure, Reach::Here).await {
+            // A commit never changes, so members can add nothing.
+            Some(found) if found.1 || is_hash(&commit) => found,
+            Some(_) | None => self.file_at(&commit, closure, reach).await?,
+        };
+        // A member wrote this.
+        let is_sound =
+            |file: &File| file.revision == commit && file.digest.as_deref().is_some_and(is_hash);
+        file.iter().all(is_sound).then_some(Recalled {
+            commit,
+            file,
+            is_held,
+        })
+    }
+
+    async fn file_at(
+        &self,
+        commit: &str,
+        closure: Closure,
+        reach: Reach,
+    ) -> Option<(Option<File>, bool)> {
+        let found = self.topic.find(&self.file_name(commit), reach).await;
+        let noted = self.record(found.youngest, closure).await;
+        let reach = if noted.is_some() { Reach::Here } else { reach };
+        let tree = self.tree((FILES, commit), closure, reach).await;
+        let item = tree.as_ref().and_then(|(tree, path)| tree.get(path));
+        let file = match (noted, &tree) {
+            // Without commits, a later download may have noted a version that no job holds.
+            (Some(Record::File(file)), _) if tree.is_none() || is_hash(commit) => Some(file),
+            (_, Some((tree, _))) => item.map(|item| {
+                let mut file = File::listed(commit, item.tag.as_deref(), item.length);
+                file.is_from_node = tree.is_from_node;
+                file
+            }),
+            (Some(Record::Absent), None) => None,
+            (_, None) => {
+                let (tree, path) = self.tree((LISTING, commit), closure, reach).await?;
+                return tree.get(path).is_none().then_some((None, false));
+            }
+        };
+        let is_held = item.map_or_else(|| tree.is_some(), |item| item.held);
+        Some((file, is_held || found.of_job.is_some()))
+    }
+
+    /// The commit that the place had, and all that lay in its folder.
+    pub async fn recall_tree(&self, reach: Reach) -> Option<(String, Tree)> {
+        let closure = self.topic.closure(CLOSED, reach).await;
+        for commit in self.commits(closure, reach).await {
+            for (kind, reach) in [(FILES, Reach::Here), (LISTING, reach), (FILES, reach)] {
+                if let Some((tree, folder)) = self.tree((kind, &commit), closure, reach).await {
+                    return Some((commit, tree.at(folder)));
+                }
+            }
+        }
+        None
+    }
+
+    /// What was noted for a path and query.
+    pub async fn recall_page(&self, target: &str) -> Option<Record> {
+        let name = format!("page {target}");
+        let (note, closure) = tokio::join!(
+            self.topic.current(&name, Reach::Wide),
+            self.topic.closure(CLOSED, Reach::Wide)
+        );
+        self.record(note, closure).await
+    }
+
+    /// The place with the owner that it lacks.
+    pub async fn recall_owner(&self, reach: Reach) -> Option<Place> {
+        let note = self.topic.current(FULL_NAME, reach).await?;
+        let Ok(Record::FullName(name)) = serde_json::from_str(&note.text) else {
+            return None;
+        };
+        self.place.in_repository(&name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_keep_their_bytes() {
+        for stored in [
+            r#"{"commit":"c"}"#,
+            r#"{"file":{"revision":"c","digest":"d","length":1}}"#,
+            r#""absent""#,
+            r#"{"page":{"json":"[]","link":null}}"#,
+            r#"{"full-name":"o/r"}"#,
+        ] {
+            let record: Record = serde_json::from_str(stored).unwrap();
+            assert_eq!(text(String::new(), &record).1, stored);
+        }
+    }
+}

@@ -1,0 +1,377 @@
+//! Asks hubs and folders, notes what they say, and lets the notes answer while they are down.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_api::stand_in::{Answer, Attempt, StandIn, Witness};
+use dfnode_node::get::{Fetch, SourcePolicy};
+use dfnode_node::notes::Reach;
+use dfnode_source::hubs::{File, Hub, Place, Question, may_be_on_display};
+use dfnode_source::{Page, ReadRequest, Redacted, authority, secrets, served_at};
+use dfnode_tracker::{Extent, SourceFailure};
+use tracing::warn;
+
+use super::folder;
+use super::repository::{Recalled, Record, Repository};
+use super::state::{Notes, key_of};
+use super::tree::Pages;
+
+/// Which notes may answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Allowed {
+    None,
+    /// Those of what a job has brought. Other files may have left the cluster, so a retry is worth its time.
+    Held,
+    All,
+}
+
+impl Allowed {
+    fn takes(self, is_held: bool) -> bool {
+        self == Self::All || self == Self::Held && is_held
+    }
+}
+
+const fn is_down<T>(answer: &Result<T, SourceFailure>) -> bool {
+    matches!(
+        answer,
+        Err(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })
+    )
+}
+
+/// Whether the response to a request is the source's word about its URL. With another header, a user could choose what
+/// is noted for all others.
+fn is_ordinary(request: &Fetch) -> bool {
+    let is_known = |name: &str| ["authorization", "cookie", "user-agent"].contains(&name);
+    request
+        .headers
+        .iter()
+        .all(|(name, _)| is_known(&name.to_ascii_lowercase()))
+}
+
+/// Whether a refusal of this request holds for anybody.
+fn is_bare(request: &Fetch) -> bool {
+    request.headers.is_empty() && !request.has_credentials()
+}
+
+fn probe(request: &Fetch) -> ReadRequest {
+    request.for_source(Extent::Probe, Vec::new())
+}
+
+fn server_of(request: &Fetch) -> String {
+    authority(&served_at(&request.url))
+}
+
+impl Notes {
+    /// Makes these notes answer for the node's own callers, as long as they exist.
+    pub fn stand_in(self: &Arc<Self>) {
+        let notes = Arc::downgrade(self);
+        self.node.sources().set_stand_in(notes);
+    }
+
+    fn repository(self: &Arc<Self>, request: &Fetch, place: &Place) -> Option<Repository> {
+        Repository::of(self, place, request.cacert.as_deref())
+    }
+
+    fn allowed(&self, Attempt { request, is_last }: Attempt<'_>) -> Allowed {
+        let key = key_of((server_of(request), &request.cacert));
+        if request.is_background() {
+            Allowed::None
+        } else if is_last {
+            if is_ordinary(request) {
+                self.down.insert(key, ());
+            }
+            Allowed::All
+        } else if request.max_age == Some(Duration::ZERO) {
+            Allowed::None
+        } else if self.down.has(&key) {
+            Allowed::All
+        } else {
+            Allowed::Held
+        }
+    }
+
+    /// Whether something else than the hub answers at its address, so that a 404 says nothing about `place`.
+    pub async fn is_hub_replaced(&self, request: &Fetch, place: &Place) -> bool {
+        Box::pin(
+            self.node
+                .sources()
+                .source()
+                .is_hub_replaced(&probe(request), place),
+        )
+        .await
+    }
+
+    /// Asks a hub about a file once, for a client that cannot wait for retries.
+    ///
+    /// # Errors
+    /// With what the notes say, if the hub is down.
+    pub async fn describe(
+        self: &Arc<Self>,
+        request: &Fetch,
+        place: &Place,
+        question: Question,
+    ) -> Result<Result<File, SourceFailure>, Recalled> {
+        Box::pin(self.ask_file(request, place, question, Allowed::All)).await
+    }
+
+    async fn ask_file(
+        self: &Arc<Self>,
+        request: &Fetch,
+        place: &Place,
+        question: Question,
+        allowed: Allowed,
+    ) -> Result<Result<File, SourceFailure>, Recalled> {
+        let asking = self.node.describe(request, place, question);
+        let Some(repository) = self.repository(request, place) else {
+            return Ok(asking.await);
+        };
+        let recall = |allowed: Allowed| {
+            let repository = &repository;
+            Box::pin(async move {
+                if allowed != Allowed::All {
+                    repository
+                        .recall_file(Reach::Here)
+                        .await
+                        .filter(|it| allowed.takes(it.is_held))?;
+                }
+                let recalled = repository.recall_file(Reach::Wide).await?;
+                if recalled.file.is_some() {
+                    let (model, file) = (&place.repository, &place.path);
+                    warn!(
+                        model,
+                        file,
+                        "the hub is down or busy; looking for the file in the cluster, unconfirmed"
+                    );
+                }
+                Some(recalled)
+            })
+        };
+        let answer = self
+            .ask_or_recall(&place.endpoint, asking, is_down, recall(allowed))
+            .await?;
+        // Clients look for many absent files, so members are not asked about each.
+        if answer == Err(SourceFailure::NotFound)
+            && !request.is_background()
+            && let Some(Recalled { file: Some(_), .. }) =
+                Box::pin(repository.recall_file(Reach::Here)).await
+            && self.is_hub_replaced(request, place).await
+            && let Some(recalled) = recall(Allowed::All).await
+        {
+            return Err(recalled);
+        }
+        if is_ordinary(request) {
+            self.spawn(Box::pin(note_file(
+                repository,
+                request.clone(),
+                answer.clone(),
+            )));
+        }
+        Ok(answer)
+    }
+
+    async fn list_hub(
+        &self,
+        repository: Repository,
+        attempt: Attempt<'_>,
+    ) -> Result<Page, SourceFailure> {
+        let (request, place, read) = (attempt.request, &repository.place, probe(attempt.request));
+        let recall = |allowed: Allowed| {
+            let repository = &repository;
+            Box::pin(async move {
+                let (commit, tree) = repository.recall_tree(Reach::Wide).await?;
+                let tree = Some(tree).filter(|tree| allowed.takes(tree.is_held()))?;
+                let mut page = tree.into_page(|it| {
+                    place
+                        .at(&commit, &format!("{}{}", place.path, it.path))
+                        .url()
+                        .ok()
+                })?;
+                page.commit = (place.hub == Hub::HuggingFace).then_some(commit);
+                Some(page)
+            })
+        };
+        let asking = self.node.sources().source().list(&read, None);
+        let answer = match self
+            .ask_or_recall(
+                &place.endpoint,
+                asking,
+                is_down,
+                recall(self.allowed(attempt)),
+            )
+            .await
+        {
+            Ok(answer) => answer,
+            Err(page) => return Ok(page),
+        };
+        match &answer {
+            Err(SourceFailure::NotFound) => {
+                if let Some(page) = recall(Allowed::All).await
+                    && self.is_hub_replaced(request, place).await
+                {
+                    return Ok(page);
+                }
+            }
+            Err(SourceFailure::Refused { .. }) if is_bare(request) => repository.close().await,
+            Ok(page) if page.next.is_none() && is_ordinary(request) && repository.takes_notes() => {
+                let mut pages = Pages::default();
+                pages.add("", page, |_, _| false);
+                let commit = page.commit.as_ref().unwrap_or(&place.revision).clone();
+                self.spawn(Box::pin(note_listing(
+                    repository,
+                    request.clone(),
+                    commit,
+                    pages,
+                )));
+            }
+            Ok(_) | Err(_) => {}
+        }
+        answer
+    }
+
+    async fn list_folder(&self, attempt: Attempt<'_>) -> Result<Page, SourceFailure> {
+        let (request, read) = (attempt.request, probe(attempt.request));
+        let allowed = self.allowed(attempt);
+        let recalling = Box::pin(async {
+            let reach = match allowed {
+                Allowed::None => return None,
+                Allowed::Held => Reach::Here,
+                Allowed::All => Reach::Wide,
+            };
+            folder::recall(self, request, reach).await
+        });
+        let asking = self.node.sources().source().list(&read, None);
+        let answer = self
+            .ask_or_recall(&server_of(request), asking, is_down, recalling)
+            .await;
+        if matches!(answer, Ok(Err(SourceFailure::Refused { .. }))) && is_bare(request) {
+            folder::close(self, request).await;
+        }
+        answer.unwrap_or_else(Ok)
+    }
+
+    /// Finds the owner that `place` lacks. Returns `None` if the hub names none.
+    ///
+    /// # Errors
+    /// If the hub is down, and the notes do not tell.
+    pub async fn find_owner(
+        self: &Arc<Self>,
+        request: &Fetch,
+        place: &Place,
+    ) -> Result<Option<Place>, SourceFailure> {
+        let repository = self.repository(request, place);
+        let noted = repository.as_ref();
+        let recall = |reach| Box::pin(async move { noted?.recall_owner(reach).await });
+        if request.source == SourcePolicy::Never {
+            return Ok(recall(Reach::Here).await);
+        }
+        let login = secrets(&request.url, &request.headers, request.auth());
+        let key = key_of((
+            &place.endpoint,
+            place.name(),
+            login,
+            &request.headers,
+            &request.cacert,
+        ));
+        if let Some(known) = self.full_names.get(&key) {
+            return Ok(known.and_then(|name| place.in_repository(&name)));
+        }
+        let read = probe(request);
+        let asking = Box::pin(self.node.sources().source().with_owner(&read, place));
+        let full = match self
+            .ask_or_recall(&place.endpoint, asking, is_down, recall(Reach::Wide))
+            .await
+        {
+            Ok(Ok(Some(full))) => {
+                if let Some(repository) = noted.filter(|_| is_ordinary(request)) {
+                    repository.write_full_name(full.repository.clone()).await;
+                }
+                Some(full)
+            }
+            Ok(answer) if is_down(&answer) => return answer,
+            Ok(Err(SourceFailure::NotFound)) => match recall(Reach::Keepers).await {
+                Some(full) if self.is_hub_replaced(request, place).await => Some(full),
+                Some(_) | None => None,
+            },
+            // The request for the file itself tells the caller what is wrong.
+            Ok(_) => None,
+            Err(noted) => Some(noted),
+        };
+        self.full_names
+            .insert(key, full.as_ref().map(|it| it.repository.clone()));
+        Ok(full)
+    }
+}
+
+async fn note_file(repository: Repository, request: Fetch, answer: Result<File, SourceFailure>) {
+    match answer {
+        Ok(file) if repository.takes_notes() => {
+            let place = repository.place.at(&file.revision, &repository.place.path);
+            if !request.has_credentials() || repository.is_public(&request, &place).await {
+                repository
+                    .write_file(&place.revision, &Record::File(file))
+                    .await;
+            }
+        }
+        Err(SourceFailure::Refused { .. }) => repository.check_refusal(&request).await,
+        Ok(_) | Err(_) => {}
+    }
+}
+
+async fn note_listing(repository: Repository, request: Fetch, commit: String, pages: Pages) {
+    let Some(tree) = pages.finish() else { return };
+    if request.has_credentials() {
+        let folder = &repository.place;
+        let sample = tree
+            .items
+            .iter()
+            .find(|it| !may_be_on_display(&it.path) && !it.path.ends_with('/'));
+        let Some(sample) = sample else { return };
+        let sample = folder.at(&commit, &format!("{}{}", folder.path, sample.path));
+        if !repository.is_public(&request, &sample).await {
+            return;
+        }
+    }
+    repository.write_tree(&commit, &tree).await;
+}
+
+impl StandIn for Notes {
+    fn file<'a>(
+        self: Arc<Self>,
+        attempt: Attempt<'a>,
+        place: &'a Place,
+        question: Question,
+    ) -> Answer<'a, (File, Witness)> {
+        Box::pin(async move {
+            match self
+                .ask_file(attempt.request, place, question, self.allowed(attempt))
+                .await
+            {
+                Ok(answer) => Ok((answer?, Witness::Hub)),
+                Err(noted) => Ok((noted.file.ok_or(SourceFailure::NotFound)?, Witness::Notes)),
+            }
+        })
+    }
+
+    fn first_page(self: Arc<Self>, attempt: Attempt<'_>) -> Answer<'_, Page> {
+        Box::pin(async move {
+            let place = Place::of(&attempt.request.url).and_then(Result::ok);
+            let page = match place.and_then(|place| self.repository(attempt.request, &place)) {
+                Some(repository) => self.list_hub(repository, attempt).await?,
+                None => self.list_folder(attempt).await?,
+            };
+            if page.is_unconfirmed() {
+                let url = Redacted(&attempt.request.url);
+                warn!(%url, "the source is down or busy; using the last listing that the cluster knows");
+            }
+            Ok(page)
+        })
+    }
+
+    fn with_owner<'a>(
+        self: Arc<Self>,
+        request: &'a Fetch,
+        place: &'a Place,
+    ) -> Answer<'a, Option<Place>> {
+        Box::pin(async move { self.find_owner(request, place).await })
+    }
+}

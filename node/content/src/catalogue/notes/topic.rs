@@ -1,0 +1,119 @@
+//! The notes of one registry, repository or folder, with the rules that hold for all of them.
+
+use std::time::Duration;
+
+use dfnode_node::hooks::JobNote;
+use dfnode_node::notes::{Found, Note, Reach};
+use dfnode_node::{Handle, OutagePulls};
+use url::Url;
+
+use super::long::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
+
+/// The name of the note that says that a repository or folder wants a login.
+pub(super) const CLOSED: &str = "closed";
+
+/// The notes under one URL.
+#[derive(Clone)]
+pub(crate) struct Topic {
+    node: Handle,
+    pub(super) url: Url,
+}
+
+/// How long ago a source last refused a caller without a login, if ever.
+#[derive(Clone, Copy)]
+pub(crate) struct Closure(Option<Duration>);
+
+impl Closure {
+    /// Whether `note` was written after the refusal.
+    pub(crate) fn spares(self, note: &Note) -> bool {
+        self.0.is_none_or(|closed| note.age < closed)
+    }
+}
+
+impl Topic {
+    /// Returns `None` if this host does not stand in for sources.
+    pub(crate) fn of(node: &Handle, url: Url) -> Option<Self> {
+        let is_on = node.settings().outage_pulls() != OutagePulls::Off;
+        let node = node.clone();
+        is_on.then_some(Self { node, url })
+    }
+
+    /// The notes of one name.
+    pub(crate) async fn find(&self, name: &str, reach: Reach) -> Found {
+        let names = [name.to_owned()];
+        let mut found = Box::pin(self.node.find_notes(&self.url, &names, reach)).await;
+        found.pop().unwrap_or_default()
+    }
+
+    /// Looks for the refusal with this name.
+    pub(crate) async fn closure(&self, name: &str, reach: Reach) -> Closure {
+        Closure(self.find(name, reach).await.youngest.map(|it| it.age))
+    }
+
+    /// The note that counts: a job's, unless this host has asked the source since. Without a job, the youngest.
+    pub(super) async fn current(&self, name: &str, reach: Reach) -> Option<Note> {
+        let here = self.find(name, Reach::Here).await;
+        match here.of_job {
+            Some(_) => here.own,
+            None => self.find(name, reach).await.youngest,
+        }
+    }
+
+    /// The text that begins with `first`, which may have at most `max_bytes`.
+    pub(super) async fn whole(&self, first: &Note, max_bytes: usize) -> Option<String> {
+        if !first.text.starts_with(MARK) {
+            return Some(first.text.clone());
+        }
+        let names = long::part_names(&first.text)?;
+        let join = async |reach| -> Option<String> {
+            let parts = Box::pin(self.node.find_notes(&self.url, &names, reach)).await;
+            parts
+                .into_iter()
+                .map(|it| Some(it.youngest?.text))
+                .collect()
+        };
+        let packed = match join(Reach::Here).await {
+            None if names.len() <= MAX_PARTS => join(Reach::Wide).await,
+            packed => packed,
+        };
+        long::unpack(&packed?, max_bytes)
+    }
+
+    /// Writes texts by their names, for all members. One that is too long is left out.
+    pub(super) async fn write(&self, texts: Vec<(String, String)>) {
+        let notes = texts
+            .into_iter()
+            .filter_map(|text| notes_of(text, MAX_PARTS));
+        let notes: Vec<_> = notes.flatten().collect();
+        if !notes.is_empty() {
+            Box::pin(self.node.write_notes(&self.url, notes)).await;
+        }
+    }
+
+    /// Notes that the source has refused a caller without a login.
+    pub(super) async fn close(&self) {
+        self.write(vec![(CLOSED.to_owned(), format!("\"{CLOSED}\""))])
+            .await;
+    }
+
+    /// Gives texts the form in which a job carries them. Returns `None` if one is too long.
+    pub(super) async fn for_job(&self, texts: Vec<(String, String)>) -> Option<Vec<JobNote>> {
+        let notes = texts.into_iter().map(|text| notes_of(text, MAX_JOB_PARTS));
+        let notes = notes.collect::<Option<Vec<_>>>()?.concat();
+        Some(self.node.hooks().for_job(&self.url, notes).await)
+    }
+}
+
+fn notes_of((name, text): (String, String), max_parts: usize) -> Option<Vec<(String, Note)>> {
+    let travelling = |(name, text)| {
+        let mut note = Note::new(text);
+        note.travels = true;
+        (name, note)
+    };
+    Some(
+        long::divide(name, text, max_parts)?
+            .into_iter()
+            .map(travelling)
+            .collect(),
+    )
+}

@@ -1,0 +1,159 @@
+//! Words the notes as the responses of a hub's API.
+
+use std::collections::BTreeSet;
+
+use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
+use dfnode_http::Body;
+use dfnode_node::notes::Reach;
+use dfnode_source::hubs::{Place, is_hash};
+use hyper::{Response, Uri};
+use serde_json::{Value, json};
+use url::form_urlencoded;
+
+use super::page::{self, absent};
+use super::path::Listing;
+use crate::shared::ProxyContext;
+
+/// The length of a SHA-256, which only the files in LFS have.
+const LFS_DIGITS: usize = 64;
+/// The length of a pointer to LFS, without the digits of the file's length.
+const POINTER_BYTES: usize = 126;
+
+/// The hub's own 404 for a file that is noted as absent. Clients take any other for a failure.
+pub(super) async fn absent_file(shared: &ProxyContext, place: &Place) -> Option<Response<Body>> {
+    let noted = Repository::of(&shared.notes, place, None)?
+        .recall_file(Reach::Here)
+        .await?;
+    noted.file.is_none().then(|| absent(Some(noted.commit)))
+}
+
+/// The response to a request about the repository of `top`, with this `form` as its body.
+pub(super) async fn listing(
+    shared: &ProxyContext,
+    top: &Place,
+    uri: &Uri,
+    form: &[u8],
+) -> Option<Response<Body>> {
+    let (listing, mut place) =
+        Listing::of(top, uri).map_or_else(|| (None, top.clone()), |(it, place)| (Some(it), place));
+    let repository = |place: &Place| Repository::of(&shared.notes, place, None);
+    if !place.has_owner() {
+        place = repository(&place)?
+            .recall_owner(Reach::Wide)
+            .await
+            .unwrap_or(place);
+    }
+    let target = uri
+        .path_and_query()?
+        .as_str()
+        .replacen(&top.name(), &place.name(), 1);
+    let repository = repository(&place)?;
+    let tree = async { Some((listing?, repository.recall_tree(Reach::Wide).await?)) };
+    match tokio::join!(repository.recall_page(&target), tree) {
+        (Some(Record::Page(page)), None) => Some(page::response(page)),
+        // The hub's own page has more details, but may be of another commit.
+        (Some(Record::Page(page)), Some((_, (commit, _))))
+            if page.link.is_none()
+                && (is_hash(&place.revision)
+                    || page::commit_of(&page).as_ref() == Some(&commit)) =>
+        {
+            Some(page::response(page))
+        }
+        (_, Some((listing, (commit, tree)))) => Some(
+            match worded(listing, &place.at(&commit, &place.path), &tree, form) {
+                Some(json) => page::response(HubPage { json, link: None }),
+                None => absent(Some(commit)),
+            },
+        ),
+        (Some(Record::Absent), None) => Some(absent(None)),
+        (_, None) => None,
+    }
+}
+
+/// The hub's JSON for the `tree` of the folder at `place`, which names a commit. Git has no empty folders.
+fn worded(listing: Listing, place: &Place, tree: &Tree, form: &[u8]) -> Option<String> {
+    tree.below("").next()?;
+    let named: BTreeSet<_> = form_urlencoded::parse(form)
+        .filter(|it| it.0 == "paths")
+        .map(|it| it.1)
+        .collect();
+    let is_wanted = |path: &str| match listing {
+        Listing::Folder { is_recursive } => is_recursive || !path.contains('/'),
+        Listing::Paths | Listing::Description => named.contains(path),
+    };
+    if listing == Listing::Description {
+        let files = array(
+            tree.below("")
+                .map(|it| json!({"rfilename": it.path, "size": it.length})),
+        );
+        let (id, sha) = (json!(place.repository), json!(place.revision));
+        return Some(format!(
+            r#"{{"id":{id},"sha":{sha},"private":false,"gated":false,"tags":[],"siblings":{files}}}"#
+        ));
+    }
+    let folders = tree
+        .below("")
+        .flat_map(|it| it.path.match_indices('/').map(|(at, _)| &it.path[..at]));
+    let folders: BTreeSet<_> = folders.filter(|path| is_wanted(path)).collect();
+    // The notes lack the ids of folders, and clients only require the field.
+    let folder = |path| json!({"type": "directory", "path": format!("{}{path}", place.path), "size": 0, "oid": ""});
+    let files = tree.below("").filter(|it| is_wanted(&it.path));
+    Some(array(
+        folders
+            .into_iter()
+            .map(folder)
+            .chain(files.map(|it| file(place, it))),
+    ))
+}
+
+fn file(folder: &Place, item: &Item) -> Value {
+    let (path, size) = (
+        format!("{}{}", folder.path, item.path),
+        item.length.unwrap_or_default(),
+    );
+    let mut file = json!({"type": "file", "path": path, "size": size, "oid": item.tag});
+    if item.tag.as_ref().is_some_and(|tag| tag.len() == LFS_DIGITS) {
+        let pointer = POINTER_BYTES + size.to_string().len();
+        file["lfs"] = json!({"oid": item.tag, "size": size, "pointerSize": pointer});
+    }
+    file
+}
+
+/// Values take far more memory than their text.
+fn array(values: impl Iterator<Item = Value>) -> String {
+    let texts: Vec<_> = values.map(|value| value.to_string()).collect();
+    format!("[{}]", texts.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_source::hubs::Hub;
+
+    use super::*;
+
+    #[test]
+    fn each_request_gets_its_part_of_the_tree() {
+        let top = Place::top(Hub::HuggingFace, "h", "models", "o", "r").unwrap();
+        let tree = Tree::new(
+            ["a", "b/c/d"]
+                .map(|path| Item::new(path.to_owned(), None, None))
+                .into(),
+        );
+        for (rest, expected) in [
+            ("tree/main", "b a"),
+            ("tree/main?recursive=True", "b b/c a b/c/d"),
+            ("tree/refs%2Fpr%2F1/x%2Fy", "x/y/b x/y/a"),
+            ("paths-info/main", "b/c a"),
+        ] {
+            let uri = format!("/api/models/o/r/{rest}").parse().unwrap();
+            let (listing, place) = Listing::of(&top, &uri).unwrap();
+            let json = worded(listing, &place, &tree, b"paths=a&paths=b%2Fc&paths=z").unwrap();
+            let items: Vec<Value> = serde_json::from_str(&json).unwrap();
+            let paths: Vec<_> = items
+                .iter()
+                .map(|it| it["path"].as_str().unwrap())
+                .collect();
+            assert_eq!(paths.join(" "), expected, "{rest}");
+        }
+    }
+}

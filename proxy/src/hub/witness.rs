@@ -1,0 +1,162 @@
+//! Has the responses that the proxy relays from a hub noted, as the hub gives them to a caller without a login.
+
+use std::sync::Arc;
+
+use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
+use dfnode_content::upstream::credential::remove_login;
+use dfnode_content::upstream::head;
+use dfnode_http::{Body, copy};
+use dfnode_source::hubs::{Place, is_hash};
+use hyper::header::HOST;
+use hyper::{Request, Response, StatusCode};
+use serde_json::Value;
+
+use super::page::{self, COMMIT, ERROR_CODE, NO_SUCH_FILE};
+use super::path::Listing;
+use crate::shared::ProxyContext;
+use crate::tools::Site;
+
+fn target_of(request: &Request<()>) -> &str {
+    request
+        .uri()
+        .path_and_query()
+        .map_or("", |target| target.as_str())
+}
+
+/// Notes a page of a listing.
+pub(super) fn saw_page(
+    shared: &Arc<ProxyContext>,
+    site: &Site,
+    top: &Place,
+    mut request: Request<()>,
+    mut page: HubPage,
+) {
+    let (listing, place) = Listing::of(top, request.uri()).unzip();
+    let place = place.unwrap_or_else(|| top.clone());
+    let repository = Repository::of(&shared.notes, &place, None);
+    let is_news = |it: &Repository| it.takes_notes() && it.is_news(target_of(&request), &page.json);
+    let Some(repository) = repository.filter(is_news) else {
+        return;
+    };
+    let (client, origin) = (Arc::clone(&shared.client), site.origin.clone());
+    shared.notes.spawn(Box::pin(async move {
+        if remove_login(request.headers_mut()) {
+            let Ok(answer) = client.send_in_time(&origin, copy(&request)).await else {
+                return;
+            };
+            if is_refusal(&answer) {
+                return repository.close().await;
+            }
+            let Some(public) = page::take(answer).await.1 else {
+                return;
+            };
+            page = public;
+        }
+        // With another parameter, a client might choose what the tree lacks.
+        let query = request.uri().query().unwrap_or_default();
+        let is_whole =
+            query.eq_ignore_ascii_case("recursive=true&expand=false") && page.link.is_none();
+        if is_whole
+            && listing == Some(Listing::Folder { is_recursive: true })
+            && is_hash(&place.revision)
+            && let Some(tree) = tree_of(&place, &page)
+        {
+            repository.write_tree(&place.revision, &tree).await;
+        }
+        let commit = page::commit_of(&page).filter(|_| listing == Some(Listing::Description));
+        repository
+            .write_page(target_of(&request), &Record::Page(page), commit.as_deref())
+            .await;
+    }));
+}
+
+fn tree_of(folder: &Place, page: &HubPage) -> Option<Tree> {
+    let items: Vec<Value> = serde_json::from_str(&page.json).ok()?;
+    let files = items.iter().filter(|item| item["type"] != "directory");
+    let files = files.map(|file| {
+        let path = file["path"].as_str()?.strip_prefix(&folder.path)?;
+        let digest = file.get("lfs").unwrap_or(file)["oid"]
+            .as_str()
+            .filter(|it| is_hash(it))?;
+        Some(Item::new(
+            path.to_owned(),
+            file["size"].as_u64(),
+            Some(digest.to_owned()),
+        ))
+    });
+    files.collect::<Option<_>>().map(Tree::new)
+}
+
+/// To a user whom it knows, the hub denies that a private repository exists.
+fn is_refusal(answer: &Response<Body>) -> bool {
+    let code = answer.headers().get(ERROR_CODE);
+    matches!(answer.status().as_u16(), 401 | 403) || code.is_some_and(|code| code == "RepoNotFound")
+}
+
+/// What a response without content says.
+#[derive(PartialEq, Eq)]
+enum Lack {
+    Refused,
+    /// This commit lacks the file.
+    File(String),
+    Folder,
+}
+
+impl Lack {
+    fn of(answer: &Response<Body>, is_listing: bool) -> Option<Self> {
+        let text = |name| answer.headers().get(name)?.to_str().ok();
+        if is_refusal(answer) {
+            Some(Self::Refused)
+        } else if answer.status() != StatusCode::NOT_FOUND || text(ERROR_CODE)? != NO_SUCH_FILE {
+            None
+        } else if is_listing {
+            Some(Self::Folder)
+        } else {
+            Some(Self::File(
+                text(COMMIT).filter(|it| is_hash(it))?.to_owned(),
+            ))
+        }
+    }
+}
+
+/// Notes that a file or folder is absent, or that the repository is refused. `place` is the file, or for a listing the
+/// top folder.
+pub(super) fn saw_relayed(
+    shared: &Arc<ProxyContext>,
+    site: &Site,
+    place: &Place,
+    request: &Request<()>,
+    answer: &Response<Body>,
+) {
+    let is_listing = place.path.is_empty();
+    let found = Lack::of(answer, is_listing).zip(Repository::of(&shared.notes, place, None));
+    let Some((lack, repository)) =
+        found.filter(|(lack, it)| *lack == Lack::Refused || it.takes_notes())
+    else {
+        return;
+    };
+    let (client, origin, mut request) = (
+        Arc::clone(&shared.client),
+        site.origin.clone(),
+        head(request),
+    );
+    request.headers_mut().remove(HOST);
+    shared.notes.spawn(Box::pin(async move {
+        let is_known = matches!(&lack, Lack::File(commit) if repository.was_public(commit));
+        if remove_login(request.headers_mut()) && !is_known {
+            let answer = client.send_in_time(&origin, copy(&request)).await.ok();
+            if answer.and_then(|it| Lack::of(&it, is_listing)).as_ref() != Some(&lack) {
+                return;
+            }
+        }
+        match lack {
+            Lack::Refused => repository.close().await,
+            Lack::File(commit) => repository.write_file(&commit, &Record::Absent).await,
+            Lack::Folder => {
+                repository
+                    .write_page(target_of(&request), &Record::Absent, None)
+                    .await
+            }
+        }
+    }));
+}
