@@ -136,13 +136,9 @@ impl<'a> Hooks<'a> {
     }
 
     /// The request of the user `uid` with the URL and the credential that its source would get.
-    ///
-    /// # Errors
-    /// If it is malformed, or a hub fails to say whose its model is.
-    pub async fn as_sent(self, uid: u32, mut request: Fetch) -> Result<Fetch, GetError> {
+    pub async fn as_sent(self, uid: u32, request: Fetch) -> Option<Fetch> {
         let settings = self.0.ops.settings.borrow().of_sources();
-        Box::pin(self.0.ops.sources.direct(&settings, uid, &mut request)).await?;
-        Ok(request)
+        Box::pin(self.0.ops.sources.directed(settings, uid, request)).await
     }
 
     /// The notes on this host.

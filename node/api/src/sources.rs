@@ -291,10 +291,7 @@ impl Sources {
 
     /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint,
     /// it goes to the hub behind that, and the URL that it had is returned.
-    ///
-    /// # Errors
-    /// If the request is malformed, or a hub fails to say whose the model is.
-    pub async fn direct(
+    async fn direct(
         &self,
         settings: &SourceSettings,
         uid: u32,

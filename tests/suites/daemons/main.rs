@@ -8,6 +8,7 @@
 
 mod blocks;
 mod fixture;
+mod outages;
 mod pins;
 mod preheat;
 mod roles;

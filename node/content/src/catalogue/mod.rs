@@ -7,6 +7,7 @@
 //! - `images` and `listings` write and read the entries of images, and of folders and models.
 //! - `presence` says whether this host has all of a target.
 //! - `groups` lists the cached files by target.
+//! - [`notes`] is the part that members share. Unlike the entries, it answers callers while a source is down.
 
 mod entry;
 mod groups;

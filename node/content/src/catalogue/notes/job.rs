@@ -74,7 +74,7 @@ async fn of_target(
     first: &File,
 ) -> Result<Vec<JobNote>, String> {
     let request = notes.node.hooks().as_sent(uid, named.clone()).await;
-    let request = request.map_err(|error| error.to_string())?;
+    let request = request.ok_or("its source has failed")?;
     let Some(place) = Place::of(&request.url).transpose()? else {
         return Ok(match tree.filter(|_| !request.has_credentials()) {
             Some(tree) => folder::for_job(notes, &request, tree).await.ok_or(UNFIT)?,

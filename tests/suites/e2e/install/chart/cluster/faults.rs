@@ -5,6 +5,7 @@ use std::time::Instant;
 use dfnode_tests::kubernetes::wait_for;
 use dfnode_tests::lab::Host;
 
+use super::models::Pinned;
 use super::site::{Site, metric, public_digests};
 use super::uses::POD_PROXY;
 
@@ -97,7 +98,7 @@ pub(super) fn a_hung_node_delays_a_pull_briefly(site: &mut Site<'_>) {
     site.wait_until_serving();
 }
 
-pub(super) fn a_pod_starts_without_its_registry(site: &mut Site<'_>) {
+pub(super) fn pods_start_without_their_registry_and_hub(site: &mut Site<'_>) {
     let image = site.image("test/outage", 1_000_000);
     let [first, _, last] = site.hosts else {
         unreachable!()
@@ -105,6 +106,7 @@ pub(super) fn a_pod_starts_without_its_registry(site: &mut Site<'_>) {
     site.freeze_mirror(first);
     site.cluster
         .create_pod("before", first, "docker.io/test/outage");
+    let pinned = Pinned::on_all_hosts(site);
     site.cluster.wait_for_pod("before");
     site.thaw_mirror(first);
     // The node learns in the background that the registry wants no login for the image.
@@ -116,5 +118,8 @@ pub(super) fn a_pod_starts_without_its_registry(site: &mut Site<'_>) {
     site.registries.switch_off();
     let by_digest = format!("docker.io/test/outage@{}", image.top.digest);
     site.cluster.create_pod("during", last, &by_digest);
+    if let Some(pinned) = pinned {
+        pinned.roll_out(site);
+    }
     site.cluster.wait_for_pod("during");
 }

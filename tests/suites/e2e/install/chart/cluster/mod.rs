@@ -54,7 +54,7 @@ fn the_chart_works_in_a_real_kubernetes() {
         releases::no_pull_fails_during_an_upgrade,
         uses::new_pods_make_a_test_pull,
         faults::a_hung_node_delays_a_pull_briefly,
-        faults::a_pod_starts_without_its_registry,
+        faults::pods_start_without_their_registry_and_hub,
         faults::no_host_was_under_disk_pressure,
         releases::uninstalling_restores_the_hosts,
     ] {
