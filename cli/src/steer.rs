@@ -1,6 +1,7 @@
 //! The commands that steer the cluster through this host's daemon.
 
 mod access;
+mod has;
 mod jobs;
 mod logins;
 mod progress;
@@ -51,7 +52,9 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
                 .await
         }
         SteerCommand::Jobs(args) => jobs::command(args).await,
-        SteerCommand::Has { name, common } => jobs::has(name, &common).await,
+        SteerCommand::Has { name, wait, common } => {
+            Box::pin(has::command(name, wait, &common)).await
+        }
         SteerCommand::Block {
             rule: Some(rule),
             reason,

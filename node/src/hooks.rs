@@ -70,12 +70,6 @@ impl<'a> Hooks<'a> {
         Box::pin(self.0.ops.sources.name(settings, url)).await
     }
 
-    /// A request of the user `uid` with the server and the credential that a download would give it.
-    pub async fn directed(self, uid: u32, request: Fetch) -> Option<Fetch> {
-        let settings = self.0.ops.settings.borrow().of_sources();
-        Box::pin(self.0.ops.sources.directed(settings, uid, request)).await
-    }
-
     /// Describes those of a few tasks that the node knows.
     pub async fn views_of(self, tasks: Vec<TaskId>) -> Vec<Confidential<TaskView>> {
         let command = |reply| Command::TheseTasks(tasks, reply);

@@ -60,11 +60,15 @@ pub(crate) enum SteerCommand {
     },
     /// List the cluster's pins, preheats and shares, or show or cancel one
     Jobs(JobsArgs),
-    /// Say by the exit code whether this host has all of an image, a file or a job: 0 if so, 4 if not
+    /// Say by the exit code whether this host has all of an image, model, folder, file or job: 0 if so, 4 if not
     Has {
         /// What to look for; a pin or preheat of that name says which digest a tag means
         #[arg(value_name = "IMAGE|URL|ID")]
         name: String,
+
+        /// Wait until it has, also while the daemon or the source is down
+        #[arg(long)]
+        wait: bool,
 
         #[command(flatten)]
         common: SteerArgs,

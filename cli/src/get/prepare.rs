@@ -3,6 +3,7 @@
 use url::Url;
 
 use super::opener::Opened;
+use super::opener::Opener;
 use super::request;
 use super::shared::{Shared, over_file};
 use crate::args::{EmbeddedArgs, GetOptions, JobArgs};
@@ -20,4 +21,10 @@ pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<Opened>
         requests.push(shared.opener.open(request).await?);
     }
     Ok(requests)
+}
+
+/// `url` with the endpoint that this user's variables name, if that changes it.
+pub(crate) async fn locate(url: &Url) -> Option<Url> {
+    let located = Opener::default().locate(url).await;
+    located.ok().filter(|located| located != url)
 }

@@ -1,13 +1,11 @@
-//! `dfnode preheat`, `pin`, `jobs` and `has`.
+//! `dfnode preheat`, `pin` and `jobs`.
 
-use dfnode_cluster::jobs::{CancelJob, Has, JobView, ListJobs, ShowJob, StartJob};
+use dfnode_cluster::jobs::{CancelJob, JobView, ListJobs, ShowJob, StartJob};
 use dfnode_cluster::shares::ListShares;
-use dfnode_content::Target;
-use dfnode_content::image::StoredLogin;
 
-use super::logins::{Logins, with_advice};
+use super::logins::Logins;
 use super::{progress, share, table_or, time};
-use crate::args::{JobArgs, JobsArgs, SteerArgs};
+use crate::args::{JobArgs, JobsArgs};
 use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
@@ -129,21 +127,4 @@ fn list(jobs: &[JobView]) -> String {
         .iter()
         .filter_map(|job| Some(format!("{}: {}\n", job.id, job.error.as_ref()?)));
     table_or("the cluster has no pins or preheats", heading, rows) + &errors.collect::<String>()
-}
-
-pub(super) async fn has(name: String, common: &SteerArgs) -> Result<Exit, Failure> {
-    let steer = Steer::of(common).await?;
-    let stored = match name.parse() {
-        Ok(Target::Image(image)) if steer.check_trust().is_ok() => StoredLogin::find(&image).await,
-        Ok(_) | Err(_) => StoredLogin::default(),
-    };
-    let login = stored.login.clone();
-    let reply = steer.call(Has { name, login }).await;
-    let reply = reply.map_err(|failure| with_advice(failure, &stored))?;
-    if steer.is_json {
-        print::json(&reply)?;
-    } else {
-        print::line(if reply.has { "yes" } else { "no" })?;
-    }
-    Ok(if reply.has { Exit::Ok } else { Exit::NotFound })
 }

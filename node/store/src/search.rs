@@ -14,7 +14,7 @@ impl Store {
         self.inner().catalog().is_packed(task).is_some()
     }
 
-    /// Whether all blocks of the task are here, if only in memory. Only a whole file is packed.
+    /// Whether all of the task is here. Only a whole file is packed.
     #[doc(hidden)]
     pub fn has_all(&self, task: TaskId) -> bool {
         let is_packed = self.inner().catalog().is_packed(task);

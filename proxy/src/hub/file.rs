@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::stand_in::Witness;
+use dfnode_content::catalogue::Catalogue;
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
 use dfnode_content::upstream::{body, set};
 use dfnode_http::Body;
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
+use dfnode_node::hooks::Observer as _;
 use dfnode_source::hubs::{DigestKind, Expected, File, Hub, Mismatch, Place, Question, is_hash};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
@@ -65,6 +67,11 @@ pub(super) async fn serve(
         .map(|it| shared.node.hooks().policy().check_request(it))
     {
         return Ok(crate::error_response::forbidden(&blocked));
+    }
+    if let Some(pinned) = pinned.clone() {
+        Catalogue::of(&shared.node)
+            .pinned(None, place.revision.clone(), pinned)
+            .await;
     }
     *described = pinned.filter(|_| !is_head);
     let about = headers_of(site, &file, witness).ok_or(Bypass::Response)?;

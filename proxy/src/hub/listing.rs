@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::file::fetch_of;
 use super::path::Listing;
 use super::state::repository_key;
-use super::{page, stand_in, witness};
+use super::{catalogue, page, stand_in, witness};
 use crate::bypass::Bypass;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
@@ -66,6 +66,7 @@ pub(super) async fn serve(
         Some(page) => {
             let listed = &shared.hubs.listed;
             listed.insert(repository_key(&top), Instant::now());
+            catalogue::saw_listing(shared, &top, &asked, &page.json, page.link.as_deref()).await;
             witness::saw_page(shared, site, &top, asked, page);
         }
         None => witness::saw_relayed(shared, site, &top, &asked, &answer),

@@ -3,8 +3,9 @@
 //! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
 //! `modelscope://` URLs have. `listing` relays what leads to the files, without the offers of Xet, which would bypass
 //! the node. `witness` has relayed responses noted, and `stand_in` words the notes as a hub that is down would.
-//! `checked` keeps a wrong file from reaching a client whole.
+//! `checked` keeps a wrong file from reaching a client whole. `catalogue` remembers which files a model has.
 
+mod catalogue;
 mod checked;
 mod file;
 mod listing;

@@ -19,6 +19,7 @@ const S3_ETAG: &str = r#""9b2cf535f27731c974343645a3985328""#;
 /// The response for /chosen/`name` varies by `User-Agent`: browsers get /browser.`name`, other clients /other.`name`.
 /// Folders below /tree/ have index pages. /date-alone/`name` is /`name` without an `ETag`. /like-s3/`name` has one that
 /// is not made from the time; it is constant, so such a file must not change. /local/ redirects to the client's own host.
+/// /v2/many/ is a registry, in which the digest `sha256:HEX` and the tag `HEX` name the file /`HEX`.
 pub struct Origin {
     process: Option<Process>,
     dir: PathBuf,
@@ -214,6 +215,10 @@ http {{
         ssl_certificate {dir}/trusted.pem;
         ssl_certificate_key {dir}/trusted.key;
         location /local/ {{ return 302 http://127.0.0.1:9000/report; }}
+        location ~ ^/v2/many/.*[/:](?<hex>[0-9a-f]+)$ {{
+            add_header Docker-Content-Digest sha256:$hex;
+            try_files /$hex =404;
+        }}
         location /tree/ {{ autoindex on; }}
         location /date-alone/ {{ etag off; alias {dir}/www/; }}
         location /like-s3/ {{

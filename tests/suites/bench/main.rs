@@ -14,6 +14,7 @@
 
 mod bystanders;
 mod cache;
+mod catalogue;
 mod delta;
 mod figures;
 mod files;
@@ -75,6 +76,8 @@ enum Benchmark {
     Bystanders(bystanders::Plan),
     /// Measures the cost of one more small file on a node with many cached files.
     Cache(cache::Plan),
+    /// Measures `has` and the memory of a node with a large folder and many images.
+    Catalogue(catalogue::Plan),
     /// Measures the memory and time of one node with many downloads at once.
     Many(many::Plan),
     /// An object and a folder from MinIO, compared with s5cmd. Needs .ci/store-tools.
@@ -125,6 +128,7 @@ fn main() {
         | Benchmark::Idle(_)
         | Benchmark::Bystanders(_)
         | Benchmark::Cache(_)
+        | Benchmark::Catalogue(_)
         | Benchmark::View(_)
         | Benchmark::Many(_) => {
             vec!["nginx", "curl"]
@@ -143,6 +147,7 @@ fn main() {
         Benchmark::Proxy(plan) => proxy::measure(&plan),
         Benchmark::Idle(plan) => idle::measure(&plan),
         Benchmark::Bystanders(plan) => bystanders::measure(&plan),
+        Benchmark::Catalogue(plan) => catalogue::measure(&plan),
         Benchmark::Cache(plan) => cache::measure(&plan),
         Benchmark::Many(plan) => many::measure(&plan),
         Benchmark::Store(plan) => store::measure(&plan),

@@ -7,6 +7,7 @@
 )]
 
 mod blocks;
+mod catalogue;
 mod fixture;
 mod outages;
 mod pins;

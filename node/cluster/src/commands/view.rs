@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_content::Target;
+use dfnode_content::image::DOCKER_HUB;
 use dfnode_gossip::PeerId;
 use dfnode_view::content::{self, Kind, Query};
 use dfnode_view::downloads::{CELLS, Download, State};
@@ -273,7 +275,7 @@ pub(crate) async fn content(
     let query = Query {
         search: searchable(&request.search),
         kind: request.kind,
-        within: request.within.as_deref().map(searchable),
+        within: request.within.as_deref().map(row_named),
         after: request.after.into(),
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
     };
@@ -345,7 +347,7 @@ pub(crate) async fn explain(
                 matches = explained(asker.ask(question, only, time).await.summary.downloads);
             }
         }
-        // Of an image's layers, the one that took longest is the one that was waited for.
+        // Of an image's layers or a model's files, the one that took longest is the one that was waited for.
         let waited = |it: &Download| {
             it.progress
                 .waited_seconds
@@ -356,10 +358,8 @@ pub(crate) async fn explain(
             (
                 it.subject.name != name,
                 it.state != State::Running,
-                it.subject
-                    .part
-                    .as_ref()
-                    .map(|_| std::cmp::Reverse((waited(it), it.subject.length))),
+                (it.subject.part.is_some() || it.subject.kind == Kind::Model)
+                    .then(|| std::cmp::Reverse((waited(it), it.subject.length))),
             )
         });
         id = matches.first().ok_or_else(unknown)?.subject.id.clone();
@@ -399,9 +399,62 @@ pub(crate) async fn explain(
     })
 }
 
-/// Drops the login and the query of a URL, which no name has and no member may get.
+/// The spelling that lists have for a name or a part of one. It lacks the login and the query of a URL, which no name has
+/// and no member may get.
 fn searchable(name: &str) -> Text {
-    let url = name.parse().ok().filter(|_| name.contains("://"));
     let bare = name.split_once('?').map_or(name, |(bare, _)| bare);
-    url.map_or_else(|| bare.into(), |url| dfnode_api::policy::plain(&url).into())
+    match name.parse() {
+        // Any word is an image of Docker Hub, but is more likely a part of another name.
+        Ok(Target::Image(image))
+            if image.registry() == DOCKER_HUB
+                && !name.contains(DOCKER_HUB)
+                && !name.contains("://") =>
+        {
+            let repository = name.split([':', '@']).next().unwrap_or_default();
+            image.digest().map_or_else(
+                || bare.into(),
+                |digest| format!("{repository}@{digest}").into(),
+            )
+        }
+        Ok(Target::Image(_)) if !name.contains('/') || !name.contains(':') => bare.into(),
+        Ok(Target::Image(image)) if !name.ends_with(image.reference()) => image.repository().into(),
+        Ok(target) if target.place().is_some_and(|it| it.has_owner()) => target.key().into(),
+        Ok(target) if target.place().is_some() => target.to_string().replacen("/-/", "/", 1).into(),
+        Ok(target) => target.to_string().into(),
+        Err(_) => bare.into(),
+    }
+}
+
+/// The name of the row that `name` means. An older release names an image without a tag by its repository.
+fn row_named(name: &str) -> Text {
+    match name.parse() {
+        Ok(Target::Image(image)) if name.ends_with(image.reference()) => image.to_string().into(),
+        Ok(Target::Image(image)) => image.repository().into(),
+        Ok(_) | Err(_) => searchable(name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_is_spelled_like_the_lists() {
+        for (typed, searched) in [
+            ("slow.iso", "slow.iso"),
+            ("team/app:1", "team/app:1"),
+            ("docker.io", "docker.io"),
+            ("docker://alpine:3", "docker.io/library/alpine:3"),
+            ("docker.io/alpine:3", "docker.io/library/alpine:3"),
+            ("docker.io/team", "docker.io/team"),
+            ("h.example/a.iso", "h.example/a.iso"),
+            ("http://r.lan/v2/a/manifests/1", "r.lan/a:1"),
+            ("hf://models/a/b@main/", "hf://a/b"),
+            ("hf://owner/", "hf://owner/"),
+            ("https://me:pw@h/a?sig=1", "https://h/a"),
+            ("s3://buck", "s3://buck"),
+        ] {
+            assert_eq!(&*searchable(typed), searched);
+        }
+    }
 }

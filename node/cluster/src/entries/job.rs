@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::ambient::seed;
+use dfnode_content::catalogue::Resolved;
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_record::{Entry, MAX_VALUE_BYTES, Record, child_key};
@@ -70,6 +71,9 @@ pub(crate) struct Feed {
     /// The number of entries with its notes for outages, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) notes: Option<usize>,
+    /// What its names stand for, once all files are read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resolved: Vec<Resolved>,
     /// Why the job has failed.
     pub(crate) error: Option<String>,
     /// The end of a preheat.

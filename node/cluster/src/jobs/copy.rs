@@ -112,6 +112,7 @@ pub(super) async fn run(jobs: Arc<Jobs>, id: u32) {
             is_unsynced = problem.is_some();
             tell(is_unsynced);
         }
+        super::catalogue::enter_jobs(&jobs).await;
         let has_failed = problem.is_some();
         report(&jobs, &job, problem);
         if !has_failed && !job.spec.is_pin {

@@ -4,12 +4,14 @@
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
 //! - `state` has the jobs and their `progress`. `manage` and `shares` find them by name.
-//! - `request` checks a new job, `resolve` finds its files, and `source` reads them.
+//! - `request` checks a new job, `resolve` finds its files, `describe` their versions, and `source` reads them.
 //! - `placement` chooses the hosts, `plan` decides what this one holds, and `ending` when something ends. All are pure.
-//! - `holdings` carries out the plan, and `copy` fetches the files.
+//! - `holdings` carries out the plan, `copy` fetches the files, and `catalogue` remembers their names.
 //! - `survey` asks the chosen hosts how far they are. `view` sums that up, with a `forecast`.
 
+mod catalogue;
 mod copy;
+mod describe;
 pub(crate) mod ending;
 mod forecast;
 mod holdings;
@@ -28,6 +30,7 @@ mod view;
 
 use std::sync::Arc;
 
+pub(crate) use self::catalogue::enter_jobs;
 pub(crate) use self::copy::own_problem;
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
@@ -77,6 +80,7 @@ pub(crate) fn start(record: &Arc<RecordStore>) -> Arc<Jobs> {
     let jobs = Arc::new(Jobs::new(record));
     jobs.refresh();
     holdings::start(&jobs);
+    catalogue::start(&jobs);
     source::resume(&jobs);
     let (own, mut changes) = (Arc::clone(&jobs), record.subscribe());
     jobs.cx.spawn(async move {

@@ -188,7 +188,8 @@ pub(crate) async fn start_job(
         Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
     })?;
     let files = Box::pin(resolve(&jobs, &actor, &request)).await?;
-    let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files)).await?;
+    let resolved = super::describe::describe(&jobs, actor.caller(), &request, &files).await;
+    let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
     // Nothing waits between these two steps, so a client that leaves cannot part a job from its reads.
     let id = write(&jobs, &actor, &spec, &reads.feed())?;
     jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));

@@ -95,7 +95,7 @@ fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {
     all.map_err(|error| Error::Invalid(error.to_string()))
 }
 
-fn fetch(request: &StartJob, name: &str, url: &Url) -> Fetch {
+pub(super) fn fetch(request: &StartJob, name: &str, url: &Url) -> Fetch {
     let mut fetch = Fetch::new(url.clone());
     fetch.headers = request.headers.clone().into_iter().collect();
     let password = request.password.clone().unwrap_or_default();

@@ -8,7 +8,7 @@ use dfnode_api::names::url_for_replicas;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
-use dfnode_content::catalogue::notes;
+use dfnode_content::catalogue::{Resolved, notes};
 use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started, WaitReason};
 use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_node::store::Pin;
@@ -42,6 +42,7 @@ const SURVEY_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct JobSource {
     first: Option<Begun>,
     files: Vec<Wanted>,
+    resolved: Vec<Resolved>,
     caller: Caller,
     known: Mutex<Known>,
 }
@@ -69,6 +70,7 @@ impl JobSource {
         jobs: &Jobs,
         caller: Caller,
         files: Vec<Wanted>,
+        resolved: Vec<Resolved>,
     ) -> Result<Self, Error> {
         let first = files
             .first()
@@ -79,6 +81,7 @@ impl JobSource {
         Ok(Self {
             first: Some(first),
             files,
+            resolved,
             caller,
             known: Mutex::default(),
         })
@@ -101,6 +104,8 @@ impl JobSource {
             _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => return,
         };
         let mut feed = self.feed();
+        feed.resolved = std::mem::take(&mut self.resolved);
+        super::catalogue::add_commits(&jobs, &mut feed.resolved).await;
         // The credentials are not needed any longer.
         drop((std::mem::take(&mut self.files), permit));
         match outcome {

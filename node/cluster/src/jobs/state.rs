@@ -29,6 +29,8 @@ pub(crate) struct Jobs {
     all: watch::Sender<Arc<AllJobs>>,
     pub(super) local: Mutex<BTreeMap<u32, Local>>,
     pub(super) surveys: Mutex<BTreeMap<u32, Survey>>,
+    /// The jobs that are in the catalogue, and whether all their files were here then.
+    pub(super) catalogued: Arc<tokio::sync::Mutex<BTreeMap<u32, bool>>>,
     pub(super) copies: Semaphore,
     pub(super) fed: Arc<Semaphore>,
 }
@@ -46,6 +48,7 @@ impl Jobs {
             all: watch::Sender::default(),
             local: Mutex::default(),
             surveys: Mutex::default(),
+            catalogued: Arc::default(),
             copies: Semaphore::new(MAX_COPIES),
             fed: Arc::new(Semaphore::new(MAX_FED)),
         }

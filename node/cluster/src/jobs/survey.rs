@@ -40,7 +40,10 @@ pub(crate) async fn jobs_here(
     JobsHere(ids): JobsHere,
 ) -> Result<BTreeMap<u32, Here>, OpError> {
     let known = ids.into_iter().take(MAX_JOBS).filter_map(|id| jobs.get(id));
-    Ok(known.map(|job| (job.id, here(&jobs, &job))).collect())
+    let reply = known.map(|job| (job.id, here(&jobs, &job))).collect();
+    // A host that is ready knows the job's files by name.
+    super::catalogue::enter_jobs(&jobs).await;
+    Ok(reply)
 }
 
 pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {

@@ -68,9 +68,13 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
         Question::Downloads { search, state, .. } => {
             let has_state = |its: State| state.is_none_or(|state| state == its);
             let runs = Runs::of(view, sight).await;
+            let named = runs.also_named(search);
             runs.list(&mut summary, |it| {
                 // Of a download without its name, the asker has already checked that.
-                has_state(it.state) && (it.subject.name.is_empty() || it.subject.matches(search))
+                has_state(it.state)
+                    && (it.subject.name.is_empty()
+                        || it.subject.matches(search)
+                        || named.contains(&&it.subject.id))
             });
         }
         Question::Download { id } => {

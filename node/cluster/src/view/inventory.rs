@@ -1,146 +1,192 @@
-//! Lists this host's cache by name.
+//! Lists this host's cache by name, and decides who may see each name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_api::names::{Audience, Confidential};
-use dfnode_base::text::read_bytes;
-use dfnode_content::image::{Part, listed_parts};
+use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
-use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
+use dfnode_view::Text;
 use dfnode_view::content::{File, Kind};
 use tokio::task::spawn_blocking;
 
 use super::View;
-use super::names::{Address, Catalog, ImagePart};
-
-/// The limit on a manifest that is read, as registries have it.
-const MAX_MANIFEST_BYTES: u64 = 4 << 20;
+use super::names::{self, Address, is_public_image, kind_of};
 
 /// The cached files, and the layers that cached manifests list.
 pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
     let own = Arc::clone(view);
     let make = async move {
-        let (catalog, tasks) = (own.catalog().await, own.cx.node.tasks().await);
-        let store = own.cx.node.hooks().store();
-        let listing = spawn_blocking(move || store.map(|store| list(&tasks, &catalog, &store)));
-        let files = listing.await.ok().flatten().unwrap_or_default();
+        let (groups, tasks) = tokio::join!(names::groups(&own.jobs, true), own.cx.node.tasks());
+        let shares = names::shares(&own.jobs);
+        let files = spawn_blocking(move || list(&tasks, groups, &shares))
+            .await
+            .unwrap_or_default();
         let length = files.len();
         (files, length)
     };
     view.files.get(&view.cx, make).await
 }
 
-/// Blocking.
-fn list(tasks: &[TaskView], catalog: &Catalog, store: &Store) -> Vec<Confidential<File>> {
-    let (mut files, mut parts) = (Vec::new(), Vec::new());
-    for task in tasks
-        .iter()
-        .filter(|it| !it.url.is_empty() && (it.done > 0 || it.complete))
-    {
-        let address = Address::of(&task.url);
-        if let Some((id, part)) = address.digest_task(task.task).zip(address.image_part()) {
-            parts.push((id, task, part));
-            continue;
+fn list(
+    tasks: &[TaskView],
+    groups: Vec<Group>,
+    shares: &BTreeMap<TaskId, BTreeSet<String>>,
+) -> Vec<Confidential<File>> {
+    let cached = tasks.iter().filter(|it| it.done > 0 || it.complete);
+    let mut list = List {
+        tasks: cached.map(|it| (it.task, it)).collect(),
+        ..List::default()
+    };
+    for group in &groups {
+        // Private images have public layers, so only a manifest shows that a repository is public.
+        if is_public_image(group) || list.own_manifests(group).any(|it| it.owners.is_none()) {
+            list.public.insert(group.family.clone());
         }
-        let (group, kind) = address.group();
-        let shares = catalog.shares.get(&task.task).into_iter().flatten();
-        let mut groups: Vec<_> = shares.map(|share| (share.as_str(), Kind::Share)).collect();
+    }
+    for group in groups {
+        if kind_of(&group.target) == Kind::Image {
+            list.add_image(&group);
+        } else {
+            list.add_folder(&group);
+        }
+    }
+    for (id, task) in std::mem::take(&mut list.tasks) {
+        if !list.listed.contains(&id) {
+            list.add_other(task, shares.get(&id));
+        }
+    }
+    list.files
+}
+
+#[derive(Default)]
+struct List<'a> {
+    tasks: BTreeMap<TaskId, &'a TaskView>,
+    /// The repositories of images that need no login.
+    public: BTreeSet<String>,
+    /// The tasks that need no row for their own URL.
+    listed: BTreeSet<TaskId>,
+    files: Vec<Confidential<File>>,
+}
+
+impl<'a> List<'a> {
+    fn views(&self, member: &Member) -> impl Iterator<Item = &'a TaskView> {
+        member
+            .tasks
+            .iter()
+            .filter_map(|task| self.tasks.get(task).copied())
+    }
+
+    /// The manifests that came from the image's own repository.
+    fn own_manifests(&self, group: &Group) -> impl Iterator<Item = &'a TaskView> {
+        let manifests = group
+            .members
+            .iter()
+            .filter(|it| it.is_manifest)
+            .flat_map(|it| self.views(it));
+        manifests.filter(|it| {
+            Address::of(&it.url, Some(it.task)).is_some_and(|it| it.family() == group.family)
+        })
+    }
+
+    fn add_image(&mut self, group: &Group) {
+        let audience = if self.public.contains(&group.family) {
+            Audience::Everybody
+        } else {
+            self.own_manifests(group)
+                .next()
+                .map_or(Audience::OPERATORS, Audience::of_task)
+        };
+        let manifests = group
+            .members
+            .iter()
+            .filter(|it| it.is_manifest)
+            .flat_map(|it| self.views(it));
+        let used = manifests.map(|it| it.last_used_unix_ms).max().unwrap_or(0);
+        self.listed.extend(group.tasks());
+        for layer in group.members.iter().filter(|it| !it.is_manifest) {
+            self.add(file_in(group, layer, used), audience.clone());
+        }
+    }
+
+    fn add_folder(&mut self, group: &Group) {
+        let is_model = kind_of(&group.target) == Kind::Model;
+        for member in &group.members {
+            let Some(task) = self.views(member).max_by_key(|it| it.complete) else {
+                continue;
+            };
+            // Such names say no more than the URL of the task.
+            let is_own = task.url == member.name && task.url.starts_with(&group.name);
+            let audience = match (Audience::of_task(task), &group.audience) {
+                (own, Audience::Everybody) => own,
+                (own, _) if is_own => own,
+                (Audience::Everybody, users) => users.clone(),
+                (Audience::Users(mut own), Audience::Users(users)) => {
+                    own.retain(|user| users.contains(user));
+                    Audience::Users(own)
+                }
+            };
+            let mut file = file_in(group, member, task.last_used_unix_ms);
+            (file.bytes, file.is_group_partial) =
+                (task.length.unwrap_or(task.done), !group.is_whole);
+            if is_model || is_own {
+                self.listed.extend(&member.tasks);
+                self.add(file, audience);
+            }
+        }
+    }
+
+    fn add_other(&mut self, task: &TaskView, shares: Option<&BTreeSet<String>>) {
+        let Some(address) = Address::of(&task.url, Some(task.task)) else {
+            return;
+        };
+        let audience = match &address.part {
+            Some((_, true)) => return,
+            Some((name, _)) if self.public.contains(&name.repository()) => Audience::Everybody,
+            Some(_) if task.owners.is_none() => Audience::OPERATORS,
+            Some(_) | None => Audience::of_task(task),
+        };
+        let mut groups: Vec<_> = shares
+            .into_iter()
+            .flatten()
+            .map(|share| (share.clone(), Kind::Share))
+            .collect();
         if groups.is_empty() {
-            groups.push((group, kind));
+            groups.push(address.group());
         }
-        files.extend(groups.into_iter().map(|(group, kind)| {
+        for (group, kind) in groups {
             let file = File {
                 group: group.into(),
+                aliases: Vec::new(),
                 kind,
                 name: address.name().into(),
                 bytes: task.length.unwrap_or(task.done),
                 is_complete: task.complete,
+                is_group_partial: false,
                 last_used_unix_ms: task.last_used_unix_ms,
-                is_private: task.owners.is_some(),
+                is_private: false,
             };
-            Confidential::new(file, Audience::of_task(task))
-        }));
-    }
-    files.extend(layers(tasks, parts, catalog, store));
-    files
-}
-
-/// The layers of all images. Those that no cached manifest lists count for the image that they came with.
-///
-/// Each of `parts` begins with the task of its digest, which stands for all copies of it.
-fn layers(
-    tasks: &[TaskView],
-    mut parts: Vec<(TaskId, &TaskView, ImagePart<'_>)>,
-    catalog: &Catalog,
-    store: &Store,
-) -> Vec<Confidential<File>> {
-    let copies = parts.iter().map(|(id, task, _)| (*id, *task));
-    let all = tasks.iter().map(|task| (task.task, task)).chain(copies);
-    let complete: BTreeSet<_> = all
-        .filter_map(|(id, it)| it.complete.then_some(id))
-        .collect();
-    // Private images have public layers, so only a manifest shows that a repository is public.
-    let open = parts
-        .iter()
-        .filter(|(_, task, part)| part.is_manifest && task.owners.is_none());
-    let open: BTreeSet<_> = open.map(|(.., part)| part.repository.clone()).collect();
-    parts.sort_by_key(|(_, task, part)| (!part.is_manifest, !task.complete));
-    let (mut files, mut listed) = (Vec::new(), BTreeSet::new());
-    for (id, task, part) in parts {
-        let layers: Vec<(String, TaskId, u64)> = if part.is_manifest {
-            let layer = |it: Part| {
-                (
-                    it.digest.to_string(),
-                    TaskId::of_digest(&it.digest),
-                    it.length,
-                )
-            };
-            read_manifest(store, task).into_iter().map(layer).collect()
-        } else if listed.contains(&id) {
-            continue;
-        } else {
-            vec![(
-                part.reference.to_owned(),
-                id,
-                task.length.unwrap_or(task.done),
-            )]
-        };
-        listed.extend(layers.iter().map(|(_, task, _)| *task));
-        for (repository, tag) in catalog.images_of(id, &part.repository) {
-            let is_public = open.contains(&repository) || catalog.is_public(&repository);
-            let audience = if is_public {
-                Audience::Everybody
-            } else if repository == part.repository && task.owners.is_some() {
-                Audience::of_task(task)
-            } else {
-                Audience::OPERATORS
-            };
-            files.extend(layers.iter().map(|(digest, layer, bytes)| {
-                let file = File {
-                    group: format!("{repository}{tag}").into(),
-                    kind: Kind::Image,
-                    name: format!("{repository}@{digest}").into(),
-                    bytes: *bytes,
-                    is_complete: complete.contains(layer),
-                    last_used_unix_ms: task.last_used_unix_ms,
-                    is_private: !is_public,
-                };
-                Confidential::new(file, audience.clone())
-            }));
+            self.add(file, audience.clone());
         }
     }
-    files
+
+    fn add(&mut self, mut file: File, audience: Audience) {
+        file.is_private = audience != Audience::Everybody;
+        self.files.push(Confidential::new(file, audience));
+    }
 }
 
-/// The configuration and the layers. An index has none.
-fn read_manifest(store: &Store, task: &TaskView) -> Vec<Part> {
-    let file = task
-        .complete
-        .then(|| store.open_file(task.task).ok())
-        .flatten();
-    let bytes = file.and_then(|file| read_bytes(file, MAX_MANIFEST_BYTES).ok());
-    let parts = bytes.and_then(|bytes| listed_parts(&bytes, &[]).ok());
-    parts.unwrap_or_default()
+fn file_in(group: &Group, member: &Member, last_used_unix_ms: u64) -> File {
+    File {
+        group: group.name.as_str().into(),
+        aliases: group.aliases().into_iter().map(Text::from).collect(),
+        kind: kind_of(&group.target),
+        name: member.name.as_str().into(),
+        bytes: member.length,
+        is_complete: member.is_whole,
+        is_group_partial: false,
+        last_used_unix_ms,
+        is_private: false,
+    }
 }

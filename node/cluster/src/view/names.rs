@@ -1,250 +1,204 @@
-//! Finds the image, model, share or folder that a file belongs to.
+//! Finds the images, models, folders and shares that a task belongs to, and names a file that belongs to none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_content::image::{DOCKER_HUB, ImageName};
-use dfnode_content::registry::images::ListImageParts;
+use dfnode_api::names::Audience;
+use dfnode_content::Target;
+use dfnode_content::catalogue::{Catalogue, Group};
+use dfnode_content::image::ImageName;
 use dfnode_content::registry::tasks_at;
-use dfnode_node::ops::Principal;
-use dfnode_tracker::{Digest, TaskId};
+use dfnode_source::is_web;
+use dfnode_tracker::TaskId;
 use dfnode_view::content::Kind;
+use url::{Position, Url};
 
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, enter_jobs};
 
-pub(super) const SHARE_PREFIX: &str = "dfnode://";
-const HUB_SCHEMES: [&str; 2] = ["hf", "modelscope"];
-const HUB_KINDS: [&str; 3] = ["models", "datasets", "spaces"];
-/// How the node writes a query that it hides.
-const HIDDEN_QUERIES: [&str; 2] = ["?%E2%80%A6", "?…"];
+pub(super) const fn kind_of(target: &Target) -> Kind {
+    match target {
+        Target::Image(_) => Kind::Image,
+        Target::Model(_) => Kind::Model,
+        Target::Share(_) => Kind::Share,
+        // The key of a web server's folder is also that of its page.
+        Target::Folder(_) | Target::File(_) => Kind::Folder,
+    }
+}
 
-/// A URL without login and query, in its parts.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Address<'a> {
-    /// All of it up to the query.
-    plain: &'a str,
-    scheme: &'a str,
-    host: &'a str,
+/// What the URL of a task or a download says by itself.
+#[derive(Debug, Clone)]
+pub(super) struct Address {
+    /// It has no login and no query.
+    url: Url,
     has_query: bool,
+    /// The manifest or layer that it is, and whether it is a manifest.
+    pub(super) part: Option<(ImageName, bool)>,
 }
 
-/// A manifest or layer.
-pub(super) struct ImagePart<'a> {
-    /// `REGISTRY/REPOSITORY`.
-    pub(super) repository: String,
-    pub(super) is_manifest: bool,
-    /// A digest or a tag.
-    pub(super) reference: &'a str,
-}
-
-impl<'a> Address<'a> {
-    pub(super) fn of(url: &'a str) -> Self {
-        let cut = HIDDEN_QUERIES
-            .iter()
-            .find_map(|query| url.strip_suffix(query));
-        let plain = cut.unwrap_or(url);
-        let (scheme, rest) = plain.split_once("://").unwrap_or(("", plain));
-        let host = rest.split('/').next().unwrap_or_default();
-        Self {
-            plain,
-            scheme,
-            host,
-            has_query: cut.is_some(),
-        }
+impl Address {
+    pub(super) fn of(url: &str, task: Option<TaskId>) -> Option<Self> {
+        let mut url: Url = url.parse().ok()?;
+        let has_query = url.query().is_some() && is_web(&url);
+        url.set_query(None);
+        url.set_fragment(None);
+        // `get` treats the URL of a layer as that of any file.
+        let is_part = tasks_at(&url)
+            .zip(task)
+            .is_some_and(|(tasks, task)| tasks.contains(&task));
+        let part = ImageName::of_part(&url).filter(|_| is_part);
+        Some(Self {
+            url,
+            has_query,
+            part,
+        })
     }
 
-    fn is_web(&self) -> bool {
-        matches!(self.scheme, "http" | "https")
+    fn target(&self) -> Target {
+        let part = self.part.clone();
+        part.map_or_else(
+            || Target::of_url(&self.url, false),
+            |(name, _)| Target::Image(name),
+        )
     }
 
     /// The name of the file.
     pub(super) fn name(&self) -> String {
-        let query = if self.has_query && self.is_web() {
-            "?…"
-        } else {
-            ""
-        };
-        format!("{}{query}", self.plain)
+        format!(
+            "{}{}",
+            self.target(),
+            if self.has_query && self.part.is_none() {
+                "?…"
+            } else {
+                ""
+            }
+        )
+    }
+
+    /// Its repository, bucket or server.
+    pub(super) fn family(&self) -> String {
+        self.target().family()
     }
 
     /// The source's name. That of a private bucket or repository is private too.
     pub(super) fn server(&self, is_private: bool) -> String {
-        if self.is_web() {
-            self.host.to_owned()
+        let (scheme, host) = (
+            self.url.scheme(),
+            &self.url[Position::BeforeHost..Position::AfterPort],
+        );
+        if is_web(&self.url) {
+            host.to_owned()
         } else if is_private {
-            format!("a private {}:// source", self.scheme)
+            format!("a private {scheme}:// source")
         } else {
-            format!("{}://{}", self.scheme, self.host)
+            format!("{scheme}://{host}")
         }
     }
 
-    /// The model, share or folder.
-    pub(super) fn group(&self) -> (&'a str, Kind) {
-        let before = |slashes: usize| {
-            let end = self.plain.match_indices('/').nth(slashes);
-            end.map_or(self.plain, |(at, _)| &self.plain[..at])
-        };
-        if HUB_SCHEMES.contains(&self.scheme) {
-            let has_kind = HUB_KINDS.contains(&self.host);
-            (before(3 + usize::from(has_kind)), Kind::Model)
-        } else if self.plain.starts_with(SHARE_PREFIX) {
-            (self.plain, Kind::Share)
-        } else {
-            let end = self.plain.rfind('/').map_or(0, |at| at + 1);
-            (&self.plain[..end], Kind::Folder)
+    /// The row of a file that the catalogue does not know. A repository's bare name would mean its tag `latest`.
+    pub(super) fn group(&self) -> (String, Kind) {
+        let above = |path| self.url.join(path).map(String::from).unwrap_or_default();
+        match self.target() {
+            Target::Image(_) => (above(".."), Kind::Image),
+            Target::Share(_) => (self.name(), Kind::Share),
+            target if target.place().is_some() => (target.family(), Kind::Model),
+            Target::File(_) | Target::Folder(_) | Target::Model(_) => (above("."), Kind::Folder),
         }
     }
-
-    /// The task of the digest, if `task` holds the manifest or layer at this address. It may be its authority's own.
-    pub(super) fn digest_task(&self, task: TaskId) -> Option<TaskId> {
-        let common = self.image_part()?.task()?;
-        (task == common || tasks_at(&self.plain.parse().ok()?)?.contains(&task)).then_some(common)
-    }
-
-    /// What it names, if it has the form of a registry's URL.
-    pub(super) fn image_part(&self) -> Option<ImagePart<'a>> {
-        let (_, rest) = self.plain.split_once("/v2/").filter(|_| self.is_web())?;
-        let (rest, reference) = rest.rsplit_once('/')?;
-        let (repository, kind) = rest.rsplit_once('/')?;
-        matches!(kind, "blobs" | "manifests").then(|| ImagePart {
-            repository: format!("{}/{repository}", registry(self.host)),
-            is_manifest: kind == "manifests",
-            reference,
-        })
-    }
 }
 
-impl ImagePart<'_> {
-    /// Its task, if it is named by its digest.
-    pub(super) fn task(&self) -> Option<TaskId> {
-        task_of(self.reference)
+/// The shares of each task. The record has them, because they have no source that could be resolved.
+pub(super) fn shares(jobs: &Jobs) -> BTreeMap<TaskId, BTreeSet<String>> {
+    let mut shares = BTreeMap::<_, BTreeSet<_>>::new();
+    for job in jobs.all().values() {
+        // A list does not say which of a job's names a file came with, and a share's address may be secret.
+        let name = job
+            .spec
+            .names
+            .first()
+            .filter(|_| job.spec.share.is_some() || job.spec.names.len() == 1);
+        if let Some(name) = name.filter(|name| matches!(name.parse(), Ok(Target::Share(_)))) {
+            for file in &job.files {
+                shares.entry(file.task).or_default().insert(name.clone());
+            }
+        }
     }
+    shares
 }
 
-fn task_of(digest: &str) -> Option<TaskId> {
-    Some(TaskId::of_digest(&digest.parse::<Digest>().ok()?))
+/// The catalogue's groups, once it has all jobs.
+pub(super) async fn groups(jobs: &Jobs, with_folders: bool) -> Vec<Group> {
+    enter_jobs(jobs).await;
+    Catalogue::of(&jobs.cx.node).groups(with_folders).await
 }
 
-/// A registry's host as people write it.
-fn registry(host: &str) -> &str {
-    let without = [":443", ":80"]
-        .iter()
-        .find_map(|port| host.strip_suffix(port));
-    match without.unwrap_or(host) {
-        "registry-1.docker.io" => DOCKER_HUB,
-        host => host,
-    }
-}
-
-/// An image: its repository, and `:TAG` if one is known.
-pub(super) type Image = (String, String);
-
-/// The names that a file's URL does not give.
+/// The images, models and shares of each task.
 #[derive(Debug, Default)]
-pub(super) struct Catalog {
-    /// The images that came with each manifest and layer, by the task of its digest.
-    images: BTreeMap<TaskId, BTreeSet<Image>>,
-    /// The repositories that gave something without a login.
-    public: BTreeSet<String>,
-    /// The shares of each file.
+pub(super) struct Index {
+    groups: Vec<Group>,
+    /// Each task with the position of a group.
+    members: BTreeSet<(TaskId, usize)>,
     pub(super) shares: BTreeMap<TaskId, BTreeSet<String>>,
 }
 
-impl Catalog {
-    /// Reads the proxy's notes and the jobs. Returns the number of entries too.
+impl Index {
+    /// Returns the number of entries too.
     pub(super) async fn read(jobs: &Jobs) -> (Self, usize) {
-        let mut catalog = Self::default();
-        let parts = jobs
-            .cx
-            .node
-            .call(Principal::Program, ListImageParts::default())
-            .await;
-        for part in parts.unwrap_or_default() {
-            let (host, rest) = part.image.split_once('/').unwrap_or_default();
-            let (name, tag) = rest.split_at(rest.find(':').unwrap_or(rest.len()));
-            let repository = format!("{}/{name}", registry(host));
-            catalog
-                .public
-                .extend(part.is_image_public.then(|| repository.clone()));
-            if let Some(task) = task_of(&part.digest) {
-                catalog
-                    .images
-                    .entry(task)
-                    .or_default()
-                    .insert((repository, tag.to_owned()));
+        let (mut groups, mut members, shares) =
+            (groups(jobs, false).await, BTreeSet::new(), shares(jobs));
+        for (at, group) in groups.iter_mut().enumerate() {
+            for member in std::mem::take(&mut group.members) {
+                // A layer that has failed or not begun is not cached.
+                let digest = member
+                    .name
+                    .rsplit('@')
+                    .next()
+                    .and_then(|it| it.parse().ok());
+                let tasks = digest
+                    .as_ref()
+                    .map(TaskId::of_digest)
+                    .into_iter()
+                    .chain(member.tasks);
+                members.extend(tasks.map(|task| (task, at)));
             }
         }
-        for job in jobs.all().values() {
-            // A list does not say which of a job's names a file came with, and a share's address may be secret.
-            let mut names = job.spec.names.clone();
-            if job.spec.share.is_none() && names.len() > 1 {
-                names.retain(|name| !name.starts_with(SHARE_PREFIX));
-            }
-            catalog.add_job(
-                &names,
-                job.files.iter().map(|it| (it.task, it.url.as_str())),
-            );
-        }
-        let length = catalog.images.len() + catalog.shares.len();
-        (catalog, length)
+        let length = members.len() + shares.len();
+        (
+            Self {
+                groups,
+                members,
+                shares,
+            },
+            length,
+        )
     }
 
-    fn add_job<'a>(&mut self, names: &[String], files: impl Iterator<Item = (TaskId, &'a str)>) {
-        let image = |name: &String| {
-            let url = name.parse::<ImageName>().ok()?.url()?;
-            let part = Address::of(url.as_str()).image_part()?;
-            let tag = part
-                .task()
-                .is_none()
-                .then(|| format!(":{}", part.reference));
-            Some((part.repository, tag.unwrap_or_default()))
-        };
-        let images: Vec<Image> = names.iter().filter_map(image).collect();
-        let share = names.first().filter(|name| name.starts_with(SHARE_PREFIX));
-        for (task, url) in files.take_while(|_| share.is_some() || !images.is_empty()) {
-            if let Some(share) = share {
-                self.shares.entry(task).or_default().insert(share.clone());
-            } else if let Some(part) = Address::of(url).image_part() {
-                let own = images
-                    .iter()
-                    .filter(|(repository, _)| *repository == part.repository);
-                let task = part.task().unwrap_or(task);
-                self.images.entry(task).or_default().extend(own.cloned());
-            }
-        }
+    /// The groups of a task in the repository of `address`, without their members.
+    pub(super) fn groups_of(&self, task: TaskId, address: &Address) -> Vec<&Group> {
+        let (places, family) = (
+            self.members.range((task, 0)..=(task, usize::MAX)),
+            address.family(),
+        );
+        places
+            .map(|(_, at)| &self.groups[*at])
+            .filter(|it| it.family == family)
+            .collect()
     }
+}
 
-    /// Whether a repository gave something without a login. Engines send a token even for a public image.
-    pub(super) fn is_public(&self, repository: &str) -> bool {
-        self.public.contains(repository)
-    }
-
-    /// The images that came with a task whose URL is in `repository`. One without a tag counts only if no tag is known.
-    pub(super) fn images_of(&self, task: TaskId, repository: &str) -> Vec<Image> {
-        let mut images: Vec<_> = self
-            .images
-            .get(&task)
-            .into_iter()
-            .flatten()
-            .cloned()
-            .collect();
-        let is_tagged = |(its, tag): &Image| its == repository && !tag.is_empty();
-        let bare = (repository.to_owned(), String::new());
-        images.retain(|image| *image != bare);
-        if !images.iter().any(is_tagged) {
-            images.push(bare);
-        }
-        images
-    }
+/// Whether a group is an image whose repository needs no login. Engines send a token even for such an image.
+pub(super) fn is_public_image(group: &Group) -> bool {
+    kind_of(&group.target) == Kind::Image && group.audience == Audience::Everybody
 }
 
 #[cfg(test)]
 mod tests {
     use dfnode_source::ContentName;
+    use dfnode_tracker::Digest;
 
     use super::*;
 
     #[test]
     fn a_url_names_its_group() {
+        let of = |url| Address::of(url, None).unwrap();
         for (url, group, kind) in [
             (
                 "https://h/iso/a.iso?%E2%80%A6",
@@ -258,14 +212,10 @@ mod tests {
                 Kind::Model,
             ),
             ("dfnode://blake3/ab", "dfnode://blake3/ab", Kind::Share),
-            ("", "", Kind::Folder),
         ] {
-            assert_eq!(Address::of(url).group(), (group, kind));
+            assert_eq!(of(url).group(), (group.to_owned(), kind));
         }
-        assert_eq!(
-            Address::of("s3://secret/a").server(true),
-            "a private s3:// source"
-        );
+        assert_eq!(of("s3://secret/a").server(true), "a private s3:// source");
     }
 
     #[test]
@@ -273,26 +223,15 @@ mod tests {
         let digest = Digest::Sha256([1; 32]);
         let url = |host| format!("https://{host}/v2/a/blobs/{digest}");
         let own = |host| ContentName::new(digest.clone(), &url(host).parse().unwrap()).own_task();
-        let common = TaskId::of_digest(&digest);
-        let found =
-            [common, own("r"), own("other")].map(|task| Address::of(&url("r")).digest_task(task));
-        assert_eq!(found, [Some(common), Some(common), None]);
-    }
-
-    #[test]
-    fn a_job_gives_its_layers_their_tag() {
-        let (mut catalog, task) = (Catalog::default(), TaskId::from_bytes([1; 32]));
-        let url = "https://registry-1.docker.io/v2/library/alpine/blobs/sha256:00";
-        let repository = Address::of(url).image_part().unwrap().repository;
+        let tasks = [TaskId::of_digest(&digest), own("r"), own("other")];
+        let groups = tasks.map(|task| Address::of(&url("r"), Some(task)).unwrap().group().0);
         assert_eq!(
-            catalog.images_of(task, &repository),
-            [(repository.clone(), String::new())]
+            groups,
+            [
+                "https://r/v2/a/",
+                "https://r/v2/a/",
+                "https://r/v2/a/blobs/"
+            ]
         );
-        catalog.add_job(
-            &["alpine:3".to_owned(), "other:1".to_owned()],
-            [(task, url)].into_iter(),
-        );
-        let image = ("docker.io/library/alpine".to_owned(), ":3".to_owned());
-        assert_eq!(catalog.images_of(task, &repository), [image]);
     }
 }

@@ -7,6 +7,7 @@ use dfnode_api::get::Outcome;
 use dfnode_api::names::Audience;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::ByteRate;
+use dfnode_content::catalogue::Group;
 use dfnode_node::Settings;
 use dfnode_node::get::WaitReason;
 use dfnode_node::hooks::Record;
@@ -22,7 +23,7 @@ use dfnode_view::traffic::Origins;
 use dfnode_view::{Names, Summary, Text};
 
 use super::here::Sight;
-use super::names::{Address, Catalog, ImagePart, SHARE_PREFIX};
+use super::names::{Address, Index, is_public_image};
 use super::{View, members};
 use crate::entries::job::bytes_of;
 
@@ -39,6 +40,8 @@ struct Entry {
     record: Record,
     /// Without its name unless the asker may see that.
     subject: Subject,
+    /// Its names with each tag, digest or revision that the asker may see.
+    aliases: Vec<Text>,
     /// Whether the asker may see it, or knows it.
     is_shown: bool,
 }
@@ -61,31 +64,41 @@ impl Runs {
                 it.began_unix_ms,
             )
         });
-        let needs_catalog = |it: &Record| {
-            let url = it.request.url.for_node();
-            url.contains("/v2/") || url.starts_with(SHARE_PREFIX)
-        };
-        let catalog = if records.iter().any(needs_catalog) {
-            view.catalog().await
+        let address = |it: &Record| Address::of(it.request.url.for_node(), it.task);
+        let index = if records
+            .iter()
+            .filter_map(address)
+            .any(|it| it.group().1 != Kind::Folder)
+        {
+            view.index().await
         } else {
             Arc::default()
         };
         let mut files = BTreeMap::<_, Vec<_>>::new();
         for mut record in records {
-            let part = image_part(&record, record.request.url.for_node());
-            if part.is_some_and(|part| catalog.is_public(&part.repository)) {
+            let address = address(&record);
+            let groups = record
+                .task
+                .zip(address.as_ref())
+                .map(|(task, it)| index.groups_of(task, it));
+            let groups = groups.unwrap_or_default();
+            if groups.iter().copied().any(is_public_image) {
                 record.request.url.set_audience(Audience::Everybody);
             }
             let subject = record
                 .request
                 .url
-                .map(|url| subject(&record, url, &catalog));
+                .map(|url| subject(&record, url, groups.first().copied(), &index));
             let subject = subject.show_or_redact(sight.who, without_name).cloned();
             let may_see = subject.is_ok();
             let (Ok(subject) | Err(subject)) = subject;
             let is_shown = may_see || sight.known.contains(&subject.id);
             let entries = files.entry((subject.id.clone(), is_shown)).or_default();
             entries.push(Entry {
+                aliases: address
+                    .filter(|_| may_see)
+                    .map(|it| aliases(&it, &groups, sight.who))
+                    .unwrap_or_default(),
                 record,
                 subject,
                 is_shown,
@@ -102,6 +115,16 @@ impl Runs {
     /// The files for which callers wait.
     pub(super) fn running(&self) -> u64 {
         self.firsts().filter(|it| it.record.end.is_none()).count() as u64
+    }
+
+    /// The ids of the downloads that have `search` in another of their names.
+    pub(super) fn also_named(&self, search: &str) -> Vec<&Text> {
+        let named = self
+            .files
+            .iter()
+            .flatten()
+            .filter(|it| it.aliases.iter().any(|name| name.matches(search)));
+        named.map(|it| &it.subject.id).collect()
     }
 
     fn firsts(&self) -> impl Iterator<Item = &Entry> {
@@ -217,6 +240,7 @@ impl Runs {
                 record,
                 subject,
                 is_shown,
+                ..
             } in entries
             {
                 let outcome = record.end.as_ref().map(|(_, outcome)| outcome);
@@ -279,47 +303,53 @@ fn without_name(subject: &Subject) -> Subject {
     }
 }
 
-/// The manifest or layer that a download of `url` is, if any.
-fn image_part<'a>(record: &Record, url: &'a str) -> Option<ImagePart<'a>> {
-    let part = Address::of(url).image_part();
-    part.filter(|part| part.task().is_some() && part.task() == record.task)
+fn aliases(address: &Address, groups: &[&Group], who: Principal) -> Vec<Text> {
+    let name = address.name();
+    let mut names = vec![name.clone(), address.group().0];
+    for group in groups {
+        let tops = group.aliases().into_iter().chain([group.name.clone()]);
+        if address.part.is_some() {
+            names.extend(tops);
+        } else if group.name == group.family || group.audience.includes(who) {
+            let rest = name.strip_prefix(&group.family).unwrap_or_default();
+            let path = rest.trim_start_matches(|it| it != '/');
+            names.extend(tops.map(|top| format!("{top}{path}")));
+        }
+    }
+    names.into_iter().map(Text::from).collect()
 }
 
-fn subject(record: &Record, url: &str, catalog: &Catalog) -> Subject {
-    let (address, is_private) = (Address::of(url), record.request.url.is_private());
+fn subject(record: &Record, url: &str, group: Option<&Group>, index: &Index) -> Subject {
+    let is_private = record.request.url.is_private();
     // A request that the node refused has no task.
     let unrouted = || blake3::hash(url.as_bytes()).to_string();
-    let (_, kind) = address.group();
     let mut subject = Subject {
         id: record
             .task
             .map_or_else(unrouted, |task| task.to_string())
             .into(),
-        name: address.name().into(),
+        name: url.into(),
         part: None,
-        kind: if kind == Kind::Folder {
-            Kind::File
-        } else {
-            kind
-        },
-        server: address.server(is_private).into(),
+        kind: Kind::File,
+        server: Text::default(),
         is_private,
         length: record.length.filter(|_| !record.is_range()),
     };
-    if let Some((part, task)) = image_part(record, url).zip(record.task) {
-        let mut images = catalog.images_of(task, &part.repository).into_iter();
-        let tag = images.rfind(|(repository, _)| *repository == part.repository);
-        let (_, digits) = part.reference.split_once(':').unwrap_or_default();
-        let what = if part.is_manifest {
-            "manifest"
-        } else {
-            "layer"
-        };
-        subject.name = format!("{}{}", part.repository, tag.unwrap_or_default().1).into();
-        subject.part = Some(format!("{what} {digits:.SHORT_DIGEST$}").into());
-        subject.kind = Kind::Image;
+    let Some(address) = Address::of(url, record.task) else {
+        return subject;
+    };
+    let (row, kind) = address.group();
+    (subject.name, subject.server) = (address.name().into(), address.server(is_private).into());
+    if kind != Kind::Folder {
+        subject.kind = kind;
     }
-    let shares = record.task.and_then(|task| catalog.shares.get(&task));
+    if let Some((part, is_manifest)) = &address.part {
+        let (_, digits) = part.reference().split_once(':').unwrap_or_default();
+        let what = if *is_manifest { "manifest" } else { "layer" };
+        subject.name = group.map_or(row, |it| it.name.clone()).into();
+        subject.part = Some(format!("{what} {digits:.SHORT_DIGEST$}").into());
+    }
+    let shares = record.task.and_then(|task| index.shares.get(&task));
     if let Some(share) = shares
         .and_then(|shares| shares.last())
         .filter(|it| ***it != *subject.name)

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::cache::{Kept, Recent};
 use super::history::History;
-use super::names::Catalog;
+use super::names::Index;
 use crate::context::Context;
 use crate::jobs::Jobs;
 use crate::members::Members;
@@ -19,11 +19,11 @@ pub(crate) struct View {
     pub(crate) cx: Arc<Context>,
     pub(crate) members: Arc<Members>,
     pub(super) record: Arc<RecordStore>,
-    jobs: Arc<Jobs>,
+    pub(super) jobs: Arc<Jobs>,
     pub(super) data: PathBuf,
     pub(crate) history: History,
     pub(super) recent: Recent,
-    catalog: Kept<Catalog>,
+    index: Kept<Index>,
     pub(super) files: Kept<Vec<Confidential<File>>>,
     /// Bounds the threads that make pages of content.
     pub(super) pages: Arc<Semaphore>,
@@ -40,7 +40,7 @@ impl View {
             history: History::load(jobs.cx.node.clone(), &data),
             data,
             recent: Recent::default(),
-            catalog: Kept::default(),
+            index: Kept::default(),
             files: Kept::default(),
             pages: Arc::new(Semaphore::new(2)),
         });
@@ -49,9 +49,9 @@ impl View {
         view
     }
 
-    pub(super) async fn catalog(&self) -> Arc<Catalog> {
+    pub(super) async fn index(&self) -> Arc<Index> {
         let jobs = Arc::clone(&self.jobs);
-        let make = async move { Catalog::read(&jobs).await };
-        self.catalog.get(&self.cx, make).await
+        let make = async move { Index::read(&jobs).await };
+        self.index.get(&self.cx, make).await
     }
 }

@@ -99,6 +99,8 @@ fn merge_items(items: &mut Vec<Item>, more: Vec<Item>) {
 pub struct File {
     /// The name of its image, model, share or folder.
     pub group: Text,
+    /// Other names of that, such as the one with its digest or commit.
+    pub aliases: Vec<Text>,
     /// The kind of that.
     pub kind: Kind,
     /// Its own name.
@@ -107,6 +109,8 @@ pub struct File {
     pub bytes: u64,
     /// Whether the host has all of it.
     pub is_complete: bool,
+    /// Whether the host lacks other files of its model or folder.
+    pub is_group_partial: bool,
     /// When it was last used.
     pub last_used_unix_ms: u64,
     /// Whether not everybody may see its name.
@@ -144,9 +148,22 @@ impl Query {
     fn takes(&self, file: &File) -> bool {
         let is_plain = |kind| matches!(kind, Kind::File | Kind::Folder);
         let is_kind = |kind| kind == file.kind || is_plain(kind) && is_plain(file.kind);
+        let groups = || [&file.group].into_iter().chain(&file.aliases);
+        let is_row = |name: &Text| {
+            let mut rests = groups().filter_map(|it| it.strip_prefix(name.trim_end_matches('/')));
+            rests.any(|rest| matches!(rest, "" | "/" | ":latest"))
+        };
+        let is_found = |group: &Text| {
+            let paths = self
+                .search
+                .strip_prefix(&**group)
+                .zip(file.name.strip_prefix(&*file.group));
+            group.matches(&self.search)
+                || paths.is_some_and(|(wanted, own)| own.starts_with(wanted))
+        };
         self.kind.is_none_or(is_kind)
-            && self.within.as_ref().is_none_or(|it| *it == file.group)
-            && (file.name.matches(&self.search) || file.group.matches(&self.search))
+            && self.within.as_ref().is_none_or(is_row)
+            && (file.name.matches(&self.search) || groups().any(is_found))
     }
 }
 
@@ -171,7 +188,9 @@ impl Row {
     fn of(host: &Text, name: &Text, kind: Kind, files: &[&File]) -> Self {
         let (holder, is_complete) = (
             Names::of(host.clone()),
-            files.iter().all(|it| it.is_complete),
+            files
+                .iter()
+                .all(|it| it.is_complete && (kind == Kind::File || !it.is_group_partial)),
         );
         let (holders, partial) = if is_complete {
             (holder, Names::default())
@@ -357,6 +376,8 @@ mod tests {
             kind: Kind::Folder,
             name: format!("http://h/{folder}/{name}").into(),
             bytes: 10,
+            aliases: Vec::new(),
+            is_group_partial: false,
             is_complete: true,
             last_used_unix_ms: 1,
             is_private,

@@ -52,6 +52,16 @@ pub struct Member {
 }
 
 impl Group {
+    /// Its other names: with its digest or commit, and for a model without its owner.
+    pub fn aliases(&self) -> Vec<String> {
+        let short = self.target.place().and_then(|place| {
+            let (_, model) = place.repository.split_once('/')?;
+            Some(self.name.replacen(&place.repository, model, 1))
+        });
+        let exact = (self.exact_name != self.name).then(|| self.exact_name.clone());
+        exact.into_iter().chain(short).collect()
+    }
+
     /// The cached tasks of its files.
     pub fn tasks(&self) -> impl Iterator<Item = TaskId> {
         self.members.iter().flat_map(|it| it.tasks.iter().copied())
@@ -186,6 +196,16 @@ impl Catalogue {
             .filter_map(Entry::version)
             .map(str::to_owned)
             .collect()
+    }
+
+    /// The commit that the branch of `target` last stood for at the endpoint `source`.
+    pub async fn commit_of(&self, target: &Target, source: &str) -> Option<String> {
+        let name = target
+            .place()
+            .map(|it| key_of_place(&it.at(&it.revision, "")))?;
+        let mut entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;
+        entries.retain(|it| it.head.witness.source.as_deref() == Some(source));
+        entries.iter().find_map(Entry::version).map(str::to_owned)
     }
 
     /// The endpoints from which something of the target's repository or bucket was listed.

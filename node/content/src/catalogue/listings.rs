@@ -139,8 +139,13 @@ impl Catalogue {
                     .extend(name.filter(|name| images::adopt(shelf, store, name, *task).is_ok()));
             }
             let roots = images::roots(shelf, manifests);
-            let key =
-                |(url, task, length): JobFile| Some((key_of_url(&url.parse().ok()?), task, length));
+            let key = |(url, task, length): JobFile| {
+                Some((
+                    key_of_url(&url.split('#').next()?.parse().ok()?),
+                    task,
+                    length,
+                ))
+            };
             let files: Vec<_> = files.into_iter().filter_map(key).collect();
             for resolved in names {
                 let _ = match resolved.name.parse() {

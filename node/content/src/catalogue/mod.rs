@@ -33,7 +33,7 @@ use tracing::debug;
 
 pub use self::groups::{Group, Member};
 pub use self::listings::{JobFile, Resolved};
-pub use self::presence::{Presence, presence};
+pub use self::presence::{Presence, look_for};
 use self::shelf::Shelf;
 
 /// The catalogue's place in the data folder.

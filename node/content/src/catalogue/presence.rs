@@ -46,7 +46,7 @@ impl Presence {
 }
 
 /// Looks for `target` on behalf of `who`. A `user` of this host also has the names that it has resolved for itself.
-pub async fn presence(node: &Handle, who: Principal, user: u32, target: &Target) -> Presence {
+pub async fn look_for(node: &Handle, who: Principal, user: u32, target: &Target) -> Presence {
     let url = match target {
         Target::Image(name) => return image(node, who, name).await,
         Target::Share(url) => return Presence::of(has_file(node, who, url).await),
