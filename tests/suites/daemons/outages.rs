@@ -108,6 +108,7 @@ fn only_a_hosts_own_request_outranks_a_job() {
     asking.ok(&["preheat", &image, "hf://team/model", "--wait"]);
     source.registry.push("team/app:1", &[b"new"]);
     let (_, new) = commit(&cluster, "team/model", 2);
+    idle.ok(&["get", "hf://team/model", "--dry-run"]);
     asking.pull(&image, &[]).unwrap();
     asking.ok(&["get", "hf://team/model"]);
     source.registry.fail_with(429);

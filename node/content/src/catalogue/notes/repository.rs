@@ -71,6 +71,11 @@ fn text(name: String, record: &impl Serialize) -> (String, String) {
     (name, serde_json::to_string(record).unwrap_or_default())
 }
 
+/// The name of the note that says that a file of `commit` was asked for.
+fn read_name(commit: &str) -> String {
+    format!("read {commit}")
+}
+
 /// The request of `caller` for `place`, without its login.
 pub(super) fn anonymous(caller: &Fetch, place: &Place) -> Option<Fetch> {
     let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(caller.allowlist().cloned());
@@ -138,8 +143,9 @@ impl Repository {
 
     /// Notes the [`Record::File`] or [`Record::Absent`] of the place.
     pub async fn write_file(&self, commit: &str, record: &Record) {
-        self.write(self.at(Some(commit), text(self.file_name(commit), record)))
-            .await;
+        let mut texts = self.at(Some(commit), text(self.file_name(commit), record));
+        texts.extend(matches!(record, Record::File(_)).then(|| (read_name(commit), String::new())));
+        self.write(texts).await;
     }
 
     /// Notes the [`Record::Page`] or [`Record::Absent`] of a path and query, which may name the revision's `commit`.
@@ -248,6 +254,17 @@ impl Repository {
             }
         }
         commits.dedup();
+        // A mere look at a later commit must not end a pin.
+        if let [later, _] = &commits[..]
+            && self
+                .topic
+                .find(&read_name(later), Reach::Here)
+                .await
+                .own
+                .is_none()
+        {
+            commits.remove(0);
+        }
         commits
     }
 
