@@ -15,4 +15,5 @@ mod preheat;
 mod roles;
 mod settings;
 mod shares;
+mod table;
 mod view;
