@@ -43,6 +43,7 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
         Err(failure) => return Err(logins.explain(failure).await),
     };
     logins.warn();
+    print::warnings(job.skipped.iter().map(|it| format!("skipped {it}")));
     warn_of_old_hosts(&job.too_old);
     if args.wait {
         print::note(progress::heading(&job));

@@ -122,3 +122,63 @@ fn a_pin_outlasts_eviction_and_names_its_troubles() {
     small.wait_for_line(&["jobs"], &["no live host has all of it any more"]);
     small.wait_for_line(&["status", "--json"], &["finds no host that has it"]);
 }
+
+#[test]
+fn every_spelling_means_the_same_pin() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    let image = source.registry.push("team/app:1", &[b"layer"]);
+    let commit = source.hub.commit("team/model", &[("a", b"1"), ("b", b"2")]);
+    source.store.put("bucket/set/a", b"object");
+    let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>());
+    let count = || node.json(&["jobs"]).as_array().unwrap().len();
+    let (at, flag) = (
+        format!("hf://team/model@{commit}"),
+        format!("hf://team/model --revision {commit}"),
+    );
+    let manifest = "https://registry.test/v2/team/app/manifests/1";
+    for (first, second, last, files) in [
+        (
+            "hf://team/model/",
+            "hf://models/team/model@main",
+            &*at,
+            "2 files",
+        ),
+        ("hf://model", "hf://team/model", "hf://model", "2 files"),
+        (&flag, &at, "hf://team/model/", "2 files"),
+        (
+            "-r s3://bucket/set",
+            "s3://bucket/set/",
+            "s3://bucket/set",
+            "1 file",
+        ),
+        (manifest, &image.by_tag, &image.by_digest, "3 files"),
+    ] {
+        for name in [first, second] {
+            run(&format!("pin {name} --hosts 1 --wait")).expect_success(name);
+            assert_eq!(count(), 1, "{name}");
+        }
+        for command in ["jobs", "unpin"] {
+            let said = node.ok(&[command, last]);
+            assert!(
+                said.contains(files) && said.contains(&format!("on {}", node.name())),
+                "{said}"
+            );
+        }
+        assert_eq!((count(), node.run(&["unpin", last]).code), (0, Some(4)));
+    }
+
+    node.ok(&["pin", "hf://team/model", &image.by_tag]);
+    for part in [
+        "hf://team/model/a",
+        "hf://team/model@v2",
+        "registry.test/team/app:2",
+    ] {
+        let done = node.run(&["unpin", part]);
+        assert!(
+            done.code == Some(4) && done.stderr.contains("only pin"),
+            "{done:#?}"
+        );
+    }
+    assert_eq!(count(), 1);
+}

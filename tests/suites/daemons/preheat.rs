@@ -3,6 +3,7 @@
 use std::fs;
 
 use dfnode_tests::files::noise;
+use dfnode_tests::lab::Job;
 use dfnode_tests::servers::counting::Resource;
 use dfnode_tests::wait::wait_until;
 
@@ -80,5 +81,106 @@ fn any_node_cancels_and_reports_a_dead_feeder() {
     assert!(
         failed.code == Some(1) && failed.stderr.contains("the asking host went away"),
         "{failed:#?}"
+    );
+}
+
+#[test]
+fn a_login_is_used_or_its_absence_explained() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let [private, public] =
+        ["team/app:1", "open:1"].map(|it| registry.push(it, &[it.as_bytes()]).by_tag);
+    registry.make_private("team/app", "robot:dummy");
+    fs::create_dir(node.path(".docker")).unwrap();
+    let save = |text: &str| {
+        fs::write(
+            node.path(".docker/config.json"),
+            format!("\u{feff}{text}\r\n"),
+        )
+        .unwrap()
+    };
+    let login = r#"{"auths": {"registry.test/team": {"username": "robot", "password": "dummy"}}}"#;
+    for (text, cause) in [
+        (
+            login.replace("team", "other"),
+            "only for registry.test/other",
+        ),
+        (
+            login.replace("dummy", "wrong"),
+            "the entry registry.test/team",
+        ),
+        (login.replace("}}}", "},}}"), "trailing comma"),
+    ] {
+        save(&text);
+        for command in ["preheat", "has"] {
+            let done = node.run(&[command, &private]);
+            assert!(
+                done.code != Some(0) && done.stderr.contains(cause),
+                "{done:#?}"
+            );
+        }
+    }
+    let done = node.run(&["preheat", &public]);
+    assert!(
+        done.expect_success("preheat")
+            .stderr
+            .contains("trailing comma")
+    );
+    save(login);
+    node.ok(&["preheat", &private, "--wait"]);
+}
+
+#[test]
+fn each_bucket_is_read_in_its_region() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    for bucket in ["east", "west", "north"] {
+        store.put(&format!("{bucket}/key"), bucket.as_bytes());
+        store.set_region(bucket, &format!("eu-{bucket}-1"));
+    }
+    let mut command = node.command(&[
+        "preheat",
+        "s3://east/key",
+        "s3://west/",
+        "s3://north/key",
+        "--wait",
+    ]);
+    command.envs([
+        ("AWS_ACCESS_KEY_ID", "dummy"),
+        ("AWS_SECRET_ACCESS_KEY", "dummy"),
+    ]);
+    Job::new(command).run().expect_success("preheat");
+    assert_eq!(node.tasks(), 3);
+}
+
+#[test]
+fn skipped_files_are_named() {
+    let cluster = Cluster::start(&[""]);
+    for key in ["bucket/a", "bucket/a/b"] {
+        cluster.source.store.put(key, b"object");
+    }
+    let done = cluster.nodes[0].run(&["preheat", "s3://bucket", "--wait"]);
+    let expected = "skipped s3://bucket/a: a folder has the same name";
+    assert!(
+        done.stdout.contains("1 file ") && done.stderr.contains(expected),
+        "{done:#?}"
+    );
+}
+
+#[test]
+fn a_listing_stops_at_the_limit() {
+    let cluster = Cluster::start(&[""]);
+    let links = (0..10_001).map(|number| format!("<a href=\"{number}\">x</a>"));
+    let links: String = links.chain(["<a href=\"d/\">d</a>".to_owned()]).collect();
+    let mut page = Resource::file(links.as_bytes());
+    page.headers.push(("content-type", "text/html".to_owned()));
+    // A request for the sixth level would end with another error.
+    for depth in 1..=5 {
+        cluster.source.put(&"d/".repeat(depth), &page);
+    }
+    let done = cluster.nodes[0].run(&["preheat", "-r", &url("d/")]);
+    assert!(
+        done.code == Some(2) && done.stderr.contains("at most 50000 files"),
+        "{done:#?}"
     );
 }

@@ -66,6 +66,7 @@ fn replicas_outlast_the_sharer() {
     sharer.kill();
     new.start();
     new.wait_for_line(&["shares", "--json"], &["team/model"]);
+    new.wait_for_line(&["jobs"], &["team/model", &addresses[0]]);
     let output = new.path("output");
     new.ok(&["get", NAME, "-o", &output]);
     assert_eq!(tree(Path::new(&output)), tree(Path::new(&folder)));

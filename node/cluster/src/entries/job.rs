@@ -32,6 +32,9 @@ pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
 pub(crate) struct Spec {
     /// The images, files and folders, without logins and queries.
     pub(crate) names: Vec<String>,
+    /// Those of them that were typed without their revision or owner, as they were typed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) typed: Vec<String>,
     pub(crate) is_pin: bool,
     /// Whether other clusters may have the files.
     pub(crate) is_exported: bool,

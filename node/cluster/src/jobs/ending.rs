@@ -1,11 +1,12 @@
 //! Decides when a preheat, a pin and the files of a share end. It does no I/O and reads no clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
+use super::names::key;
 use super::view::{JobState, JobView};
 use crate::entries::job::{AllJobs, End, Feed, Job, Spec};
 use crate::entries::share::Share;
@@ -32,8 +33,14 @@ pub(super) fn of_preheat(job: &Job, view: JobView, idle: Duration, unix_ms: u64)
 
 /// Whether a new job ends an old one: both are operators' pins of the same names, labels and zone.
 pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
+    let keys = |it: &Spec| {
+        it.names
+            .iter()
+            .map(|name| key(name))
+            .collect::<BTreeSet<_>>()
+    };
     [new, old].iter().all(|it| it.is_pin && it.share.is_none())
-        && new.names == old.names
+        && keys(new) == keys(old)
         && (&new.hosts.labels, &new.hosts.zone) == (&old.hosts.labels, &old.hosts.zone)
 }
 
@@ -105,6 +112,7 @@ mod tests {
         };
         for (other, expected) in [
             (pin(|it| it.hosts.count = Some(7)), true),
+            (pin(|it| it.names.reverse()), true),
             (pin(|it| it.is_pin = false), false),
             (pin(|it| it.names.clear()), false),
             (pin(|it| it.hosts.zone = Some("z".to_owned())), false),

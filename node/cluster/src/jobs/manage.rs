@@ -1,14 +1,17 @@
 //! The commands that list, show and cancel jobs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::Target;
 use dfnode_record::Draft;
+use dfnode_view::{counted, size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::names::{Relation, Wanted, named};
 use super::view::JobView;
 use super::{Jobs, survey};
 use crate::actor::Actor;
@@ -45,52 +48,93 @@ pub struct CancelJob {
     pub only_pins: bool,
 }
 
-/// The jobs with this id or name, the newest first.
-pub(super) fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
-    if let Ok(id) = text.parse() {
-        return Vec::from_iter(jobs.get(id));
-    }
-    let name = text.parse().map(|target: Target| target.to_string());
-    let name = name.unwrap_or_default();
-    let has_name = |job: &&Arc<Job>| {
-        job.spec
-            .names
-            .iter()
-            .any(|it| it.trim_end_matches('/') == name.trim_end_matches('/'))
-    };
-    let mut found: Vec<_> = jobs.all().values().filter(has_name).cloned().collect();
-    found.sort_by_key(|job| std::cmp::Reverse(job.spec.created));
-    found
+fn no_such(kind: &str) -> Error {
+    Error::NotFound(format!("there is no such {kind}; `dfnode jobs` lists them"))
 }
 
-fn no_such_job() -> Error {
-    Error::NotFound("there is no such job; `dfnode jobs` lists them".to_owned())
+const fn is_pin(job: &Job) -> bool {
+    job.spec.is_pin && job.spec.share.is_none()
 }
 
-async fn find(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
-    if let Ok(id) = text.parse::<u32>()
-        && jobs
+/// The jobs that `takes` accepts and that an id or a name means, the newest first.
+async fn find(jobs: &Jobs, text: &str, takes: fn(&Job) -> bool) -> Vec<Arc<Job>> {
+    let mut changes = jobs.subscribe();
+    if let Ok(id) = text.parse::<u32>() {
+        if jobs
             .record
             .lock()
             .get(&key_of(id))
             .is_none_or(|entry| entry.body.value.is_some())
-    {
-        let mut changes = jobs.subscribe();
-        let _ = timeout(
-            SPREAD_TIMEOUT,
-            changes.wait_for(|all| all.contains_key(&id)),
-        )
-        .await;
+        {
+            let _ = timeout(
+                SPREAD_TIMEOUT,
+                changes.wait_for(|all| all.contains_key(&id)),
+            )
+            .await;
+        }
+        return Vec::from_iter(jobs.get(id).filter(|job| takes(job)));
     }
-    named(jobs, text)
+    let Ok(target) = text.parse::<Target>() else {
+        return Vec::new();
+    };
+    let found = Wanted::as_spelled(target.clone()).closest(jobs, Relation::AsTyped, takes);
+    if !found.is_empty() {
+        return found;
+    }
+    Box::pin(Wanted::completed(jobs, target))
+        .await
+        .closest(jobs, Relation::AnyRevision, takes)
+}
+
+/// Says that `text` means no job of this kind, and names the closest one.
+fn nothing_matches(jobs: &Jobs, text: &str, kind: &str) -> Error {
+    let is_open = |job: &Job| job.is_active() || job.spec.is_pin;
+    let near = |it| Wanted::as_spelled(it).closest(jobs, Relation::Near, is_open);
+    let near = text.parse().map(near).unwrap_or_default();
+    let Some(job) = near.into_iter().chain(named(jobs, text)).next() else {
+        return no_such(kind);
+    };
+    let (id, name) = (job.id, job.spec.name());
+    let other = if job.spec.share.is_some() {
+        return Error::Invalid("that is a share, which `dfnode unshare` ends".to_owned());
+    } else if job.spec.is_pin {
+        format!("pin {id} of {name}, which `dfnode unpin {id}` ends as a whole")
+    } else if job.is_active() {
+        format!("preheat {id} of {name}, which `dfnode jobs {id} --cancel` ends")
+    } else {
+        format!("the ended preheat {id} of {name}, whose files `dfnode rm --cluster` removes")
+    };
+    Error::NotFound(format!("there is no such {kind}, only {other}"))
+}
+
+/// Says what the end of a pin has freed. `view` is from before the end.
+fn describe_end(jobs: &Jobs, job: &Job, view: &JobView) -> String {
+    let (files, bytes) = (counted(view.files as u64, "file"), size(view.bytes));
+    let (id, names, hosts) = (job.id, view.names.join(", "), view.ready_hosts());
+    let tasks: BTreeSet<_> = job.files.iter().map(|file| file.task).collect();
+    let all = jobs.all();
+    let mut pins = all.values().filter(|it| is_pin(it) && it.is_active());
+    let rest = pins
+        .find(|it| it.files.iter().any(|file| tasks.contains(&file.task)))
+        .map_or_else(
+            || "the copies stay until they are evicted or removed".to_owned(),
+            |it| {
+                format!(
+                    "pin {} of {} still keeps some or all of that",
+                    it.id,
+                    it.spec.name()
+                )
+            },
+        );
+    format!("ended pin {id} of {names}: {files} of {bytes} on {hosts}; {rest}")
 }
 
 pub(super) async fn view_of(jobs: &Jobs, id: u32) -> Result<JobView, Error> {
-    let job = jobs.get(id).ok_or_else(no_such_job)?;
+    let job = jobs.get(id).ok_or_else(|| no_such("job"))?;
     survey::views(jobs, vec![job])
         .await
         .pop()
-        .ok_or_else(no_such_job)
+        .ok_or_else(|| no_such("job"))
 }
 
 pub(crate) async fn list(jobs: Arc<Jobs>, _: Actor, _: ListJobs) -> Result<Vec<JobView>, Error> {
@@ -101,10 +145,10 @@ pub(crate) async fn list(jobs: Arc<Jobs>, _: Actor, _: ListJobs) -> Result<Vec<J
 }
 
 pub(crate) async fn show(jobs: Arc<Jobs>, _: Actor, request: ShowJob) -> Result<JobView, Error> {
-    let id = find(&jobs, &request.job)
-        .await
+    let found = find(&jobs, &request.job, |_| true).await;
+    let id = found
         .first()
-        .ok_or_else(no_such_job)?
+        .ok_or_else(|| nothing_matches(&jobs, &request.job, "job"))?
         .id;
     view_of(&jobs, id).await
 }
@@ -114,17 +158,18 @@ pub(crate) async fn cancel(
     actor: Actor,
     request: CancelJob,
 ) -> Result<Written, Error> {
-    let (mut found, mut drafts) = (find(&jobs, &request.job).await, Vec::new());
-    if found.iter().all(|job| job.spec.share.is_some()) && !found.is_empty() {
-        let what = "that is a share, which `dfnode unshare` ends";
-        return Err(Error::Invalid(what.to_owned()));
-    }
-    found.retain(|job| job.spec.share.is_none());
-    if request.only_pins {
-        found.retain(|job| job.spec.is_pin);
+    let (found, kind) = if request.only_pins {
+        (find(&jobs, &request.job, is_pin).await, "pin")
     } else {
+        let mut found = find(&jobs, &request.job, |job| job.spec.share.is_none()).await;
         found.truncate(1);
+        (found, "job")
+    };
+    if found.is_empty() {
+        return Err(nothing_matches(&jobs, &request.job, kind));
     }
+    let pins: Vec<_> = found.iter().filter(|job| is_pin(job)).cloned().collect();
+    let (views, mut drafts) = (survey::views(&jobs, pins.clone()).await, Vec::new());
     for job in &found {
         if job.spec.is_pin {
             drafts.push(draft(key_of(job.id), None::<&()>)?);
@@ -145,15 +190,17 @@ pub(crate) async fn cancel(
         }
     }
     if drafts.is_empty() {
-        return Err(if request.only_pins {
-            Error::NotFound("there is no such pin; `dfnode jobs` lists them".to_owned())
-        } else if found.is_empty() {
-            no_such_job()
-        } else {
-            Error::Invalid("the preheat has ended already".to_owned())
-        });
+        return Err(Error::Invalid("the preheat has ended already".to_owned()));
     }
     let entries = actor.write(&jobs.record, drafts).await?;
     jobs.refresh();
-    Ok(Written::of(&jobs.record, &entries))
+    let mut written = Written::of(&jobs.record, &entries);
+    if !pins.is_empty() {
+        let ends = pins
+            .iter()
+            .zip(&views)
+            .map(|(job, view)| describe_end(&jobs, job, view));
+        written.what = ends.collect::<Vec<_>>().join("\n");
+    }
+    Ok(written)
 }

@@ -3,7 +3,7 @@
 //! An operator's entry names the content and the hosts. The asking host reads the source and lists
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
-//! - `state` has the jobs and their `progress`. `manage` and `shares` find them by name.
+//! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
 //! - `request` checks a new job, `resolve` finds its files, `describe` their versions, and `source` reads them.
 //! - `placement` chooses the hosts, `plan` decides what this one holds, and `ending` when something ends. All are pure.
 //! - `holdings` carries out the plan, `copy` fetches the files, and `catalogue` remembers their names.
@@ -16,10 +16,12 @@ pub(crate) mod ending;
 mod forecast;
 mod holdings;
 mod manage;
+mod names;
 mod placement;
 mod plan;
 mod presence;
 mod progress;
+mod region;
 mod request;
 mod resolve;
 pub(crate) mod shares;

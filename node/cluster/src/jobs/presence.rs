@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalogue::enter_jobs;
-use super::manage::named;
+use super::names::named;
 use super::resolve::JobAccess;
 use super::{Jobs, survey};
 use crate::actor::Actor;
@@ -85,6 +85,7 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
             actor,
             login,
             fetch: None,
+            earlier: 0,
         },
         Selection::default(),
     );

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::Jobs;
 use super::ending::replaces;
 use super::placement::place;
-use super::resolve::resolve;
+use super::resolve::{Found, resolve};
 use super::source::{self, JobSource};
 use super::view::JobView;
 use crate::actor::Actor;
@@ -91,8 +91,9 @@ impl StartJob {
             names: self
                 .names
                 .iter()
-                .map(|name| name.parse().map(|target: Target| target.to_string()))
+                .map(|name| name.parse().map(|target: Target| target.key()))
                 .collect::<Result<_, _>>()?,
+            typed: Vec::new(),
             is_pin: self.pin,
             is_exported: self.export,
             hosts: self.selector()?,
@@ -100,12 +101,7 @@ impl StartJob {
             is_cancelled: false,
             share: None,
         };
-        // The margin is for its cancellation.
-        if serde_json::to_string(&spec).is_ok_and(|text| text.len() + 16 > MAX_VALUE_BYTES) {
-            return Err(
-                "the names of files and hosts are too long together; make several jobs".to_owned(),
-            );
-        }
+        check_length(&spec)?;
         Ok(spec)
     }
 
@@ -148,6 +144,16 @@ impl StartJob {
     }
 }
 
+fn check_length(spec: &Spec) -> Result<(), String> {
+    // The margin is for its cancellation.
+    if serde_json::to_string(spec).is_ok_and(|text| text.len() + 16 > MAX_VALUE_BYTES) {
+        return Err(
+            "the names of files and hosts are too long together; make several jobs".to_owned(),
+        );
+    }
+    Ok(())
+}
+
 /// Refuses a job that no host could finish.
 fn check_hosts(jobs: &Jobs, spec: &Spec, roster: &Roster) -> Result<(), String> {
     for name in &spec.hosts.names {
@@ -179,22 +185,31 @@ fn check_hosts(jobs: &Jobs, spec: &Spec, roster: &Roster) -> Result<(), String> 
 pub(crate) async fn start_job(
     jobs: Arc<Jobs>,
     actor: Actor,
-    request: StartJob,
+    mut request: StartJob,
 ) -> Result<JobView, Error> {
-    let spec = request.spec().map_err(Error::Invalid)?;
+    let mut spec = request.spec().map_err(Error::Invalid)?;
     check_hosts(&jobs, &spec, &jobs.members.roster()).map_err(Error::Invalid)?;
     let permit = Arc::clone(&jobs.fed).try_acquire_owned();
     let permit = permit.map_err(|_| {
         Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
     })?;
-    let files = Box::pin(resolve(&jobs, &actor, &request)).await?;
+    let Found {
+        names,
+        files,
+        skipped,
+    } = Box::pin(resolve(&jobs, &actor, &mut request)).await?;
+    spec.typed = std::mem::replace(&mut spec.names, names);
+    spec.typed
+        .retain(|it| !spec.names.contains(it) && !spec.names.contains(&format!("{it}/")));
+    check_length(&spec).map_err(Error::Invalid)?;
     let resolved = super::describe::describe(&jobs, actor.caller(), &request, &files).await;
     let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
     // Nothing waits between these two steps, so a client that leaves cannot part a job from its reads.
     let id = write(&jobs, &actor, &spec, &reads.feed())?;
     jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
     jobs.record.save().await;
-    super::manage::view_of(&jobs, id).await
+    let view = super::manage::view_of(&jobs, id).await?;
+    Ok(JobView { skipped, ..view })
 }
 
 /// Writes a job that has failed before it began, for a client that asks for the reason later.

@@ -11,42 +11,70 @@ use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::ops::{ListFolder, Principal};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, is_web};
+use dfnode_tracker::Digest;
 use url::Url;
 
-use super::Jobs;
 use super::request::{Prepared, StartJob};
+use super::{Jobs, region};
 use crate::actor::Actor;
-use crate::error::Error;
+use crate::error::{Error, printable};
 
 /// The limit on the files of a job. Their list takes a third of the record.
 const MAX_FILES: usize = 50_000;
+/// The limit on the skipped files that a reply names.
+const MAX_SKIPPED: usize = 20;
 
+/// What the names of a job stand for.
+#[derive(Default)]
+pub(super) struct Found {
+    /// Each name in its one spelling.
+    pub(super) names: Vec<String>,
+    pub(super) files: Vec<File>,
+    /// The listed files that `get` could not write either, each with the reason.
+    pub(super) skipped: Vec<String>,
+}
+
+/// If a store names another region, `request` is corrected.
 pub(super) async fn resolve(
     jobs: &Arc<Jobs>,
     actor: &Actor,
-    request: &StartJob,
-) -> Result<Vec<File>, Error> {
+    request: &mut StartJob,
+) -> Result<Found, Error> {
     if actor.is_remote() && !request.prepared.is_empty() {
         return Err(Error::Invalid("unknown field `prepared`".to_owned()));
     }
-    let mut files = Vec::new();
-    for name in &request.names {
-        files.extend(Box::pin(files_of(jobs, actor, request, name)).await?);
-        if files.len() > MAX_FILES {
-            return Err(Error::Invalid(format!(
-                "a job has at most {MAX_FILES} files; make several"
-            )));
+    let mut found = Found::default();
+    for name in request.names.clone() {
+        let mut added = Box::pin(add(jobs, actor, request, &name, &mut found)).await;
+        if let Err(Error::Source(_, error)) = &added
+            && let Ok(url) = name.parse()
+            && let Some(corrected) = region::corrected(&fetch(request, &name, &url), error)
+        {
+            request
+                .prepared
+                .insert(name.clone(), Prepared::Url(corrected.into()));
+            added = Box::pin(add(jobs, actor, request, &name, &mut found)).await;
         }
+        added?;
     }
-    Ok(files)
+    if let Some(more @ 1..) = found.skipped.len().checked_sub(MAX_SKIPPED) {
+        found.skipped.truncate(MAX_SKIPPED);
+        found.skipped.push(format!("{more} more"));
+    }
+    Ok(found)
 }
 
-async fn files_of(
+async fn add(
     jobs: &Arc<Jobs>,
     actor: &Actor,
     request: &StartJob,
     name: &str,
-) -> Result<Vec<File>, Error> {
+    found: &mut Found,
+) -> Result<(), Error> {
+    if name.parse::<Digest>().is_ok() {
+        let what = "a digest alone has no source; write IMAGE@DIGEST, or the file's URL";
+        return Err(Error::Invalid(what.to_owned()));
+    }
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
     let fetch = target.url().map(|url| fetch(request, name, url));
     if let Some(fetch) = &fetch {
@@ -57,6 +85,7 @@ async fn files_of(
         actor,
         login: login(request, name),
         fetch,
+        earlier: found.files.len() + found.skipped.len(),
     };
     let is_listed = match target {
         Target::Folder(_) | Target::Model(_) => true,
@@ -74,20 +103,33 @@ async fn files_of(
     {
         return Err(Error::Invalid("a job takes a share whole".to_owned()));
     }
-    let files = dfnode_content::resolve(&target, &selection, &mut access)
-        .await?
-        .files;
+    let Contents {
+        files, unusable, ..
+    } = dfnode_content::resolve(&target, &selection, &mut access).await?;
+    access.check_count(files.len())?;
+    let key = access.full_name(&target).await?;
+    let folder = key.trim_end_matches('/');
+    let mut skipped = unusable
+        .iter()
+        .map(|(path, why)| format!("{folder}/{}: {why}", printable(path)));
     if is_listed {
         if files.is_empty() {
-            let folder = target.to_string();
-            let folder = folder.trim_end_matches('/');
-            return Err(Error::NotFound(format!("{folder}/ has no matching file")));
+            let but = skipped
+                .next()
+                .map(|it| format!("; skipped {it}"))
+                .unwrap_or_default();
+            return Err(Error::NotFound(format!(
+                "{folder}/ has no matching file{but}"
+            )));
         }
-        for file in files.iter().take(MAX_FILES + 1) {
+        for file in &files {
             check_source(jobs, actor, &file.entry.url)?;
         }
     }
-    Ok(files)
+    found.skipped.extend(skipped);
+    found.files.extend(files);
+    found.names.push(key);
+    Ok(())
 }
 
 fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {
@@ -134,6 +176,22 @@ pub(super) struct JobAccess<'a> {
     pub(super) login: RegistryLogin,
     /// The request for a URL, if the actor has given more than the URL.
     pub(super) fetch: Option<Fetch>,
+    /// The number of files of the job's earlier names.
+    pub(super) earlier: usize,
+}
+
+impl JobAccess<'_> {
+    /// The key of `target`, with the owner of its model.
+    async fn full_name(&self, target: &Target) -> Result<String, Error> {
+        let lacks_owner = target.place().is_some_and(|it| !it.has_owner());
+        let Some(url) = target.url().filter(|_| lacks_owner) else {
+            return Ok(target.key());
+        };
+        let (hooks, uid) = (self.jobs.cx.node.hooks(), self.actor.caller().uid);
+        let sent = Box::pin(hooks.as_sent(uid, self.request(url)?)).await;
+        let url = sent.as_ref().map_or(url, |it| &it.url);
+        Ok(Target::of_url(url, target.is_folder()).key())
+    }
 }
 
 impl Access for JobAccess<'_> {
@@ -151,7 +209,8 @@ impl Access for JobAccess<'_> {
         if fetch.url.scheme() == FILE_SCHEME || check_scheme(&fetch.url).is_err() {
             let scheme = fetch.url.scheme();
             return Err(Error::Invalid(format!(
-                "the node cannot read {scheme}:// URLs by itself, so no job can name them"
+                "the node cannot read {scheme}:// URLs by itself, so no job can name them; \
+                 `dfnode get` reads them, and `dfnode share` offers a local file to all hosts"
             )));
         }
         check_source(self.jobs, self.actor, &fetch.url)?;
@@ -172,6 +231,15 @@ impl Access for JobAccess<'_> {
         let (node, who) = (&self.jobs.cx.node, Principal::User(self.actor.caller()));
         let page = node.call(who, ListFolder { request, cursor }).await?;
         page.map(Some).map_err(failed)
+    }
+
+    fn check_count(&self, count: usize) -> Result<(), Error> {
+        if self.earlier + count > MAX_FILES {
+            return Err(Error::Invalid(format!(
+                "a job has at most {MAX_FILES} files; make several"
+            )));
+        }
+        Ok(())
     }
 
     fn image(&self, name: &ImageName) -> Result<ImageReader, Error> {

@@ -48,6 +48,14 @@ fn is_at(job: &Job, address: &Address) -> bool {
         .is_some_and(|it| it.task == address.task())
 }
 
+/// Reads the name or address of a share. For any other target, the error ends with `advice`.
+pub(crate) fn parse(text: &str, advice: &str) -> Result<Target, Error> {
+    text.parse().map_err(|error| match text.parse() {
+        Ok(dfnode_content::Target::Share(_)) | Err(_) => Error::Invalid(error),
+        Ok(_) => Error::Invalid(format!("that is no share; {advice}")),
+    })
+}
+
 pub(crate) fn not_found(target: &Target) -> Error {
     let url = plain(&target.url());
     Error::NotFound(format!("{url} is not shared; `dfnode jobs` lists what is"))

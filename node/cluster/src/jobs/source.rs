@@ -9,7 +9,7 @@ use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::{Resolved, notes};
-use dfnode_node::get::{Caller, Download, GetError, GetEvent, Started, WaitReason};
+use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Started, WaitReason};
 use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_node::store::Pin;
 use dfnode_source::share::Address;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::copy::FILES_AT_ONCE;
-use super::{Jobs, ending, survey};
+use super::{Jobs, ending, region, survey};
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, feed_key, in_lists, key_of, list_key, notes_key};
 use crate::error::{Error, printable};
@@ -260,6 +260,16 @@ impl JobSource {
 
 async fn begin(jobs: &Jobs, caller: Caller, wanted: &Wanted) -> Result<Begun, GetError> {
     let fetch = wanted.request().await?;
+    match Box::pin(begin_with(jobs, caller, fetch.clone())).await {
+        Err(error) => {
+            let fetch = region::corrected(&fetch, &error).ok_or(error)?;
+            Box::pin(begin_with(jobs, caller, fetch)).await
+        }
+        begun => begun,
+    }
+}
+
+async fn begin_with(jobs: &Jobs, caller: Caller, fetch: Fetch) -> Result<Begun, GetError> {
     let mut url = plain(&fetch.url);
     url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
     let mut download = Box::pin(jobs.cx.node.fetch(caller, fetch.in_background())).await?;

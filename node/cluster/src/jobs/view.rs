@@ -60,6 +60,9 @@ pub struct JobView {
     pub forecast: Option<Forecast>,
     /// The addresses of the members that cannot take part: older releases, and nodes of a single download.
     pub too_old: Vec<String>,
+    /// Only in the reply to its start: up to 20 files that it leaves out, each with the reason, and the number of others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<String>,
 }
 
 /// The state of a job.
@@ -135,6 +138,7 @@ impl JobView {
             hosts: end.hosts.into_iter().map(HostProgress::printable).collect(),
             forecast: None,
             too_old: roster.too_old(),
+            skipped: Vec::new(),
         };
         if spec.is_cancelled {
             view.state = JobState::Cancelled;

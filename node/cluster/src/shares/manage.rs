@@ -13,7 +13,7 @@ use crate::entries::job::Job;
 use crate::entries::share::Share;
 use crate::error::Error;
 use crate::jobs::shares::{
-    all, catch_up, is_meant, lookup, not_found, versions_of, wait_for_other,
+    all, catch_up, is_meant, lookup, not_found, parse, versions_of, wait_for_other,
 };
 use crate::jobs::{self, JobView, Jobs};
 
@@ -144,8 +144,10 @@ pub(crate) async fn list(
     actor: Actor,
     request: ListShares,
 ) -> Result<Vec<ShareView>, Error> {
-    let target = request.share.map(|text| text.parse::<Target>());
-    let target = target.transpose().map_err(Error::Invalid)?;
+    let target = request
+        .share
+        .map(|text| parse(&text, "`dfnode jobs` shows pins and preheats"));
+    let target = target.transpose()?;
     let mut found = visible(&jobs, &actor, all(&jobs));
     found.retain(|(_, share)| {
         target.as_ref().is_none_or(|it| is_meant(&jobs, share, it))

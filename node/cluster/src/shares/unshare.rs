@@ -38,7 +38,8 @@ pub(crate) async fn unshare(
     actor: Actor,
     request: Unshare,
 ) -> Result<Written, Error> {
-    let target: Target = request.share.parse().map_err(Error::Invalid)?;
+    let advice = "`dfnode unpin` ends a pin, and `dfnode rm` removes cached files";
+    let target = crate::jobs::shares::parse(&request.share, advice)?;
     let found = choose(&jobs, &actor, &target, request.name.as_ref())?;
     for (_, share) in &found {
         check_owner(&jobs, &actor, share, "end")?;
