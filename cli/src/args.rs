@@ -71,7 +71,7 @@ pub(crate) enum Command {
     Peers(ListArgs),
     /// List cached files and running downloads
     Tasks(ListArgs),
-    /// Remove a file from the cache
+    /// Remove a file, folder, model or image from the cache
     Rm(RmArgs),
     #[command(flatten)]
     Steer(SteerCommand),
@@ -138,7 +138,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("tasks", "list files, and what downloads wait for"),
     ("tasks --json", "the same for scripts"),
     ("rm https://example.org/a.iso", "remove it from this host's cache"),
-    ("rm URL --cluster", "remove it from every host's cache"),
+    ("rm hf://org/model --cluster", "remove it from every host's cache"),
     ("rm --all", "empty this host's cache"),
     ("share out.tar", "print an address for any host"),
     ("share ckpt --name team/model", "a name's next version"),
@@ -322,16 +322,15 @@ pub(crate) struct ListArgs {
 /// Arguments of `dfnode rm`.
 #[derive(Debug, Args)]
 pub(crate) struct RmArgs {
-    /// The URL as it was downloaded, or an id from `dfnode tasks`; use the id for image blobs and for files downloaded
-    /// with custom headers or certificates
-    #[arg(value_name = "URL|ID", required_unless_present = "all")]
+    /// A name as `dfnode ls` prints it or as it was downloaded, or the id of a task
+    #[arg(value_name = "NAME|ID", required_unless_present = "all")]
     pub(crate) what: Option<crate::value_parsers::RemoveTarget>,
 
     /// Empty this host's cache, except for files in use and, unless you are root, other users' private files
     #[arg(long, conflicts_with_all = ["what", "cluster", "filter", "tag"])]
     pub(crate) all: bool,
 
-    /// Remove the file from every node of the cluster; for a URL without --tag, every copy, whatever its tag, query or
+    /// Remove it from every node of the cluster; for a URL without --tag, every copy, whatever its tag, query or
     /// login
     #[arg(long)]
     pub(crate) cluster: bool,

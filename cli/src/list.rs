@@ -5,18 +5,20 @@ pub(crate) mod table;
 pub(crate) mod view;
 
 use anyhow::anyhow;
+use dfnode_cluster::commands::removal::{NEEDS_FILE, url_of_task};
+use dfnode_content::Target;
 use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
 use dfnode_node::ops::ListTasksAfter;
-use dfnode_source::hubs::Place;
 use dfnode_tracker::TaskId;
 
+use self::removal::Removal;
 use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
 use crate::client::{Steer, node};
 use crate::exit::{Exit, Failure};
 use crate::get::opener::Opener;
 use crate::print;
-use crate::value_parsers::{RemoveTarget, helper_of};
+use crate::value_parsers::RemoveTarget;
 
 /// `dfnode status`.
 pub(crate) async fn status(args: &SteerArgs) -> Result<Exit, Failure> {
@@ -66,40 +68,58 @@ async fn all_tasks(data_dir: &DataDirArgs) -> Result<Vec<TaskView>, Failure> {
 
 /// `dfnode rm`.
 pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
-    let (data_dir, client) = node(&args.data_dir).await?;
-    let Some(what) = args.what else {
-        let tasks = ids(&all_tasks(&args.data_dir).await?);
-        return removal::remove_all(client, tasks, args.json).await;
-    };
-    let what = match what {
-        RemoveTarget::Url(url) if Place::of(&url).is_some() || helper_of(&url).is_some() => {
-            let scheme = url.scheme();
-            return Err(Failure::usage(format!(
-                "a {scheme}:// URL does not name its task; remove the id that `dfnode tasks` shows"
-            )));
+    let removal = match &args.what {
+        None => {
+            let (_, client) = node(&args.data_dir).await?;
+            let tasks = ids(&all_tasks(&args.data_dir).await?);
+            return removal::remove_all(client, tasks, args.json).await;
         }
-        RemoveTarget::Url(url) => TaskName::Url {
-            url: Box::pin(Opener::default().locate(&url)).await?,
-            filter: args.filter.map(|filter| filter.0).unwrap_or_default(),
-            tag: args.tag,
-        },
-        RemoveTarget::Id(id) => {
-            TaskName::Id(find_task(&ids(&all_tasks(&args.data_dir).await?), &id)?)
+        Some(RemoveTarget::Id(id)) => {
+            let task = find_task(&ids(&all_tasks(&args.data_dir).await?), id)?;
+            Box::pin(removal::remove_task(&args, TaskName::Id(task))).await?
         }
-    };
-    let (outcome, hosts) = if args.cluster && args.key.access_key.is_some() {
-        removal::remove_with_key(
-            &Steer::new(&args.data_dir, &args.key, args.json).await?,
-            what,
-        )
-        .await?
-    } else {
-        removal::remove(&data_dir, client, what, args.cluster).await?
+        Some(RemoveTarget::Named(target)) => Box::pin(remove_named(&args, target)).await?,
     };
     if args.json {
-        return print::json(&removal::json(&outcome, hosts.as_deref()));
+        return print::json(&removal.json());
     }
-    print::line(removal::text(&outcome, hosts.as_deref()))
+    print::line(removal.text())
+}
+
+async fn remove_named(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {
+    let is_selected = args.filter.is_some() || !args.tag.is_empty();
+    let Some(url) = url_of_task(target) else {
+        if is_selected {
+            return Err(Failure::usage(NEEDS_FILE));
+        }
+        return removal::remove_target(args, target).await;
+    };
+    // `ls` prints an ellipsis for a query.
+    let is_exact = is_selected || url.query().is_some_and(|it| it != "%E2%80%A6");
+    // A web server's folder has the URL of its index page.
+    if !is_exact
+        && url.as_str().ends_with('/')
+        && all_tasks(&args.data_dir)
+            .await?
+            .iter()
+            .all(|it| it.url != url.as_str())
+    {
+        return removal::remove_target(args, target).await;
+    }
+    let what = TaskName::Url {
+        url: Box::pin(Opener::default().locate(url)).await?,
+        filter: args.filter.iter().flat_map(|it| it.0.clone()).collect(),
+        tag: args.tag.clone(),
+    };
+    match removal::remove_task(args, what).await {
+        // The URL alone does not name a copy that has a tag, a query or headers.
+        Err(absent) if absent.exit == Exit::NotFound && !is_exact && !url.path().ends_with('/') => {
+            removal::remove_here(args, target.key(), target)
+                .await?
+                .ok_or(absent)
+        }
+        outcome => outcome,
+    }
 }
 
 fn ids(tasks: &[TaskView]) -> Vec<TaskId> {

@@ -10,14 +10,15 @@ mod share;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use dfnode_cluster::commands::blocks::{AddBlock, ListBlocks, RemoveBlock};
+use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, RemoveBlock};
 use dfnode_cluster::commands::host::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
 use dfnode_cluster::shares::Unshare;
 
 use crate::args::SteerCommand;
-use crate::client::Steer;
+use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
+use crate::get::opener::Opener;
 use crate::list::table::table;
 
 /// A time in UTC, to the second.
@@ -60,22 +61,38 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
             reason,
             common,
         } => {
-            let reason = reason.unwrap_or_default();
+            let (rule, reason) = (Box::pin(located(rule)).await, reason.unwrap_or_default());
             Steer::of(&common)
                 .await?
-                .write(AddBlock { rule, reason })
+                .show(AddBlock { rule, reason }, change_text)
                 .await
         }
         SteerCommand::Block {
             rule: None, common, ..
         } => blocks(&Steer::of(&common).await?).await,
         SteerCommand::Unblock { rule, common } => {
-            Steer::of(&common).await?.write(RemoveBlock { rule }).await
+            Steer::of(&common)
+                .await?
+                .show(RemoveBlock { rule }, change_text)
+                .await
         }
         SteerCommand::Hosts(common) => hosts(&Steer::of(&common).await?).await,
         SteerCommand::Access(command) => access::command(command).await,
         SteerCommand::Audit(common) => audit(&Steer::of(&common).await?).await,
     }
+}
+
+/// Adds the endpoint that this user's downloads would have to the name of a store or hub.
+async fn located(rule: String) -> String {
+    let Ok(url) = rule.parse() else { return rule };
+    let located = Opener::default().locate(&url).await.ok();
+    located.filter(|it| *it != url).map_or(rule, String::from)
+}
+
+fn change_text(change: &BlockChange) -> String {
+    warn_of_old_hosts(&change.written.too_old);
+    let lines = [&change.written.what].into_iter().chain(&change.notes);
+    lines.flat_map(|line| [line, "\n"]).collect()
 }
 
 /// A table, or a sentence if it has no rows.

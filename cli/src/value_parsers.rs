@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
+use dfnode_content::Target;
 use dfnode_content::helper::Helper;
 use dfnode_content::image::ImageName;
 use dfnode_daemon::settings::{ValueError, wrong};
@@ -91,8 +92,8 @@ const ID_DIGITS: std::ops::RangeInclusive<usize> = 10..=64;
 /// The target of `dfnode rm`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RemoveTarget {
-    /// The task of this URL.
-    Url(Url),
+    /// A file, folder, model, image or share.
+    Named(Target),
     /// The task whose id has this prefix.
     Id(String),
 }
@@ -105,7 +106,11 @@ impl FromStr for RemoveTarget {
         if is_hex && ID_DIGITS.contains(&text.len()) {
             return Ok(Self::Id(text.to_ascii_lowercase()));
         }
-        source_url(text).map(Self::Url)
+        match text.parse() {
+            Ok(image @ Target::Image(_)) => Ok(Self::Named(image)),
+            Err(error) if !text.contains("://") && !Path::new(text).exists() => wrong(error),
+            Ok(_) | Err(_) => source_url(text).map(|url| Self::Named(Target::of_url(&url, false))),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use dfnode_api::get::{
     Caller, Claim, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
     RemoveRequest, SourcePolicy, Status, TaskView, check_header_count,
 };
+use dfnode_api::policy::Blocked;
 use dfnode_base::ambient::Clock;
 use dfnode_base::metrics::MetricRow;
 use dfnode_base::metrics::Metrics;
@@ -82,7 +83,7 @@ impl Handle {
         }
         if !is_web(&request.url) {
             // A hub's file is checked again under its digest.
-            if let Err(blocked) = self.ops.policy.check_url(&request.url) {
+            if let Err(blocked) = Box::pin(self.check_blocks(&request.url)).await {
                 sender.fail(blocked.into());
                 return Ok(download);
             }
@@ -134,6 +135,17 @@ impl Handle {
             .await
             .map_err(|_| GetError::Cancelled)?;
         Ok(download)
+    }
+
+    /// Checks a URL with the endpoint and revision that its download will have.
+    async fn check_blocks(&self, url: &Url) -> Result<(), Blocked> {
+        if !self.ops.policy.has_blocks() {
+            return Ok(());
+        }
+        let settings = self.ops.settings.borrow().of_sources();
+        self.ops
+            .policy
+            .check_url(&self.ops.sources.name(settings, url).await)
     }
 
     async fn confine(&self, request: &mut Fetch) -> Result<(), GetError> {

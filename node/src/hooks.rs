@@ -183,6 +183,29 @@ impl<'a> Hooks<'a> {
         ops::remove_by(&self.0.ops, what, ask).await
     }
 
+    /// Runs an operation on every live member, this node first.
+    ///
+    /// # Errors
+    /// If the node is stopping.
+    pub async fn ask_all<O: Operation>(
+        self,
+        request: O,
+    ) -> Result<Vec<ops::HostReply<O::Reply>>, OpError> {
+        ops::ask_all(&self.0.ops, request).await
+    }
+
+    /// Removes a task from this node, if `who` may see it. Returns the bytes freed.
+    ///
+    /// # Errors
+    /// If the task is unknown or in use, or the node is stopping.
+    pub async fn remove(self, who: Principal, task: TaskId) -> Result<u64, RemoveError> {
+        let outcome = self.0.call(who, ops::Remove(TaskName::Id(task))).await;
+        let outcome = outcome.map_err(|error| RemoveError::Internal {
+            what: error.message,
+        })?;
+        Ok(outcome?.freed_bytes)
+    }
+
     /// Does this node's part of a removal, whatever the policy says about roles.
     ///
     /// # Errors

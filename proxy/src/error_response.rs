@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use dfnode_api::policy::Blocked;
 use dfnode_content::upstream::body;
 use dfnode_http::Body;
 use hyper::ext::ReasonPhrase;
@@ -46,6 +47,13 @@ pub(crate) fn unreachable(what: &str) -> Response<Body> {
 /// Builds the 403 for an upstream that pods may not reach.
 pub(crate) fn forbidden(why: &impl Display) -> Response<Body> {
     error(StatusCode::FORBIDDEN, &why.to_string())
+}
+
+/// Builds the 403 for blocked content, with the block among its extensions.
+pub(crate) fn blocked(block: Blocked) -> Response<Body> {
+    let mut answer = forbidden(&block);
+    answer.extensions_mut().insert(block);
+    answer
 }
 
 /// Marks the failure of a request that the client may make better by itself.

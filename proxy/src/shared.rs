@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::policy::Blocked;
 use dfnode_content::catalogue::notes::Notes;
-use dfnode_content::registry::{Base, ContentPath, Registries};
+use dfnode_content::registry::{Base, Registries};
 use dfnode_content::upstream::{Client, Event, KeyedLocks, Recent};
 use dfnode_node::Handle;
 use dfnode_node::outbound::{Allowlist, TrustError};
@@ -24,7 +23,7 @@ use crate::hub::Hubs;
 use crate::intercept::ca::Ca;
 use crate::intercept::distrust::Distrust;
 use crate::intercept::leaf::LeafCache;
-use crate::origin::{Authority, Origin, Scheme};
+use crate::origin::{Authority, Scheme};
 use crate::pulls::Pulls;
 use crate::s3::{Grants, Readers};
 use crate::serve::sha512::CorruptBlobs;
@@ -152,6 +151,7 @@ impl ProxyContext {
     pub(crate) fn set_tools(&self, tools: &Tools) {
         let servers = Servers::of(tools, self.client.allowlist.is_some());
         self.client.hosts.list_for_tools(servers.hosts.clone());
+        self.node.hooks().policy().set_servers(servers.named());
         self.servers.send_replace(Arc::new(servers));
         let has_tls = |store: &StoreUrl| store.0.origin.scheme == Scheme::Https;
         if tools.packages || tools.stores.iter().any(has_tls) {
@@ -167,19 +167,6 @@ impl ProxyContext {
         {
             warn!(%error, "cannot create a certificate authority; TLS connections are tunnelled");
         }
-    }
-
-    /// Checks a path at `origin`, and the digest in it, against the operators' blocks.
-    pub(crate) fn check_blocks(&self, origin: &Origin, path: &str) -> Result<(), Blocked> {
-        let policy = self.node.hooks().policy();
-        if !policy.has_blocks() {
-            return Ok(());
-        }
-        let digest = ContentPath::of(path).and_then(|path| path.digest());
-        digest.map_or(Ok(()), |digest| policy.check_digest(&digest))?;
-        origin
-            .url(path)
-            .map_or(Ok(()), |url| policy.check_url(&url))
     }
 
     /// Takes a connection permit. At the limit, counts a refusal and returns `None`.

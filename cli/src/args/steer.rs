@@ -75,8 +75,8 @@ pub(crate) enum SteerCommand {
     },
     /// Make every host remove and refuse something, or list what is blocked
     Block {
-        /// A URL, a folder's URL that ends in `/`, a digest, or a source's `HOST[:PORT]`
-        #[arg(value_name = "URL|DIGEST|SOURCE")]
+        /// A URL, a folder's URL that ends in `/`, a model, an image, a share, a digest, or a source's `HOST[:PORT]`
+        #[arg(value_name = "NAME|DIGEST|SOURCE")]
         rule: Option<String>,
 
         /// What refused callers are told
@@ -89,7 +89,7 @@ pub(crate) enum SteerCommand {
     /// End a block
     Unblock {
         /// What was blocked
-        #[arg(value_name = "URL|DIGEST|SOURCE")]
+        #[arg(value_name = "NAME|DIGEST|SOURCE")]
         rule: String,
 
         #[command(flatten)]

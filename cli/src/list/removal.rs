@@ -1,6 +1,10 @@
 //! The requests and the output of `dfnode rm`.
 
-use dfnode_cluster::commands::removal::RemoveFile;
+use anyhow::anyhow;
+use dfnode_cluster::commands::host::ListHosts;
+use dfnode_cluster::commands::removal::{FOLLOWS_ANNOUNCEMENT, NO_TASK, RemoveFile, RemoveTarget};
+use dfnode_cluster::commands::report::{HostRemoval, lines};
+use dfnode_content::Target;
 use dfnode_node::control::Client;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_node::ops::{ClusterRemoval, HostReply, OpErrorKind, RemoveEverywhere, Removed};
@@ -8,52 +12,137 @@ use dfnode_tracker::TaskId;
 use serde_json::{Value, json};
 
 use super::view;
-use crate::client::Steer;
-use crate::data_dir::DataDir;
+use crate::args::RmArgs;
+use crate::client::{Steer, node};
 use crate::exit::{Exit, Failure};
+use crate::get::opener::Opener;
 use crate::print;
 
-/// What each member did. It is unknown unless the members were asked.
-type Hosts = Option<Vec<HostReply<Removed>>>;
+const PIN_ADVICE: &str = "`dfnode unpin` ends a pin, `dfnode unshare` ends a share, and `dfnode block` removes even those";
 
-/// Removes a task from the node, or from the cluster.
-pub(super) async fn remove(
-    data_dir: &DataDir,
-    mut client: Client,
-    what: TaskName,
-    cluster: bool,
-) -> Result<(RemoveOutcome, Hosts), Failure> {
-    if cluster {
-        match client.call(&RemoveEverywhere::new(what.clone())).await? {
-            Ok(removal) => {
-                let removal = removal.map_err(failure)?;
-                return Ok((removal.outcome, Some(removal.hosts)));
-            }
-            Err(error) if error.kind == OpErrorKind::TooOld => {
-                print::warnings([
-                    "this host's node is too old to ask the others, so copies with another tag, query or login stay; upgrade and restart it",
-                ]);
-                client = Client::connect(&data_dir.socket()).await?;
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    let outcome = client.remove(RemoveRequest { what, cluster }).await?;
-    Ok((outcome.map_err(failure)?, None))
+/// What a removal did.
+pub(super) struct Removal {
+    outcome: RemoveOutcome,
+    /// The replies of the members, if they were asked.
+    hosts: Option<Vec<HostReply<Removed>>>,
+    /// The part of each host, this one first.
+    report: Vec<HostRemoval>,
+    needed_by: Vec<String>,
 }
 
-/// Removes a task from the cluster in the name of a key.
-pub(super) async fn remove_with_key(
-    steer: &Steer,
-    what: TaskName,
-) -> Result<(RemoveOutcome, Hosts), Failure> {
-    let (name, filter, tag) = match what {
-        TaskName::Url { url, filter, tag } => (url.into(), filter, tag),
-        TaskName::Id(task) => (task.to_string(), Vec::new(), String::new()),
+/// Removes a task from the node, or from the cluster.
+pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal, Failure> {
+    let cluster = args.cluster;
+    if cluster && let Some(removal) = remove_everywhere(args, what.clone()).await? {
+        // A node without a daemon knows no names.
+        let steer = Steer::of_anybody(&args.data_dir, None).await?;
+        let known = steer.call(ListHosts {}).await.unwrap_or_default();
+        let report = HostRemoval::all(&removal.hosts, |it| it, &known, FOLLOWS_ANNOUNCEMENT);
+        return Ok(Removal::of_cluster(removal, report));
+    }
+    let (_, mut client) = node(&args.data_dir).await?;
+    let outcome = client
+        .remove(RemoveRequest { what, cluster })
+        .await?
+        .map_err(failure)?;
+    let own = HostRemoval {
+        files: outcome.was_here.into(),
+        freed_bytes: outcome.freed_bytes,
+        ..HostRemoval::default()
     };
-    let removal: ClusterRemoval =
-        serde_json::from_value(steer.call(RemoveFile { name, filter, tag }).await?)?;
-    Ok((removal.outcome, Some(removal.hosts)))
+    Ok(Removal {
+        outcome,
+        hosts: None,
+        report: vec![own],
+        needed_by: Vec::new(),
+    })
+}
+
+/// Returns `None` if the node cannot ask the members.
+async fn remove_everywhere(
+    args: &RmArgs,
+    what: TaskName,
+) -> Result<Option<ClusterRemoval>, Failure> {
+    if args.key.access_key.is_some() {
+        let (name, filter, tag) = match what {
+            TaskName::Url { url, filter, tag } => (url.into(), filter, tag),
+            TaskName::Id(task) => (task.to_string(), Vec::new(), String::new()),
+        };
+        let steer = Steer::new(&args.data_dir, &args.key, args.json).await?;
+        return Ok(serde_json::from_value(
+            steer.call(RemoveFile { name, filter, tag }).await?,
+        )?);
+    }
+    let (_, mut client) = node(&args.data_dir).await?;
+    match client.call(&RemoveEverywhere::new(what)).await? {
+        Ok(removal) => removal.map(Some).map_err(failure),
+        Err(error) if error.kind == OpErrorKind::TooOld => {
+            print::warnings([
+                "this host's node is too old to ask the others, so copies with another tag, query or login stay; upgrade and restart it",
+            ]);
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Removes all files of a target from the node, or from the cluster.
+pub(super) async fn remove_target(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {
+    let too_old = || {
+        Failure::from(anyhow!(
+            "this host's node is too old to look up {target}, or belongs to a download; remove the ids that `dfnode tasks` shows"
+        ))
+    };
+    let name = match target.url() {
+        Some(url) => Box::pin(Opener::default().locate(url)).await?.into(),
+        None => target.key(),
+    };
+    if !args.cluster {
+        return remove_here(args, name, target).await?.ok_or_else(too_old);
+    }
+    let steer = Steer::new(&args.data_dir, &args.key, args.json).await?;
+    let reply = steer
+        .call(RemoveFile {
+            name,
+            filter: Vec::new(),
+            tag: String::new(),
+        })
+        .await?;
+    let report = serde_json::from_value(reply.get("report").cloned().ok_or_else(too_old)?)?;
+    Removal::of_cluster(serde_json::from_value(reply)?, report).unless_pinned()
+}
+
+/// Removes the `target` with this name from the node. Returns `None` if the node cannot look up names.
+pub(super) async fn remove_here(
+    args: &RmArgs,
+    name: String,
+    target: &Target,
+) -> Result<Option<Removal>, Failure> {
+    let (_, mut client) = node(&args.data_dir).await?;
+    let reply = match client.call(&RemoveTarget { name }).await? {
+        Err(error) if error.kind == OpErrorKind::TooOld => return Ok(None),
+        reply => reply?,
+    };
+    let own = HostRemoval::of(&reply.removed);
+    if own == HostRemoval::default() {
+        let what = anyhow!(
+            "nothing that you may remove on this host matches {target}; `dfnode ls` lists what is cached"
+        );
+        return Err(Failure::new(Exit::NotFound, what));
+    }
+    let outcome = RemoveOutcome {
+        task: NO_TASK,
+        was_here: true,
+        freed_bytes: own.freed_bytes,
+        announced: false,
+    };
+    let removal = Removal {
+        outcome,
+        hosts: None,
+        report: vec![own],
+        needed_by: reply.needed_by,
+    };
+    removal.unless_pinned().map(Some)
 }
 
 /// `dfnode rm --all`.
@@ -91,6 +180,9 @@ pub(super) async fn remove_all(
 }
 
 fn failure(error: RemoveError) -> Failure {
+    if error == RemoveError::InUse {
+        return anyhow!("{error}; {PIN_ADVICE}").into();
+    }
     let exit = if error == RemoveError::NotFound {
         Exit::NotFound
     } else {
@@ -108,66 +200,71 @@ fn remainder(host: &HostReply<Removed>) -> Option<(&'static str, &str)> {
             "keeps a copy that is being downloaded or is pinned; try again later, or block it",
         ),
         Err(error) if error.kind == OpErrorKind::Silent => ("silent", "did not answer"),
-        Err(error) if error.kind == OpErrorKind::TooOld => (
-            "too-old",
-            "is too old to answer; it follows the announcement",
-        ),
+        Err(error) if error.kind == OpErrorKind::TooOld => ("too-old", "is too old to answer"),
         Err(error) => ("failed", error.message.as_str()),
     })
 }
 
-fn removed_on(hosts: &[HostReply<Removed>]) -> usize {
-    hosts
-        .iter()
-        .filter(|host| remainder(host).is_none())
-        .count()
-}
-
-pub(super) fn json(outcome: &RemoveOutcome, hosts: Option<&[HostReply<Removed>]>) -> Value {
-    let mut object = json!({
-        "task": outcome.task.to_string(),
-        "was_here": outcome.was_here,
-        "freed_bytes": outcome.freed_bytes,
-        "announced": outcome.announced,
-    });
-    if let Some(hosts) = hosts {
-        let unconfirmed = hosts.iter().filter_map(|host| {
-            let (reason, message) = remainder(host)?;
-            Some(json!({"peer": host.peer.to_string(), "addr": host.addr, "reason": reason, "message": message}))
-        });
-        object["hosts"] = hosts.len().into();
-        object["removed_on"] = removed_on(hosts).into();
-        object["unconfirmed"] = unconfirmed.collect();
+impl Removal {
+    fn of_cluster(removal: ClusterRemoval, report: Vec<HostRemoval>) -> Self {
+        Self {
+            outcome: removal.outcome,
+            hosts: Some(removal.hosts),
+            report,
+            needed_by: Vec::new(),
+        }
     }
-    object
-}
 
-pub(super) fn text(outcome: &RemoveOutcome, hosts: Option<&[HostReply<Removed>]>) -> String {
-    let freed = if outcome.was_here {
-        format!("freed {}", view::size(outcome.freed_bytes))
-    } else {
-        "not cached on this host".to_owned()
-    };
-    let Some(hosts) = hosts else {
-        let announced = outcome
-            .announced
-            .then_some("; removal announced to the cluster");
-        return freed + announced.unwrap_or_default();
-    };
-    let noun = if hosts.len() == 1 { "host" } else { "hosts" };
-    let mut lines = vec![format!(
-        "{freed}; removed on {} of {} {noun}",
-        removed_on(hosts),
-        hosts.len()
-    )];
-    lines.extend(hosts.iter().filter_map(|host| {
-        let (_, message) = remainder(host)?;
-        let addr = host
-            .addr
-            .map_or_else(String::new, |addr| format!(" at {addr}"));
-        Some(format!("  {}{addr}: {message}", host.peer.short()))
-    }));
-    lines.join("\n")
+    fn has_pinned(&self) -> bool {
+        self.report.iter().any(|it| it.in_use > 0)
+    }
+
+    /// Fails if pins and downloads have kept all files.
+    fn unless_pinned(self) -> Result<Self, Failure> {
+        if self.has_pinned() && self.report.iter().all(|it| it.files == 0) {
+            return Err(anyhow!(self.text()).into());
+        }
+        Ok(self)
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let outcome = &self.outcome;
+        let mut object = json!({
+            "task": (outcome.task != NO_TASK).then(|| outcome.task.to_string()),
+            "was_here": outcome.was_here,
+            "freed_bytes": outcome.freed_bytes,
+            "announced": outcome.announced,
+            "report": self.report,
+        });
+        if let Some(hosts) = &self.hosts {
+            let unconfirmed = hosts.iter().filter_map(|host| {
+                let (reason, message) = remainder(host)?;
+                Some(json!({"peer": host.peer.to_string(), "addr": host.addr, "reason": reason, "message": message}))
+            });
+            object["hosts"] = hosts.len().into();
+            object["removed_on"] = (hosts.len() - unconfirmed.clone().count()).into();
+            object["unconfirmed"] = unconfirmed.collect();
+        }
+        object
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut text = match (&self.hosts, self.report.first()) {
+            (Some(_), _) => lines(&self.report).join("\n"),
+            (None, Some(own)) if self.outcome.was_here => format!("this host {}", own.text()),
+            (None, _) => "not cached on this host".to_owned(),
+        };
+        if !self.needed_by.is_empty() {
+            text.extend([": ", &self.needed_by.join(", ")]);
+        }
+        if self.hosts.is_none() && self.outcome.announced {
+            text.push_str("; removal announced to the cluster");
+        }
+        if self.has_pinned() {
+            text.extend(["\n", PIN_ADVICE]);
+        }
+        text
+    }
 }
 
 #[cfg(test)]
@@ -200,24 +297,25 @@ mod tests {
             freed_bytes: 0,
             announced: true,
         };
-        let id = |place: usize| hosts[place].peer.short();
+        let report = HostRemoval::all(&hosts, |it| it, &[], FOLLOWS_ANNOUNCEMENT);
+        let removal = Removal {
+            outcome,
+            hosts: Some(hosts),
+            report,
+            needed_by: Vec::new(),
+        };
         assert_eq!(
-            text(&outcome, Some(&hosts)).lines().collect::<Vec<_>>(),
+            removal.text().lines().collect::<Vec<_>>(),
             [
-                "not cached on this host; removed on 1 of 5 hosts".to_owned(),
-                format!(
-                    "  {} at 10.0.0.2:1: keeps a copy that is being downloaded or is pinned; try again later, or block it",
-                    id(1)
-                ),
-                format!("  {} at 10.0.0.3:1: did not answer", id(2)),
-                format!(
-                    "  {} at 10.0.0.4:1: is too old to answer; it follows the announcement",
-                    id(3)
-                ),
-                format!("  {} at 10.0.0.5:1: refused the connection", id(4)),
+                "removed no file",
+                "  10.0.0.3: did not answer, and may still have it",
+                "  10.0.0.4: is too old to answer; it follows the announcement",
+                "  10.0.0.2: kept 1 file pinned or in use",
+                "  10.0.0.5: refused the connection",
+                PIN_ADVICE,
             ]
         );
-        let object = json(&outcome, Some(&hosts));
+        let object = removal.json();
         assert_eq!([&object["removed_on"], &object["hosts"]], [1, 5]);
         let unconfirmed = object["unconfirmed"].as_array().unwrap();
         let reasons = unconfirmed

@@ -95,9 +95,8 @@ pub fn entries(bytes: &[u8]) {
     assert_eq!(record.hash(), reversed.hash());
     assert!(all.iter().all(|entry| is_plain(&describe(entry))));
     assert!(
-        block::in_effect(&record)
-            .iter()
-            .all(|(rule, reason)| is_plain(rule) && is_plain(reason))
+        block::blocks(&record)
+            .all(|(_, it)| is_plain(&it.rule) && it.reason.is_some_and(|it| is_plain(&it)))
     );
     assert!(
         setting::in_effect(&record, "z")

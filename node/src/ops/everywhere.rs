@@ -16,6 +16,7 @@ use super::dispatch::Operations;
 use super::local::find_tasks;
 use super::operation::OpError;
 use super::removal::{check_is_open, remove_task};
+use crate::driver::Command;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
 /// slots for a day.
@@ -49,9 +50,20 @@ pub struct ClusterRemoval {
 pub struct Removed {
     /// The number of copies that it keeps, because callers are downloading them or they are pinned.
     pub in_use: u32,
-    freed_bytes: u64,
+    /// The space that it freed.
+    pub freed_bytes: u64,
+    /// The number of files that it removed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub files: u32,
+    /// The number of files that it keeps, because other cached images or models need them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub needed: u32,
     /// Up to [`MAX_ANNOUNCED`] of the tasks that it removed.
     tasks: Vec<TaskId>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// One member's part of the removal.
@@ -89,8 +101,12 @@ where
     F: Future<Output = Result<Vec<HostReply<Removed>>, OpError>>,
 {
     node.normalize(&mut what).await;
-    let mut outcome = match remove_task(node, Principal::Program, what.clone(), true).await? {
-        Ok(outcome) => outcome,
+    let mut named = what.clone();
+    node.host_local.localise_name(&mut named).await;
+    let task = node.ask_driver(|reply| Command::Name(named, reply)).await?;
+    let first = match remove_task(node, Principal::Program, TaskName::Id(task), false).await? {
+        Ok(outcome) => Some(outcome.freed_bytes),
+        Err(RemoveError::NotFound) => None,
         Err(error) => return Ok(Err(error)),
     };
     let copies = match what {
@@ -102,12 +118,31 @@ where
             let host = is_local.then(|| node.host_local.tag(""));
             RemoveCopies::of(url, &node.url_keys, host)
         }
-        TaskName::Url { .. } | TaskName::Id(_) => RemoveCopies::Task(outcome.task),
+        TaskName::Url { .. } | TaskName::Id(_) => RemoveCopies::Task(task),
     };
     let mut hosts = ask(copies).await?;
-    if let Ok(own) = &hosts[0].reply {
-        outcome.was_here |= !own.tasks.is_empty();
-        outcome.freed_bytes += own.freed_bytes;
+    for removed in hosts.iter_mut().filter_map(|host| host.reply.as_mut().ok()) {
+        // Release 2059bc71 lists its files, but does not count them.
+        removed.files = removed
+            .files
+            .max(removed.tasks.len().try_into().unwrap_or(0));
+    }
+    // Members could not count what an earlier announcement had removed.
+    let announced = match remove_task(node, Principal::Program, TaskName::Id(task), true).await? {
+        Ok(_) => true,
+        Err(RemoveError::InUse) => false,
+        Err(error) => return Ok(Err(error)),
+    };
+    let mut outcome = RemoveOutcome {
+        task,
+        was_here: first.is_some(),
+        freed_bytes: first.unwrap_or(0),
+        announced,
+    };
+    if let Ok(own) = &mut hosts[0].reply {
+        own.files += u32::from(outcome.was_here);
+        own.freed_bytes += outcome.freed_bytes;
+        (outcome.was_here, outcome.freed_bytes) = (own.files > 0, own.freed_bytes);
     }
     let replies = hosts.iter_mut().filter_map(|host| host.reply.as_mut().ok());
     let mut found: BTreeSet<TaskId> = replies
@@ -153,6 +188,7 @@ pub(crate) async fn remove_here(
         match remove_task(node, Principal::Program, TaskName::Id(task), false).await? {
             Ok(outcome) => {
                 removed.freed_bytes += outcome.freed_bytes;
+                removed.files += 1;
                 removed.tasks.push(task);
             }
             Err(RemoveError::InUse) => removed.in_use += 1,
@@ -210,6 +246,7 @@ mod tests {
             in_use: 1,
             freed_bytes: 2,
             tasks: vec![task],
+            ..Removed::default()
         };
         for (reply, bytes) in [
             (Ok(removed), format!(r#"{{"Ok":{{"in_use":1,"freed_bytes":2,"tasks":[[{id}]]}}}}"#)),

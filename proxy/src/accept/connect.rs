@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use tracing::debug;
 
+use crate::accept::blocks;
 use crate::accept::intercepted::Interception;
 use crate::bypass::Bypass;
 use crate::error_response;
@@ -47,7 +48,7 @@ pub(crate) async fn serve(
     if let Err(why) = shared.client.connections.check(&origin).await {
         return error_response::forbidden(&why);
     }
-    if let Err(blocked) = shared.check_blocks(&origin, "/") {
+    if let Err(blocked) = blocks::check(shared, &origin.to_string(), request.uri()) {
         return error_response::forbidden(&blocked);
     }
     let Some(permit) = shared.try_permit() else {

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tracing::debug;
 
 use crate::accept::hub_endpoint::Endpoint;
-use crate::accept::{connect, exchange, mirror, server};
+use crate::accept::{blocks, connect, exchange, mirror, server};
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::intercept::client::ClientSocket;
@@ -72,7 +72,8 @@ async fn answer(
     let mut answer = if is_from_node {
         // That node may be reading the source for the cluster, so a shared download would wait for itself.
         shared.stats.requests.add(1);
-        Box::pin(relay::relay(shared, &origin, request, Bypass::FromNode)).await
+        let relay = |request| relay::relay(shared, &origin, request, Bypass::FromNode);
+        Box::pin(blocks::guard(shared, &origin, request, relay)).await
     } else {
         Box::pin(exchange::serve(shared, &origin, request)).await
     };

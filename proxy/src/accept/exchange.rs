@@ -11,6 +11,7 @@ use hyper::body::Body as _;
 use hyper::header::{CONTENT_LENGTH, HOST};
 use hyper::{Method, Request, Response, Version};
 
+use crate::accept::blocks;
 use crate::bypass::Bypass;
 use crate::origin::Origin;
 use crate::serve::{blob, checked_blob, file, lookup, manifest, relay, test_image, token};
@@ -39,12 +40,16 @@ pub(crate) async fn serve(
     if let Err(why) = shared.client.connections.check(origin).await {
         return error_response::forbidden(&why);
     }
+    let serve = |request| serve_allowed(shared, origin, request);
+    blocks::guard(shared, origin, request, serve).await
+}
+
+async fn serve_allowed(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: Request<Body>,
+) -> Response<Body> {
     let path = request.uri().path();
-    if matches!(*request.method(), Method::GET | Method::HEAD)
-        && let Err(blocked) = shared.check_blocks(origin, path)
-    {
-        return error_response::forbidden(&blocked);
-    }
     let is_token = shared.client.tokens.is_realm(origin, path);
     let has_fallback = request.extensions().get::<HasFallback>().is_some();
     let depends_on_proxy = !has_fallback && (is_token || path.contains("/v2/"));

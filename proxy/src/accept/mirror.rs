@@ -17,7 +17,7 @@ use url::{Url, form_urlencoded};
 
 use crate::accept::hub_endpoint::Endpoint;
 use crate::accept::mirror_links::Links;
-use crate::accept::{exchange, mirror_chain};
+use crate::accept::{blocks, exchange, mirror_chain};
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::{Authority, Origin, Scheme};
@@ -88,6 +88,13 @@ pub(crate) async fn serve(
     let is_read =
         matches!(*request.method(), Method::GET | Method::HEAD) && request.body().is_end_stream();
     let mut answer = if is_read {
+        // The engine's mirrors have the registry's content under other URLs.
+        let site = format!("{}{}", registry.base.origin, registry.base.prefix);
+        if !mirrors.is_empty()
+            && let Err(block) = blocks::check(shared, &site, request.uri())
+        {
+            return error_response::blocked(block);
+        }
         let (mut asked, logins) = (
             head(&request),
             request.extensions().get::<ConnectionLogins>().cloned(),

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use dfnode_api::policy::Blocked;
 use dfnode_content::registry::outage::HasAlternative;
 use dfnode_content::registry::{ContentPath, anonymous};
 use dfnode_content::upstream::credential::remove_login;
@@ -75,6 +76,8 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
         }
         let answer = ask(shared, mirror, request, Some(HasAlternative)).await;
         match answer.status() {
+            // The block may be of this mirror alone.
+            _ if answer.extensions().get::<Blocked>().is_some() => {}
             // The engine may have what this mirror wants.
             _ if error_response::is_left_to_the_client(&answer) => return answer,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {

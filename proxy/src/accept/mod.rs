@@ -1,5 +1,6 @@
 //! Takes connections and requests from clients, and routes them.
 
+mod blocks;
 pub(crate) mod connect;
 pub(crate) mod entry;
 pub(crate) mod exchange;

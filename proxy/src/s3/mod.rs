@@ -44,13 +44,6 @@ pub(crate) async fn serve(
     object: &Object,
     request: Request<Body>,
 ) -> Response<Body> {
-    if request.method() == hyper::Method::GET
-        && let Some(Err(blocked)) = object
-            .url(None)
-            .map(|url| shared.node.hooks().policy().check_url(&url))
-    {
-        return crate::error_response::forbidden(&blocked);
-    }
     let account = request.extensions().get::<Account>().cloned();
     let why = match Read::of(&request) {
         Ok(read) => {

@@ -5,6 +5,7 @@ pub(crate) mod packages;
 mod server_url;
 pub(crate) mod view;
 
+use dfnode_api::policy::Server;
 use dfnode_node::outbound::HostPattern;
 use dfnode_source::hubs::Hub;
 
@@ -106,6 +107,17 @@ impl Servers {
     /// The listener's paths, each with its hub.
     pub(crate) fn endpoints(&self) -> [(&'static str, &Site); 2] {
         [(HUB_PATH, &self.hubs[0]), (MODELSCOPE_PATH, &self.hubs[1])]
+    }
+
+    /// The hubs and stores, each with the scheme of its names.
+    pub(crate) fn named(&self) -> Vec<Server> {
+        let hubs = self.hubs.iter().map(|site| match site.hub {
+            Hub::HuggingFace => ("hf", &site.endpoint),
+            Hub::ModelScope => ("modelscope", &site.endpoint),
+        });
+        let all = hubs.chain(self.stores.iter().map(|store| ("s3", &store.endpoint)));
+        all.filter_map(|(scheme, url)| Some((scheme, url.parse().ok()?)))
+            .collect()
     }
 
     pub(crate) fn hubs_at<'a>(&'a self, origin: &'a Origin) -> impl Iterator<Item = &'a Site> {

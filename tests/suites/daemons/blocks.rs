@@ -42,3 +42,79 @@ fn a_block_removes_interrupts_and_refuses() {
         first.tasks() + second.tasks() == 0
     });
 }
+
+#[test]
+fn a_blocked_tag_covers_digest_and_layers() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([first, second], registry) = (cluster.each(), &cluster.source.registry);
+    let bad = registry.push("team/app:bad", &[b"base", b"bad"]);
+    let good = registry.push("team/app:good", &[b"base", b"good"]).by_tag;
+    second.pull(&good, &[]).unwrap();
+    let before = second.tasks();
+    second.ok(&["pin", &bad.by_tag, "--hosts", &second.name(), "--wait"]);
+    let said = first.ok(&["block", &bad.by_tag]);
+    for words in [
+        &bad.by_digest,
+        "kept 1 file that",
+        "falls back to the registry",
+    ] {
+        assert!(said.contains(words), "{said}");
+    }
+    wait_until("the layers' removal", || second.tasks() == before);
+    assert!(second.has(&good));
+    for name in [&bad.by_tag, &bad.by_digest] {
+        assert_eq!(second.pull(name, &[]), Err(403));
+    }
+    first.ok(&["unblock", &format!("docker://{}", bad.by_tag)]);
+    second.pull(&bad.by_digest, &[]).unwrap();
+
+    first.ok(&["block", &bad.by_digest]);
+    let tag = "/v2/team/app/manifests/bad?ns=registry.test";
+    assert_eq!(second.ask_proxy("HEAD", tag, &[]).status(), 403);
+    assert_eq!(second.fetch(tag, &[("if-none-match", "\"old\"")]), Err(403));
+    wait_until("the layers' removal", || second.tasks() == before);
+}
+
+#[test]
+fn names_and_web_urls_block_each_other() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let commit = cluster.source.hub.commit("team/model", &[("a", b"{}")]);
+    let object = cluster.source.store.put("bucket/key", b"secret");
+    let (at_hub, at_store) = (
+        "http://hub.test/team/model/resolve/main/a",
+        "http://store.test/bucket/key",
+    );
+    let by_commit = format!("hf://team/model@{commit}");
+    let of_model = [
+        "hf://Team/model",
+        "hf://model",
+        "hf://team/model@main",
+        &by_commit,
+        at_hub,
+        "hub.test.",
+    ];
+    for (name, web, rules) in [
+        ("hf://team/model/a", at_hub, &of_model[..]),
+        (&object, at_store, &[&object, at_store, "store.test:80"]),
+    ] {
+        for rule in rules {
+            node.get(name);
+            node.ok(&["block", rule]);
+            wait_until(rule, || node.tasks() == 0);
+            assert_eq!(
+                node.run(&["get", name, "-o", "got"]).code,
+                REFUSED,
+                "{rule}"
+            );
+            for header in [
+                ("accept", "*/*"),
+                ("if-none-match", "\"old\""),
+                ("range", "bytes=0-0,1-1"),
+            ] {
+                assert_eq!(node.fetch(web, &[header]), Err(403), "{rule} {header:?}");
+            }
+            node.ok(&["unblock", rule]);
+        }
+    }
+}

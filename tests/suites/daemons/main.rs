@@ -12,6 +12,7 @@ mod fixture;
 mod outages;
 mod pins;
 mod preheat;
+mod removal;
 mod roles;
 mod settings;
 mod shares;

@@ -70,7 +70,7 @@ fn a_member_without_a_role_changes_nothing() {
     );
 
     wait_until("the signed removal", || {
-        with_key(guarded, &admin, &["rm", "--cluster", &cached]).contains("removed on 2 of 2")
+        guarded.json(&["rm", "--cluster", &cached, "--access-key", &admin])["removed_on"] == 2
     });
     assert!(!guarded.has(&cached));
 }

@@ -2,23 +2,31 @@
 
 use std::sync::Arc;
 
-use dfnode_api::policy::block_rule;
-use dfnode_record::Entry;
+use dfnode_api::policy::is_same_rule;
+use dfnode_node::ops::HostReply;
+use dfnode_record::{Entry, MAX_VALUE_BYTES};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::block_scope::Scope;
+use super::host;
+use super::removal::with_owner;
+use super::report::{self, HostRemoval, ObeyEntry};
 use crate::actor::Actor;
-use crate::entries::block::{Block, blocks, in_effect, key_of};
+use crate::entries::block::{Block, MAX_ALSO, blocks, check_name, key_of};
 use crate::entries::draft;
 use crate::error::{Error, printable};
 use crate::record::blocks::update_policy;
+use crate::record::removals::Outcome;
 use crate::record::{RecordStore, Written};
+
+const TOO_OLD: &str = "is too old to report, and refuses at most this very spelling; upgrade it";
 
 /// Makes every host remove and refuse something.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddBlock {
-    /// A URL, a folder's URL that ends in `/`, a digest, or `HOST[:PORT]`.
+    /// A URL, a folder's URL that ends in `/`, a model, an image, a share, a digest, or `HOST[:PORT]`.
     pub rule: String,
     /// What refused callers are told.
     #[serde(default)]
@@ -49,42 +57,143 @@ pub struct BlockView {
     pub by: String,
     /// When, in milliseconds since 1970.
     pub unix_ms: u64,
+    /// Further rules for the same content, such as the digests of a tag.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also: Vec<String>,
+}
+
+/// The reply to a block, or to its end.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BlockChange {
+    /// What was written.
+    #[serde(flatten)]
+    pub written: Written,
+    /// What each host removed for a new block.
+    #[serde(default)]
+    pub report: Vec<HostRemoval>,
+    /// Lines for the user: what was removed, what else is blocked, and what a block cannot prevent.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 pub(crate) async fn add(
     record: Arc<RecordStore>,
     actor: Actor,
     request: AddBlock,
-) -> Result<Written, Error> {
-    let rule = block_rule(&request.rule).map_err(Error::Invalid)?;
-    write(&record, &actor, rule, Some(printable(&request.reason))).await
+) -> Result<BlockChange, Error> {
+    let scope = Scope::of(&request.rule)?;
+    let earlier = blocks(&record.lock())
+        .map(|it| it.1)
+        .find(|it| it.rule == scope.rule);
+    let mut block = Block {
+        rule: scope.rule.clone(),
+        reason: Some(printable(&request.reason)),
+        also: earlier.map(|it| it.also).unwrap_or_default(),
+    };
+    widen(&mut block, scope.web_rules());
+    if let Some(target) = &scope.target
+        && let Some(full) = with_owner(&record, target, actor.is_remote()).await
+    {
+        widen(&mut block, vec![Scope::of(&full.key())?.rule]);
+    }
+    let (entry, mut replies) = write(&record, &actor, &block).await?;
+    // Only the hosts that have something know its other names.
+    let known = replies.iter().flat_map(|host| &host.reply);
+    if widen(
+        &mut block,
+        known.flat_map(|it| scope.further_rules(it)).collect(),
+    ) {
+        let first = std::mem::replace(&mut replies, write(&record, &actor, &block).await?.1);
+        for host in &mut replies {
+            let before = first.iter().find(|it| it.peer == host.peer);
+            if let (Ok(Outcome { removed, .. }), Some(Ok(before))) =
+                (&mut host.reply, before.map(|it| &it.reply))
+            {
+                // The second round has seen the same image again if it removed anything.
+                if removed.files == 0 {
+                    removed.needed = before.removed.needed;
+                }
+                removed.files = removed.files.saturating_add(before.removed.files);
+                removed.freed_bytes = removed
+                    .freed_bytes
+                    .saturating_add(before.removed.freed_bytes);
+            }
+        }
+    }
+    let report = HostRemoval::all(&replies, |it| &it.removed, &host::all(&record), TOO_OLD);
+    Ok(BlockChange {
+        written: Written::of(&record, &[entry]),
+        notes: [report::lines(&report), scope.notes(&block.also)].concat(),
+        report,
+    })
+}
+
+/// Adds as many `rules` as fit the entry. Returns whether any was new.
+fn widen(block: &mut Block, rules: Vec<String>) -> bool {
+    let before = block.also.len();
+    for rule in rules {
+        let bytes: usize = block.also.iter().chain([&rule]).map(String::len).sum();
+        if block.also.len() < MAX_ALSO && bytes < MAX_VALUE_BYTES / 2 && !block.also.contains(&rule)
+        {
+            block.also.push(rule);
+        }
+    }
+    block.also.len() > before
 }
 
 pub(crate) async fn remove(
     record: Arc<RecordStore>,
     actor: Actor,
     request: RemoveBlock,
-) -> Result<Written, Error> {
-    let rule = block_rule(&request.rule).map_err(Error::Invalid)?;
-    if !in_effect(&record.lock()).contains_key(&rule) {
-        return Err(Error::NotFound(format!(
-            "{rule} is not blocked; `dfnode block` lists what is"
+) -> Result<BlockChange, Error> {
+    let Scope { rule, target } = Scope::of(&request.rule)?;
+    let all = blocks(&record.lock())
+        .map(|it| it.1.rule)
+        .collect::<Vec<_>>();
+    let (mut entries, mut notes) = (Vec::new(), Vec::new());
+    for rule in all
+        .into_iter()
+        .filter(|it| *it == request.rule || is_same_rule(it, &rule))
+    {
+        let ended = Block {
+            rule,
+            reason: None,
+            also: Vec::new(),
+        };
+        entries.push(write(&record, &actor, &ended).await?.0);
+    }
+    let policy = record.cx.node.hooks().policy();
+    let other = target.and_then(|it| check_name(policy, &it.key(), "").err());
+    if entries.is_empty() {
+        return Err(Error::NotFound(other.map_or_else(
+            || format!("{rule} is not blocked; `dfnode block` lists what is"),
+            |it| format!("{rule} has no block of its own; `dfnode unblock {}` ends the one that covers it", it.rule),
         )));
     }
-    write(&record, &actor, rule, None).await
+    notes.extend(other.map(|it| format!("the block of {} still covers it", it.rule)));
+    Ok(BlockChange {
+        written: Written::of(&record, &entries),
+        report: Vec::new(),
+        notes,
+    })
 }
 
+/// Returns when the hosts that answer have obeyed.
 async fn write(
     record: &RecordStore,
     actor: &Actor,
-    rule: String,
-    reason: Option<String>,
-) -> Result<Written, Error> {
-    let draft = draft(key_of(&rule), Some(&Block { rule, reason }))?;
-    let entries = actor.write(record, vec![draft]).await?;
-    // This host obeys before the command returns.
+    block: &Block,
+) -> Result<(Arc<Entry>, Vec<HostReply<Outcome>>), Error> {
+    let draft = draft(key_of(&block.rule), Some(block))?;
+    let entry = actor.write(record, vec![draft]).await?.pop();
+    let entry = entry.ok_or_else(|| Error::Failed("nothing was written".to_owned()))?;
     update_policy(record);
-    Ok(Written::of(record, &entries))
+    let asking = record
+        .cx
+        .node
+        .hooks()
+        .ask_all(ObeyEntry(Arc::clone(&entry)));
+    Ok((entry, Box::pin(asking).await?))
 }
 
 pub(crate) async fn list(
@@ -93,9 +202,10 @@ pub(crate) async fn list(
     _: ListBlocks,
 ) -> Result<Vec<BlockView>, Error> {
     let record = record.lock();
-    let view = |(entry, rule, reason): (&Arc<Entry>, _, _)| BlockView {
-        rule,
-        reason,
+    let view = |(entry, block): (&Arc<Entry>, Block)| BlockView {
+        rule: block.rule,
+        reason: block.reason.unwrap_or_default(),
+        also: block.also,
         by: crate::record::audit::name_of(&record, &entry.author),
         unix_ms: entry.body.number,
     };

@@ -61,6 +61,10 @@ pub(crate) async fn list(
     _: Actor,
     _: ListHosts,
 ) -> Result<Vec<HostView>, Error> {
+    Ok(all(&record))
+}
+
+pub(super) fn all(record: &RecordStore) -> Vec<HostView> {
     let roster = record.members.roster();
     let views = roster.all().map(|host| HostView {
         name: host.name(),
@@ -81,7 +85,7 @@ pub(crate) async fn list(
     });
     let mut views: Vec<_> = views.collect();
     views.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(views)
+    views
 }
 
 pub(crate) async fn audit(

@@ -2,10 +2,12 @@
 //! the console's types follow from them.
 
 pub mod access;
+mod block_scope;
 pub mod blocks;
 mod fronts;
 pub mod host;
 pub mod removal;
+pub mod report;
 pub mod settings;
 pub mod view;
 
@@ -21,10 +23,11 @@ use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Overv
 use serde_json::Value;
 
 use self::access::{Adopt, GrantRole, Granted, KeyView, ListRoles, Resigned, RevokeRole};
-use self::blocks::{AddBlock, BlockView, ListBlocks, RemoveBlock};
+use self::blocks::{AddBlock, BlockChange, BlockView, ListBlocks, RemoveBlock};
 pub use self::fronts::WithKey;
 use self::host::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
-use self::removal::{ObeyRemoval, RemoveFile};
+use self::removal::{ObeyRemoval, RemoveFile, RemoveTarget, RemovedHere};
+use self::report::ObeyEntry;
 use self::settings::{ListSettings, SetSetting, SettingView, UnsetSetting};
 use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster};
 use crate::api::{self, harbor, openapi};
@@ -35,6 +38,7 @@ use crate::jobs::{
 use crate::parts::Parts;
 pub use crate::record::Written;
 use crate::record::audit::AuditLine;
+use crate::record::removals::Outcome;
 use crate::record::sync::{self, PullRecord};
 use crate::shares::{
     self, FindShare, ListShares, OfferFile, OfferedFile, Publish, Published, ShareVersion,
@@ -59,9 +63,9 @@ dfnode_node::operations! {
         "unshare":        WithKey<Unshare>         => Reply<Written>,           Use,          shares::unshare, DELETE "/api/v1/shares";
         "publish":        WithKey<Publish>         => Reply<Published>,         Use,          shares::publish;
         "find-share":     WithKey<FindShare>       => Reply<Vec<ShareVersion>>, Use,          shares::find;
-        "add-block":      WithKey<AddBlock>        => Reply<Written>,           OperatorRole, blocks::add,     POST "/api/v1/blocks";
+        "add-block":      WithKey<AddBlock>        => Reply<BlockChange>,       OperatorRole, blocks::add,     POST "/api/v1/blocks";
         "list-blocks":    WithKey<ListBlocks>      => Reply<Vec<BlockView>>,    ViewerRole,   blocks::list,    GET "/api/v1/blocks";
-        "remove-block":   WithKey<RemoveBlock>     => Reply<Written>,           OperatorRole, blocks::remove,  DELETE "/api/v1/blocks";
+        "remove-block":   WithKey<RemoveBlock>     => Reply<BlockChange>,       OperatorRole, blocks::remove,  DELETE "/api/v1/blocks";
         "remove-file":    WithKey<RemoveFile>      => Reply<Value>,             OperatorRole, removal::remove, POST "/api/v1/removals";
         "set-setting":    WithKey<SetSetting>      => Reply<Written>,           OperatorRole, settings::set,   PUT "/api/v1/settings/{key}";
         "unset-setting":  WithKey<UnsetSetting>    => Reply<Written>,           OperatorRole, settings::unset, DELETE "/api/v1/settings/{key}";
@@ -84,6 +88,8 @@ dfnode_node::operations! {
     fronts::without_key {
         "offer-file":   OfferFile[file] => OfferedFile,         Use,    shares::offer_file;
         "obey-removal": ObeyRemoval     => Removed,             Member, removal::obey;
+        "obey-entry":   ObeyEntry       => Outcome,             Member, report::obey;
+        "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
         "pull-record":  PullRecord      => Page,                Member, sync::page;
         "jobs-here":    JobsHere        => BTreeMap<u32, Here>, Member, jobs::jobs_here;
         "summarize":    Summarize       => Summary,             Member, summarize;

@@ -1,32 +1,52 @@
-//! The command that removes a file from every host, by an entry that an operator signs.
+//! The commands that remove a target from this host, or from every host by an entry that an operator signs.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::{random_bytes, unix_millis};
-use dfnode_node::get::{RemoveError, TaskName};
-use dfnode_node::ops::{OpError, Principal, Removed};
-use dfnode_record::{Draft, Entry, Refusal};
+use dfnode_content::Target;
+use dfnode_node::get::{RemoveError, RemoveOutcome, TaskName};
+use dfnode_node::ops::{HostReply, OpError, Principal, Removed};
+use dfnode_record::{Draft, Entry};
+use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use url::Url;
 
+use super::host;
+use super::report::{self, HostRemoval, ObeyEntry};
 use crate::actor::Actor;
 use crate::entries::draft;
 use crate::entries::job::bytes_of;
 use crate::entries::removal::{PREFIX, Removal};
 use crate::error::Error;
 use crate::record::RecordStore;
+use crate::record::removals::Outcome;
+use crate::record::target_removal::TargetRemoval;
 
 /// A host that comes back within this time still obeys.
 const LIFETIME: Duration = Duration::from_hours(24);
+/// How long a hub has to say whose a model is.
+const OWNER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limit on the names in [`RemovedHere`].
+const MAX_NAMED: usize = 5;
+/// Stands in a reply for the task of a target that has many.
+pub const NO_TASK: TaskId = TaskId::from_bytes([0; 32]);
+/// What a release that cannot answer does about the removal of one file.
+pub const FOLLOWS_ANNOUNCEMENT: &str = "is too old to answer; it follows the announcement";
+/// The refusal of a tag or filter for another target than a file.
+pub const NEEDS_FILE: &str =
+    "a tag or filter selects one copy of a single file; leave it out to remove all of this name";
 
-/// Removes a file from every host's cache, except where it is in use or pinned.
+/// Removes something from every host's cache, except the files that are in use, pinned, or needed by other content.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveFile {
-    /// Its URL, or the 64 digits of its task.
+    /// A file, folder, model, image or share, or the 64 digits of a task.
     pub name: String,
     /// The query parameters that its download ignored.
     #[serde(default)]
@@ -36,62 +56,172 @@ pub struct RemoveFile {
     pub tag: String,
 }
 
-/// Gives a member the entry, and asks what it has removed.
+/// The form of [`ObeyEntry`] for one file, which release 2059bc71 knows too.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ObeyRemoval(Arc<Entry>);
 
-/// The reply is the JSON of a [`dfnode_node::ops::ClusterRemoval`].
+/// Removes a target from this host's cache, as far as the user may see it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RemoveTarget {
+    /// Any spelling of it.
+    pub name: String,
+}
+
+/// The reply to [`RemoveTarget`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RemovedHere {
+    /// What went and what stays.
+    pub removed: Removed,
+    /// Some of the names for which files stay.
+    pub needed_by: Vec<String>,
+}
+
+/// The URL of `target`, if that alone names its task. Every release can remove such a file.
+pub fn url_of_task(target: &Target) -> Option<&Url> {
+    let is_plain = matches!(target, Target::File(_)) && target.place().is_none();
+    let is_shared_file = |url| Address::of(url).is_some_and(|it| !it.is_folder);
+    target.url().filter(|url| is_plain || is_shared_file(url))
+}
+
+/// The full name of a model that lacks its owner. A client of the HTTP API may not choose the hub that is asked.
+pub(super) async fn with_owner(
+    record: &RecordStore,
+    target: &Target,
+    is_remote: bool,
+) -> Option<Target> {
+    let mut url = target.url()?.clone();
+    if is_remote {
+        url.set_query(None);
+    }
+    let full = timeout(
+        OWNER_TIMEOUT,
+        Box::pin(record.cx.node.hooks().with_owner(&url)),
+    )
+    .await
+    .ok()?;
+    (full != url).then(|| Target::of_url(&full, false))
+}
+
+pub(crate) async fn remove_here(
+    record: Arc<RecordStore>,
+    who: Principal,
+    request: RemoveTarget,
+) -> Result<RemovedHere, OpError> {
+    let target = request.name.parse().map_err(OpError::failed)?;
+    let target = with_owner(&record, &target, false).await.unwrap_or(target);
+    let removal = TargetRemoval::new(&record.lock(), target);
+    let sight = Actor::local(who, None).sight(&record);
+    let (removed, names) = Box::pin(removal.run(&record.cx.node, sight)).await?;
+    let needed_by = names.into_iter().take(MAX_NAMED).collect();
+    Ok(RemovedHere { removed, needed_by })
+}
+
+/// The reply is the JSON of a [`dfnode_node::ops::ClusterRemoval`], with a `report` and `notes` as for a block.
 pub(crate) async fn remove(
     record: Arc<RecordStore>,
     actor: Actor,
     request: RemoveFile,
-) -> Result<serde_json::Value, Error> {
+) -> Result<Value, Error> {
     let RemoveFile { name, filter, tag } = request;
-    let (what, name) = match (name.parse(), bytes_of(&name)) {
-        (_, Some(id)) => (TaskName::Id(TaskId::from_bytes(id)), name),
-        (Ok(url), None) => {
-            let name = plain(&url);
-            (TaskName::Url { url, filter, tag }, name)
-        }
-        (Err(_), None) => {
-            return Err(Error::Invalid(
-                "name a URL, or the 64 digits of a task".to_owned(),
-            ));
-        }
-    };
-    let (record, actor, hooks) = (&record, &actor, record.cx.node.hooks());
-    let sign = |copies| async move {
-        let key = format!("{PREFIX}{}", hex::encode(random_bytes::<8>()));
-        let until = u64::try_from(LIFETIME.as_millis())
-            .ok()
-            .map(|it| unix_millis() + it);
-        let failed = |error: Error| OpError::failed(error.to_string());
-        let draft = Draft {
-            until,
-            ..draft(key, Some(&Removal { name, copies })).map_err(failed)?
+    let (record, actor, hooks) = (&*record, &actor, record.cx.node.hooks());
+    if let Some(id) = bytes_of(&name) {
+        return remove_task(record, actor, TaskName::Id(TaskId::from_bytes(id)), name).await;
+    }
+    let target: Target = name.parse().map_err(Error::Invalid)?;
+    let is_selected = !filter.is_empty() || !tag.is_empty();
+    if let Some(url) = url_of_task(&target) {
+        let what = TaskName::Url {
+            url: url.clone(),
+            filter,
+            tag,
         };
-        let entry = actor
-            .write(record, vec![draft])
-            .await
-            .map_err(failed)?
-            .pop();
+        // A web server's folder has the URL of its index page.
+        let task = hooks.task_of(what.clone()).await;
+        let is_cached = task.and_then(|task| hooks.store()?.summary(task)).is_some();
+        if is_selected || is_cached || url.query().is_some() || !url.path().ends_with('/') {
+            return remove_task(record, actor, what, plain(url)).await;
+        }
+    } else if is_selected {
+        return Err(Error::Invalid(NEEDS_FILE.to_owned()));
+    }
+    let target = with_owner(record, &target, actor.is_remote())
+        .await
+        .unwrap_or(target);
+    let entry = sign(
+        record,
+        actor,
+        Removal {
+            name: target.key(),
+            copies: None,
+        },
+    )
+    .await?;
+    let replies = Box::pin(hooks.ask_all(ObeyEntry(entry))).await?;
+    let too_old = "is too old to look up this name, and keeps its files; upgrade it";
+    let report = HostRemoval::all(&replies, |it| &it.removed, &host::all(record), too_old);
+    let outcome = RemoveOutcome {
+        task: NO_TASK,
+        was_here: report[0].files > 0,
+        freed_bytes: report[0].freed_bytes,
+        announced: true,
+    };
+    let host = |it: HostReply<Outcome>| json!({"peer": it.peer, "addr": it.addr, "reply": it.reply.map(|it| it.removed)});
+    let hosts: Vec<_> = replies.into_iter().map(host).collect();
+    Ok(
+        json!({"outcome": outcome, "hosts": hosts, "notes": report::lines(&report), "report": report}),
+    )
+}
+
+async fn remove_task(
+    record: &RecordStore,
+    actor: &Actor,
+    what: TaskName,
+    name: String,
+) -> Result<Value, Error> {
+    let request = |copies| async move {
+        let entry = sign(
+            record,
+            actor,
+            Removal {
+                name,
+                copies: Some(copies),
+            },
+        )
+        .await;
         entry
             .map(ObeyRemoval)
-            .ok_or_else(|| OpError::failed("nothing was written"))
+            .map_err(|error| OpError::failed(error.to_string()))
     };
-    let removal = Box::pin(hooks.remove_everywhere(what, sign)).await?;
+    let removal = Box::pin(record.cx.node.hooks().remove_everywhere(what, request)).await?;
     let removal = removal.map_err(|error: RemoveError| Error::Failed(error.to_string()))?;
-    Ok(serde_json::to_value(removal)?)
+    let report = HostRemoval::all(
+        &removal.hosts,
+        |it| it,
+        &host::all(record),
+        FOLLOWS_ANNOUNCEMENT,
+    );
+    Ok(
+        json!({"outcome": removal.outcome, "hosts": removal.hosts, "notes": report::lines(&report), "report": report}),
+    )
+}
+
+async fn sign(record: &RecordStore, actor: &Actor, removal: Removal) -> Result<Arc<Entry>, Error> {
+    let key = format!("{PREFIX}{}", hex::encode(random_bytes::<8>()));
+    let until = u64::try_from(LIFETIME.as_millis())
+        .ok()
+        .map(|it| unix_millis() + it);
+    let draft = Draft {
+        until,
+        ..draft(key, Some(&removal))?
+    };
+    let entry = actor.write(record, vec![draft]).await?.pop();
+    entry.ok_or_else(|| Error::Failed("nothing was written".to_owned()))
 }
 
 pub(crate) async fn obey(
     record: Arc<RecordStore>,
-    _: Principal,
+    who: Principal,
     ObeyRemoval(entry): ObeyRemoval,
 ) -> Result<Removed, OpError> {
-    let key = entry.body.key.clone();
-    match record.apply(vec![entry], "a member").refused.pop() {
-        None | Some((_, Refusal::Outdated)) => record.removals.outcome(&key).await,
-        Some((_, why)) => Err(OpError::forbidden(format!("refuses the removal: {why}"))),
-    }
+    Ok(report::obey(record, who, ObeyEntry(entry)).await?.removed)
 }

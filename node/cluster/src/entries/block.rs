@@ -1,15 +1,20 @@
 //! The entries that block content.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dfnode_api::policy::{Blocked, Policy, Rules};
+use dfnode_content::Target;
 use dfnode_record::{Entry, Record};
+use dfnode_source::is_web;
 use dfnode_tracker::Digest;
 use serde::{Deserialize, Serialize};
+use url::Url;
 
 use crate::error::printable;
 
 pub(super) const PREFIX: &str = "block/";
+/// The limit on the further rules of a block.
+pub(crate) const MAX_ALSO: usize = 64;
 
 /// An entry's value. An ended block keeps its rule, for the audit log.
 #[derive(Serialize, Deserialize)]
@@ -17,35 +22,75 @@ pub(crate) struct Block {
     pub(crate) rule: String,
     /// `None` once the block has ended.
     pub(crate) reason: Option<String>,
+    /// Further rules for the same content: the digests of a tag, the commit of a revision, or a store's web URLs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) also: Vec<String>,
 }
 
 pub(crate) fn key_of(rule: &str) -> String {
     format!("{PREFIX}{}", &blake3::hash(rule.as_bytes()).to_hex()[..32])
 }
 
-pub(crate) fn blocks(record: &Record) -> impl Iterator<Item = (&Arc<Entry>, String, String)> {
+/// The blocks in effect.
+pub(crate) fn blocks(record: &Record) -> impl Iterator<Item = (&Arc<Entry>, Block)> {
     record.starting_with(PREFIX).filter_map(|entry| {
-        let Block { rule, reason } = entry.value()?;
+        let mut block: Block = entry.value()?;
+        block.reason = Some(printable(&block.reason?));
         // An entry under another key could not be ended.
-        let is_regular = entry.body.key == key_of(&rule) && !rule.contains(char::is_control);
-        is_regular.then_some((entry, rule, printable(&reason?)))
+        let is_regular =
+            entry.body.key == key_of(&block.rule) && !block.rule.contains(char::is_control);
+        is_regular.then_some((entry, block))
     })
 }
 
-/// The reason of each rule.
-pub(crate) fn in_effect(record: &Record) -> BTreeMap<String, String> {
-    blocks(record)
-        .map(|(_, rule, reason)| (rule, reason))
-        .collect()
+/// The rules of the blocks in effect.
+pub(crate) fn in_effect(record: &Record) -> Rules {
+    let mut rules = Rules::default();
+    for (_, block) in blocks(record) {
+        rules.add(&block.rule, &block.also, &block.reason.unwrap_or_default());
+    }
+    rules
+}
+
+/// Checks the key of a target that came from the endpoint `source`, which may be empty.
+pub(crate) fn check_name(policy: &Policy, name: &str, source: &str) -> Result<(), Blocked> {
+    let url = name.parse().ok().and_then(|target: Target| {
+        if let Target::Image(image) = &target {
+            return image.url();
+        }
+        let mut url = at_source(target.url()?.clone(), source);
+        // A key leaves out the default revision.
+        if let Some(place) = target.place() {
+            url.query_pairs_mut()
+                .append_pair("revision", &place.revision);
+        }
+        Some(url)
+    });
+    url.map_or(Ok(()), |url| policy.check_url(&url))
+}
+
+/// The URL of a store or hub with the endpoint `source`, unless that is empty.
+pub(crate) fn at_source(mut url: Url, source: &str) -> Url {
+    if !source.is_empty() && !is_web(&url) && !url.scheme().ends_with("hdfs") {
+        url.query_pairs_mut()
+            .clear()
+            .append_pair("endpoint", source);
+    }
+    url
 }
 
 pub(super) fn describe(entry: &Entry) -> Option<String> {
-    let Block { rule, reason } = entry.value()?;
+    let Block { rule, reason, .. } = entry.value()?;
     let verb = if reason.is_some() {
         "blocked"
     } else {
         "unblocked"
     };
+    if rule.contains("://")
+        && let Ok(Target::Image(image)) = rule.parse()
+    {
+        return Some(format!("{verb} the image {image}"));
+    }
     // A file's or an image's short name has the form of a host's.
     let is_host = !rule.contains('/') && rule.parse::<Digest>().is_err();
     let kind = if is_host { "the host " } else { "" };

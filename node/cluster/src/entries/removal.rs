@@ -1,4 +1,4 @@
-//! The entries that remove a file from every host.
+//! The entries that remove something from every host.
 
 use dfnode_node::hooks::RemoveCopies;
 use dfnode_record::Entry;
@@ -9,7 +9,8 @@ pub(crate) const PREFIX: &str = "removal/";
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Removal {
     pub(crate) name: String,
-    pub(crate) copies: RemoveCopies,
+    /// Without this, `name` is a target that each host looks up. Release 2059bc71 ignores such an entry.
+    pub(crate) copies: Option<RemoveCopies>,
 }
 
 pub(super) fn describe(entry: &Entry) -> Option<String> {

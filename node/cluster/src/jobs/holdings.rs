@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::Policy;
+use dfnode_content::Target;
+use dfnode_content::catalogue::Resolved;
 use dfnode_node::hooks::ReplicaName;
 use dfnode_node::metrics::Metric;
 use dfnode_node::ops::Principal;
@@ -18,6 +20,7 @@ use super::placement::GRACE;
 use super::plan::{Duty, Past, Room, Situation};
 use super::progress::Problem;
 use super::{Jobs, survey};
+use crate::entries::block::{at_source, check_name};
 use crate::entries::job::Job;
 use crate::entries::share::check_blocks;
 
@@ -180,6 +183,28 @@ fn first_block(policy: &Policy, job: &Job) -> Option<String> {
         };
         by_digest.or_else(|| policy.check_url(&file.url.parse().ok()?).err())
     });
+    // The URLs of its files name no tag, revision or endpoint.
+    let by_name = |it: &Resolved| {
+        check_name(policy, &it.name, &it.source).err().or_else(|| {
+            let folder = it
+                .name
+                .parse::<Target>()
+                .ok()
+                .filter(|_| !it.source.is_empty())?
+                .stored_url();
+            let mut own = job
+                .files
+                .iter()
+                .filter(|file| file.url.starts_with(&folder));
+            own.find_map(|file| {
+                let mut url = at_source(file.url.parse().ok()?, &it.source);
+                url.set_fragment(None);
+                policy.check_commit(&url, it.version.as_deref()).err()
+            })
+        })
+    };
+    let mut names = job.feed.resolved.iter().filter(|_| policy.has_blocks());
+    let blocked = blocked.or_else(|| names.find_map(by_name));
     blocked.map(|blocked| blocked.to_string())
 }
 

@@ -1,71 +1,193 @@
 //! Makes the node obey the record's blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_node::get::{Caller, RemoveRequest, TaskName};
-use dfnode_tracker::TaskId;
+use dfnode_base::ambient::unix_millis;
+use dfnode_content::catalogue::Catalogue;
+use dfnode_node::Handle;
+use dfnode_node::get::{RemoveError, TaskName};
+use dfnode_node::ops::Principal;
+use dfnode_node::store::TaskSummary;
+use dfnode_record::Entry;
+use dfnode_source::is_web;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use url::Url;
 
 use super::RecordStore;
-use crate::entries::block::in_effect;
+use super::removals::Outcome;
+use super::sweep::{self, Covered};
+use crate::entries::block::{MAX_ALSO, blocks, in_effect};
+use crate::entries::job::{self, AllJobs};
 
 /// The pause before another attempt at files whose callers or pins have yet to let go.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How long a report waits for them.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) fn update_policy(record: &RecordStore) -> BTreeMap<String, String> {
+/// Returns the number and the rule of each block, by its key.
+pub(crate) fn update_policy(record: &RecordStore) -> BTreeMap<String, (u64, String)> {
     // The lock keeps an older state from overtaking a newer one.
     let locked = record.lock();
-    let blocks = in_effect(&locked);
-    if record.cx.node.hooks().policy().set_blocks(blocks.clone()) {
+    if record
+        .cx
+        .node
+        .hooks()
+        .policy()
+        .set_blocks(in_effect(&locked))
+    {
         record.blocks_changed.notify_one();
     }
-    blocks
+    let all =
+        blocks(&locked).map(|(entry, it)| (entry.body.key.clone(), (entry.body.number, it.rule)));
+    all.collect()
+}
+
+/// Waits until this host has obeyed an entry that it has taken.
+pub(crate) async fn outcome(record: &RecordStore, entry: &Entry) -> Outcome {
+    let key = &entry.body.key;
+    let Some((number, _)) = update_policy(record).remove(key) else {
+        return Outcome::default();
+    };
+    // These waits cannot fail, because `record` has the sender.
+    let mut swept = record.swept.subscribe();
+    drop(
+        swept
+            .wait_for(|all| all.get(key).is_some_and(|it| it.0 >= number))
+            .await,
+    );
+    let released = swept.wait_for(|all| all.get(key).is_none_or(|it| it.1.removed.in_use == 0));
+    drop(timeout(RELEASE_TIMEOUT, released).await);
+    swept
+        .borrow()
+        .get(key)
+        .map(|it| it.1.clone())
+        .unwrap_or_default()
 }
 
 /// Keeps the node's policy current, and removes what it blocks.
 pub(super) async fn enforce(record: Arc<RecordStore>) {
-    let (mut changes, mut swept) = (record.subscribe(), BTreeMap::new());
+    let (node, mut changes) = (&record.cx.node, record.subscribe());
+    let (mut covered, at_start) = (BTreeMap::new(), update_policy(&record));
     loop {
-        let blocks = update_policy(&record);
-        if blocks.keys().any(|rule| !swept.contains_key(rule)) {
-            record.cx.node.hooks().end_blocked_downloads().await;
-            if !remove_blocked(&record).await {
-                sleep(RETRY_PAUSE).await;
-                continue;
+        let (blocks, mut swept) = (update_policy(&record), record.swept.borrow().clone());
+        swept.retain(|key, (number, _)| blocks.get(key).is_some_and(|it| it.0 == *number));
+        if swept.len() < blocks.len() {
+            node.hooks().end_blocked_downloads().await;
+            let new = blocks
+                .iter()
+                .filter(|(key, it)| !swept.contains_key(*key) && at_start.get(*key) != Some(it));
+            let servers = new.flat_map(|(_, it)| servers_of(&it.1)).collect();
+            for (rule, mut found) in find(&record, servers).await {
+                // Nothing leads to the layers that are left once their manifest has gone.
+                found.tasks.extend(
+                    covered
+                        .remove(&rule)
+                        .into_iter()
+                        .flat_map(|it: Covered| it.tasks),
+                );
+                covered.insert(rule, found);
             }
         }
-        swept = blocks;
-        // This cannot fail, because `record` has the sender.
-        let _ = changes.changed().await;
+        let mut left = BTreeMap::new();
+        for (key, (number, rule)) in blocks {
+            let mut own = covered.remove(rule.as_str()).unwrap_or_default();
+            let mut outcome = match swept.remove(&key) {
+                Some((_, outcome)) => outcome,
+                None => describe(node, &rule, &own).await,
+            };
+            remove(node, &mut own, &mut outcome).await;
+            swept.insert(key, (number, outcome));
+            left.extend((!own.tasks.is_empty()).then(|| (rule.into(), own)));
+        }
+        covered = left;
+        record.swept.send_replace(swept);
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = sleep(RETRY_PAUSE), if !covered.is_empty() => {}
+        }
     }
 }
 
-/// Returns whether nothing is left to remove. Callers and pins let go of a blocked file by themselves.
-async fn remove_blocked(record: &RecordStore) -> bool {
-    let node = record.cx.node.clone();
-    let find = move || -> Vec<TaskId> {
-        let (policy, store) = (node.hooks().policy(), node.hooks().store());
-        let mut all = store.map(|store| store.list()).unwrap_or_default();
-        all.retain(|task| {
-            let url = task.about.url.as_ref().and_then(|url| url.parse().ok());
-            let mut digests = task.about.digest.iter().chain(&task.meta.digest);
-            url.is_some_and(|url| policy.check_url(&url).is_err())
-                || digests.any(|it| policy.check_digest(it).is_err())
-        });
-        all.into_iter().map(|task| task.task).collect()
+/// The endpoints of stores that a rule may be about.
+fn servers_of(rule: &str) -> Vec<String> {
+    let urls = if rule.contains("://") {
+        vec![rule.to_owned()]
+    } else {
+        vec![format!("http://{rule}"), format!("https://{rule}")]
     };
-    let tasks = spawn_blocking(find).await.unwrap_or_default();
-    let mut is_done = true;
-    for task in tasks {
-        let request = RemoveRequest {
-            what: TaskName::Id(task),
-            cluster: false,
-        };
-        let outcome = record.cx.node.remove(Caller { uid: 0 }, request).await;
-        is_done &= outcome != Err(dfnode_node::get::RemoveError::InUse);
+    let urls = urls.iter().filter_map(|it| it.parse().ok()).filter(is_web);
+    urls.map(|it| it.origin().ascii_serialization()).collect()
+}
+
+async fn find(record: &RecordStore, servers: BTreeSet<String>) -> BTreeMap<Arc<str>, Covered> {
+    let (node, store) = (record.cx.node.clone(), record.cx.node.hooks().store());
+    let listed = spawn_blocking(move || store.map(|store| store.list())).await;
+    let mut stored = listed.ok().flatten().unwrap_or_default();
+    for server in &servers {
+        for task in &mut stored {
+            restore_endpoint(&node, task, server).await;
+        }
     }
-    is_done
+    let groups = Catalogue::of(&node).groups(true).await;
+    let jobs = job::read(&record.lock(), &AllJobs::new(), unix_millis());
+    let find = move || sweep::find(node.hooks().policy(), &stored, &groups, &jobs);
+    spawn_blocking(find).await.unwrap_or_default()
+}
+
+/// The cache keeps no endpoint in an object's URL, but the task's id shows whether that was `server`.
+async fn restore_endpoint(node: &Handle, task: &mut TaskSummary, server: &str) -> Option<()> {
+    let text = task
+        .about
+        .url
+        .as_ref()
+        .filter(|it| !it.starts_with("http"))?;
+    let mut url: Url = text.parse().ok()?;
+    url.query_pairs_mut()
+        .clear()
+        .append_pair("endpoint", server);
+    node.hooks().policy().check_url(&url).err()?;
+    let name = TaskName::Url {
+        url: url.clone(),
+        filter: Vec::new(),
+        tag: String::new(),
+    };
+    (node.hooks().task_of(name).await? == task.task).then(|| task.about.url = Some(url.into()))
+}
+
+async fn describe(node: &Handle, rule: &str, covered: &Covered) -> Outcome {
+    let mut outcome = Outcome::default();
+    if let Ok(target) = rule.parse() {
+        outcome.versions = Catalogue::of(node).versions_of(&target).await;
+        outcome.versions.truncate(1);
+    }
+    outcome
+        .versions
+        .extend(covered.versions.iter().take(MAX_ALSO).cloned());
+    outcome
+        .sources
+        .extend(covered.sources.iter().take(MAX_ALSO).cloned());
+    outcome.removed.needed = covered.needed;
+    outcome
+}
+
+/// Leaves the files in `covered` that are in use. Callers and pins let go of a blocked file by themselves.
+async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
+    let removed = &mut outcome.removed;
+    removed.in_use = 0;
+    for task in std::mem::take(&mut covered.tasks) {
+        match node.hooks().remove(Principal::Program, task).await {
+            Err(RemoveError::InUse) => {
+                removed.in_use += 1;
+                covered.tasks.insert(task);
+            }
+            // A file may have gone with its successor or its share.
+            freed => {
+                removed.files += 1;
+                removed.freed_bytes += freed.unwrap_or(0);
+            }
+        }
+    }
 }

@@ -1,14 +1,16 @@
 //! This host's copy of the replicated [record](dfnode_record).
 //!
 //! - `store` owns it, `saved` keeps it on disk, `audit` logs its changes, and `sync` exchanges it with members.
-//! - `blocks` and `removals` make the node obey those entries.
+//! - `blocks` and `removals` make the node obey those entries. `sweep` and `target_removal` find their files.
 
 pub(crate) mod audit;
 pub(crate) mod blocks;
-mod removals;
+pub(crate) mod removals;
 pub(crate) mod saved;
 mod store;
+mod sweep;
 pub(crate) mod sync;
+pub(crate) mod target_removal;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,28 +3,41 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dfnode_node::ops::{OpError, Removed};
-use dfnode_record::Entry;
+use dfnode_node::ops::{OpError, Principal, Removed};
+use dfnode_record::{Entry, Record};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::target_removal::TargetRemoval;
 use crate::context::Context;
 use crate::entries::removal::{PREFIX, Removal};
 
 /// The limit on removals whose outcome is remembered for the asking node.
 const MAX_REMEMBERED: usize = 64;
 
-type Outcome = watch::Receiver<Option<Result<Removed, OpError>>>;
+/// What a host did for a removal or a block.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Outcome {
+    pub(crate) removed: Removed,
+    /// The digests or commits that a blocked name stood for there.
+    pub(crate) versions: Vec<String>,
+    /// The endpoints from which it had the blocked files.
+    pub(crate) sources: Vec<String>,
+}
+
+type Awaited = watch::Receiver<Option<Result<Removed, OpError>>>;
 
 /// The outcomes of the latest removals, by their keys.
 #[derive(Default)]
-pub(crate) struct Removals(Mutex<VecDeque<(String, Outcome)>>);
+pub(crate) struct Removals(Mutex<VecDeque<(String, Awaited)>>);
 
 impl Removals {
     /// Starts the removals among entries that are new.
-    pub(super) fn obey(&self, cx: &Context, accepted: &[Arc<Entry>]) {
+    pub(super) fn obey(&self, cx: &Context, record: &Record, accepted: &[Arc<Entry>]) {
         for entry in accepted.iter().filter(|it| it.body.key.starts_with(PREFIX)) {
-            let Some(Removal { copies, .. }) = entry.value() else {
+            let Some(Removal { name, copies }) = entry.value() else {
                 continue;
             };
             let (outcome, awaited) = watch::channel(None);
@@ -32,8 +45,15 @@ impl Removals {
             removals.push_front((entry.body.key.clone(), awaited));
             removals.truncate(MAX_REMEMBERED);
             let node = cx.node.clone();
+            let target = name.parse().map(|it| TargetRemoval::new(record, it));
             cx.spawn(async move {
-                outcome.send_replace(Some(node.hooks().remove_copies(copies).await));
+                outcome.send_replace(Some(match (copies, target) {
+                    (Some(copies), _) => node.hooks().remove_copies(copies).await,
+                    (None, Ok(target)) => {
+                        target.run(&node, Principal::Program).await.map(|it| it.0)
+                    }
+                    (None, Err(_)) => Err(OpError::failed("does not know this kind of name")),
+                }));
             });
         }
     }

@@ -1,6 +1,6 @@
 //! Owns this host's copy of the record. Every change passes here, and so reaches the audit log and the disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use super::audit::Audit;
-use super::removals::Removals;
+use super::removals::{Outcome, Removals};
 use super::saved::{RecordFile, Saved};
 use crate::context::Context;
 use crate::entries::describe;
@@ -28,6 +28,8 @@ pub(crate) struct RecordStore {
     pub(crate) removals: Removals,
     /// Signals that the node's policy has other blocks.
     pub(crate) blocks_changed: Notify,
+    /// For the key of each block, the number of the entry that this host has obeyed, and what that removed.
+    pub(super) swept: watch::Sender<BTreeMap<String, (u64, Outcome)>>,
     pub(super) file: RecordFile,
     record: Mutex<Record>,
     changes: watch::Sender<()>,
@@ -55,6 +57,7 @@ impl RecordStore {
             audit: Audit::new(&saved.data),
             removals: Removals::default(),
             blocks_changed: Notify::new(),
+            swept: watch::Sender::default(),
             file: saved.file,
             record: Mutex::new(saved.record),
             changes: watch::Sender::new(()),
@@ -91,7 +94,7 @@ impl RecordStore {
         let applied = record.apply(unix_millis(), entries);
         self.audit.note(&record, &applied, sender);
         // Under the lock, so that whoever finds a removal in the record also finds its outcome.
-        self.removals.obey(&self.cx, &applied.accepted);
+        self.removals.obey(&self.cx, &record, &applied.accepted);
         drop(record);
         if !applied.accepted.is_empty() {
             self.changes.send_replace(());

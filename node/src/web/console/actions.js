@@ -58,13 +58,27 @@ export function endJob(job) {
 export function block(rule = "") {
   change({
     title: "Block",
-    text: "Every host removes it, ends its downloads and refuses it, until you unblock it.",
+    text: "Every host removes it, ends its downloads and refuses it, until you unblock it. Users and engines keep their own copies, and can still reach the source by themselves.",
     verb: "Block",
     fields: [
-      { name: "rule", label: "URL, folder, digest or source", value: rule, isRequired: true },
+      { name: "rule", label: "Image, model, URL, digest or source", value: rule, isRequired: true },
       { name: "reason", label: "What callers are told", example: "it holds a password" },
     ],
     submit: (value) => written("POST", "blocks", { rule: value("rule"), reason: value("reason") }),
+  });
+}
+
+/** @param {string} name */
+export function remove(name) {
+  change({
+    title: "Remove",
+    text: `Every host removes ${name} from its cache, except the files that are pinned or that other content needs.`,
+    verb: "Remove",
+    fields: [],
+    async submit() {
+      const { notes } = /** @type {{notes: string[]}} */ (await write("POST", "removals", { name }));
+      return notes.join("; ");
+    },
   });
 }
 
@@ -110,8 +124,9 @@ function change(form) {
 
 /** @param {Parameters<typeof write>} request */
 async function written(...request) {
-  const { what, too_old } = /** @type {Api.Written} */ (await write(...request));
-  return too_old.length > 0 ? `${what}; ${too_old.length} of the hosts are too old to obey` : what;
+  const { what, too_old, notes = [] } = /** @type {Api.Written & {notes?: string[]}} */ (await write(...request));
+  const old = too_old.length > 0 ? [`${too_old.length} of the hosts are too old to obey`] : [];
+  return [what, ...old, ...notes].join("; ");
 }
 
 /** @param {string} key */

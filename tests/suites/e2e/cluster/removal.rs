@@ -50,7 +50,10 @@ fn every_copy_is_removed_on_all_hosts() {
     cache(&nodes[1], local, &[]);
 
     let (said, _) = remove(&nodes[0], &url, &[]);
-    assert_eq!(said, "not cached on this host; removed on 3 of 3 hosts\n");
+    assert!(
+        said.starts_with("removed 2 files") && said.contains("on 2 of 3 hosts"),
+        "{said}"
+    );
     assert_eq!(nodes.iter().map(tasks).collect::<Vec<_>>(), [0, 1, 0]);
     remove(&nodes[0], local, &[]);
     assert_eq!(tasks(&nodes[1]), 1, "another host's localhost");
@@ -93,7 +96,7 @@ fn released_nodes_are_named_and_still_remove() {
             }
             let (said, _) = remove(&cluster.nodes()[0], &first, &[]);
             assert!(
-                said.contains("removed on 1 of 2 hosts") && said.contains("too old"),
+                said.contains(") on 1 of 2 hosts") && said.contains("too old"),
                 "{said}"
             );
             wait_until("the removal by gossip", || tasks(&cluster.nodes()[1]) == 1);

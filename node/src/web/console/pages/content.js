@@ -1,6 +1,6 @@
 // What the caches hold, by name, and which hosts have it.
 
-import { block, startJob } from "../actions.js";
+import { block, remove, startJob } from "../actions.js";
 import { linkTo, linkWith, parameter } from "../address.js";
 import { ago, read } from "../api.js";
 import { h } from "../dom.js";
@@ -67,15 +67,15 @@ function holdersOf({ holders, partial }) {
 }
 
 /**
- * The parts of an image have no names that a job takes, and a block takes an image only by its digest.
+ * The parts of an image have no names that a job takes.
  * @param {Api.Item} item
  */
 function buttonsOf(item) {
   const isUrl = item.name.includes("://");
   if (!isUrl && parameter("within")) return false;
-  const rule = item.kind === "file" || item.name.endsWith("/") ? item.name : `${item.name}/`;
   return [
     button("Pin", () => startJob("Pin", item.name), "quiet"),
-    isUrl && button("Block", () => block(rule), "quiet"),
+    button("Remove", () => remove(item.name), "quiet"),
+    button("Block", () => block(item.name), "quiet"),
   ];
 }

@@ -1,0 +1,154 @@
+//! What a user's name means as a block: its rule, further rules for the same content, and what stays possible.
+
+use dfnode_api::policy::{block_rule, web_urls};
+use dfnode_content::Target;
+use dfnode_content::image::ImageName;
+use dfnode_source::hubs::is_hash;
+use dfnode_tracker::Digest;
+
+use crate::entries::block::at_source;
+use crate::error::Error;
+use crate::record::removals::Outcome;
+
+/// What is to be blocked.
+pub(super) struct Scope {
+    /// It has a form that every release with blocks obeys.
+    pub(super) rule: String,
+    /// A host and a bare digest have none.
+    pub(super) target: Option<Target>,
+}
+
+impl Scope {
+    /// `NAME` and `NAME:NUMBER` are hosts, although they could be images too.
+    pub(super) fn of(text: &str) -> Result<Self, Error> {
+        let (text, plain) = (text.trim(), block_rule(text));
+        let is_bare = plain.is_ok() && !text.contains(['/', '@']) || text.starts_with("sha256:");
+        let target = text.parse().ok().filter(|_| !is_bare);
+        let rule = match &target {
+            Some(Target::Image(image))
+                if !text.starts_with("http://") && !text.starts_with("https://") =>
+            {
+                let by_tag = || block_rule(image.url().as_ref().map_or(text, url::Url::as_str));
+                image.digest().map_or_else(by_tag, |it| Ok(it.to_string()))
+            }
+            Some(Target::Model(_)) => plain.map(|it| format!("{}/", it.trim_end_matches('/'))),
+            Some(_) | None => plain,
+        };
+        Ok(Self {
+            rule: rule.map_err(Error::Invalid)?,
+            target,
+        })
+    }
+
+    /// The web URLs of a store's object or folder, if its name has the endpoint.
+    pub(super) fn web_rules(&self) -> Vec<String> {
+        let url = self.in_store().map(web_urls).unwrap_or_default();
+        url.iter()
+            .filter_map(|it| block_rule(it.as_str()).ok())
+            .collect()
+    }
+
+    fn in_store(&self) -> Option<&url::Url> {
+        let target = self.target.as_ref().filter(|it| it.place().is_none())?;
+        target
+            .url()
+            .filter(|url| ["s3", "gs", "abs", "oss", "cos", "obs"].contains(&url.scheme()))
+    }
+
+    /// The rules for what a host knows of it. Each names the same repository or bucket, because that host has no role.
+    pub(super) fn further_rules(&self, known: &Outcome) -> Vec<String> {
+        let (versions, mut urls) = (known.versions.iter(), Vec::new());
+        if let Some(Target::Image(image)) = &self.target {
+            let others =
+                versions.filter(|it| *it != image.reference() && it.parse::<Digest>().is_ok());
+            urls.extend(others.filter_map(|it| image.at(it).url()));
+        } else if let Some((front, path)) = self.around_revision() {
+            let commits = versions.filter(|it| is_hash(it));
+            urls.extend(
+                commits.filter_map(|it| format!("{front}@{it}/{path}").parse::<url::Url>().ok()),
+            );
+        } else if let Some(url) = self.in_store() {
+            urls.extend(
+                known
+                    .sources
+                    .iter()
+                    .flat_map(|it| web_urls(&at_source(url.clone(), it))),
+            );
+        }
+        urls.iter()
+            .filter_map(|it| block_rule(it.as_str()).ok())
+            .collect()
+    }
+
+    /// The repository and the path, if the rule names a hub's branch or tag.
+    fn around_revision(&self) -> Option<(&str, &str)> {
+        let place = self
+            .target
+            .as_ref()?
+            .place()
+            .filter(|it| !is_hash(&it.revision))?;
+        let (front, rest) = self.rule.split_once('@')?;
+        front
+            .ends_with(&place.repository)
+            .then_some((front, rest.split_once('/')?.1))
+    }
+
+    /// What the block covers besides its rule, and what it cannot prevent.
+    pub(super) fn notes(&self, also: &[String]) -> Vec<String> {
+        let name = |rule: &String| {
+            rule.parse::<ImageName>()
+                .map_or_else(|_| rule.clone(), |it| it.to_string())
+        };
+        let mut notes: Vec<_> = also
+            .iter()
+            .map(|it| format!("the block also covers {}", name(it)))
+            .collect();
+        let is_host = !self.rule.contains('/') && self.rule.parse::<Digest>().is_err();
+        let is_tag = matches!(&self.target, Some(Target::Image(image)) if image.digest().is_none());
+        if is_host
+            && !self.rule.contains('.')
+            && let Ok(image) = self.rule.parse::<ImageName>()
+        {
+            notes.push(format!("if you meant the image, block {image}"));
+        }
+        if also.is_empty() && (is_tag || self.around_revision().is_some()) {
+            notes.push("no host has said which digest or commit this name stands for, so a request for that still works; block it too".to_owned());
+        }
+        if self.in_store().is_some() {
+            notes.push("its web URL is refused only at the vendor, at the proxy's stores and at any server that is named above".to_owned());
+        }
+        notes.push(match &self.target {
+            Some(Target::Image(_)) => "dfnode cannot prevent that an engine starts the copy that it has, or falls back to the registry; delete the image there too. Layers are not refused, because other images may have them",
+            Some(Target::Share(_)) => "dfnode cannot remove the shared original, or the copies that users have downloaded",
+            None if !is_host => "dfnode cannot prevent a download that does not show this digest, or an engine's fall-back to the registry; users' and engines' own copies stay",
+            Some(_) | None => "dfnode cannot prevent that a client or an engine reaches the source directly, in a tunnel or by another name; users' and engines' own copies stay",
+        }.to_owned());
+        notes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_name_has_a_released_rule() {
+        let digest = Digest::Sha256([1; 32]).to_string();
+        for (text, rule) in [
+            ("h:8443", "h:8443"),
+            ("alpine", "alpine"),
+            (
+                "alpine:3.19",
+                "https://registry-1.docker.io/v2/library/alpine/manifests/3.19",
+            ),
+            ("oci://r.lan/a:1", "https://r.lan/v2/a/manifests/1"),
+            (&format!("docker://r.lan/a@{digest}"), &digest),
+            ("hf://a/b", "hf://a/b/"),
+            ("hf://a/b@v1/c", "hf://a/b@v1/c"),
+            ("s3://b/key", "s3://b/key"),
+        ] {
+            assert_eq!(Scope::of(text).unwrap().rule, rule);
+        }
+        assert!(Scope::of("sha256:abc").is_err());
+    }
+}

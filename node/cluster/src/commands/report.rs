@@ -1,0 +1,194 @@
+//! Has every host obey a removal or a block, and says what each did.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::ops::{HostReply, OpError, OpErrorKind, Principal, Removed};
+use dfnode_record::{Entry, Refusal};
+use dfnode_view::{counted, size};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::host::HostView;
+use crate::entries::removal::PREFIX;
+use crate::record::removals::Outcome;
+use crate::record::{RecordStore, blocks};
+
+/// How long a host works before it says that it is not done. The asking host waits a little longer.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
+/// The limit on the hosts that one line names.
+const MAX_NAMED: usize = 8;
+
+/// Gives a member the entry of a removal or a block, and asks what it has removed.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ObeyEntry(pub(super) Arc<Entry>);
+
+pub(crate) async fn obey(
+    record: Arc<RecordStore>,
+    who: Principal,
+    ObeyEntry(entry): ObeyEntry,
+) -> Result<Outcome, OpError> {
+    let roster = record.members.roster();
+    let sender = roster
+        .all()
+        .find(|host| who == Principal::Peer(host.member.peer));
+    let sender = sender.map_or_else(
+        || "a member".to_owned(),
+        |host| format!("member {}", host.name()),
+    );
+    match record
+        .apply(vec![Arc::clone(&entry)], &sender)
+        .refused
+        .pop()
+    {
+        None | Some((_, Refusal::Outdated)) => {}
+        Some((_, why)) => return Err(OpError::forbidden(format!("refuses it: {why}"))),
+    }
+    let outcome = async {
+        if !entry.body.key.starts_with(PREFIX) {
+            return Ok(blocks::outcome(&record, &entry).await);
+        }
+        let removed = record.removals.outcome(&entry.body.key).await?;
+        Ok(Outcome {
+            removed,
+            ..Outcome::default()
+        })
+    };
+    let outcome = timeout(REPLY_TIMEOUT, outcome).await;
+    outcome.unwrap_or_else(|_| Err(OpError::failed("is still removing files")))
+}
+
+/// What one host did for a removal or a block.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostRemoval {
+    /// Its name, or else its address.
+    pub name: String,
+    /// The number of files that it removed.
+    pub files: u32,
+    /// The space that this freed.
+    pub freed_bytes: u64,
+    /// The number of files that it keeps, because other cached content needs them.
+    pub needed: u32,
+    /// The number of files that it keeps, because they are pinned or being downloaded.
+    pub in_use: u32,
+    /// Why it has not confirmed, as the end of a sentence about it.
+    pub problem: Option<String>,
+}
+
+impl HostRemoval {
+    /// The part of a host that has answered.
+    pub fn of(removed: &Removed) -> Self {
+        Self {
+            files: removed.files,
+            freed_bytes: removed.freed_bytes,
+            needed: removed.needed,
+            in_use: removed.in_use,
+            ..Self::default()
+        }
+    }
+
+    /// The part of each host that was asked, and of each `known` one that is down. `too_old` says what an older
+    /// release does.
+    pub fn all<T>(
+        replies: &[HostReply<T>],
+        removed: fn(&T) -> &Removed,
+        known: &[HostView],
+        too_old: &str,
+    ) -> Vec<Self> {
+        let mut known: BTreeMap<_, _> = known.iter().map(|it| (it.peer.as_str(), it)).collect();
+        let failed = |problem: &str| Self {
+            problem: Some(problem.to_owned()),
+            ..Self::default()
+        };
+        let mut all = Vec::new();
+        for host in replies {
+            let part = match &host.reply {
+                Ok(reply) => Self::of(removed(reply)),
+                Err(error) if error.kind == OpErrorKind::Silent => {
+                    failed("did not answer, and may still have it")
+                }
+                Err(error) if error.kind == OpErrorKind::TooOld => failed(too_old),
+                Err(error) => failed(&error.message),
+            };
+            let name = known
+                .remove(host.peer.to_string().as_str())
+                .map(|it| it.name.clone());
+            let name = name.or_else(|| Some(host.addr?.ip().to_string()));
+            all.push(Self {
+                name: name.unwrap_or_else(|| host.peer.short()),
+                ..part
+            });
+        }
+        all.extend(known.values().map(|it| Self {
+            name: it.name.clone(),
+            ..failed("is down, and may still have it")
+        }));
+        all
+    }
+
+    /// What it did, as the end of a sentence. That is empty if it had nothing.
+    pub fn text(&self) -> String {
+        let files = |count: u32| counted(count.into(), "file");
+        let parts = [
+            (self.files > 0)
+                .then(|| format!("removed {} ({})", files(self.files), size(self.freed_bytes))),
+            (self.in_use > 0).then(|| format!("kept {} pinned or in use", files(self.in_use))),
+            (self.needed > 0).then(|| {
+                format!(
+                    "kept {} that other cached content needs",
+                    files(self.needed)
+                )
+            }),
+            self.problem.clone(),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// The sum over all hosts, and then a line for the hosts of each different result.
+pub fn lines(hosts: &[HostRemoval]) -> Vec<String> {
+    let count = |is: fn(&HostRemoval) -> bool| hosts.iter().filter(|it| is(it)).count() as u64;
+    let sum = |of: fn(&HostRemoval) -> u64| hosts.iter().map(of).fold(0, u64::saturating_add);
+    let (all, answered) = (hosts.len() as u64, count(|it| it.problem.is_none()));
+    let first = match count(|it| it.files > 0) {
+        0 if count(|it| it.in_use > 0 || it.needed > 0) > 0 => "removed no file".to_owned(),
+        0 => format!(
+            "nothing matched in the caches of {answered} of {}",
+            counted(all, "host")
+        ),
+        some => {
+            let (files, bytes) = (
+                counted(sum(|it| it.files.into()), "file"),
+                size(sum(|it| it.freed_bytes)),
+            );
+            format!(
+                "removed {files} ({bytes}) on {some} of {}",
+                counted(all, "host")
+            )
+        }
+    };
+    let mut alike = BTreeMap::<_, Vec<_>>::new();
+    for host in hosts {
+        alike
+            .entry(host.text())
+            .or_default()
+            .push(host.name.as_str());
+    }
+    alike.remove("");
+    let line = |(text, names): (String, Vec<&str>)| {
+        let (named, rest) = names.split_at(names.len().min(MAX_NAMED));
+        let more = (!rest.is_empty()).then(|| format!(" and {} more", rest.len()));
+        let each = if names.len() > 1 { "each " } else { "" };
+        format!(
+            "  {}{}: {each}{text}",
+            named.join(", "),
+            more.unwrap_or_default()
+        )
+    };
+    [first]
+        .into_iter()
+        .chain(alike.into_iter().map(line))
+        .collect()
+}

@@ -1,0 +1,186 @@
+//! Removes a target from this host, except the files that something else needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dfnode_api::names::{Audience, Confidential};
+use dfnode_api::policy::block_rule;
+use dfnode_base::ambient::unix_millis;
+use dfnode_content::Target;
+use dfnode_content::catalogue::Catalogue;
+use dfnode_content::image::ImageName;
+use dfnode_node::Handle;
+use dfnode_node::get::{RemoveError, TaskView};
+use dfnode_node::ops::{OpError, Principal, Removed};
+use dfnode_record::Record;
+use dfnode_source::share::{self, is_share};
+use dfnode_tracker::TaskId;
+use url::Url;
+
+use crate::entries::job::{self, AllJobs};
+
+/// A removal that is about to happen.
+pub(crate) struct TargetRemoval {
+    target: Target,
+    /// The files of the shares that the target names.
+    of_share: BTreeSet<TaskId>,
+    /// The name and the files of each other share.
+    other_shares: Vec<(Confidential<String>, Vec<TaskId>)>,
+}
+
+impl TargetRemoval {
+    /// The record lists the files of a share, and the catalogue all others.
+    pub(crate) fn new(record: &Record, target: Target) -> Self {
+        let (mut of_share, mut other_shares) = (BTreeSet::new(), Vec::new());
+        if let Some(Ok(named)) = target
+            .url()
+            .map(|url| url.as_str().parse::<share::Target>())
+        {
+            for job in job::read(record, &AllJobs::new(), unix_millis()).values() {
+                let Some(share) = &job.spec.share else {
+                    continue;
+                };
+                let is_meant = match &named {
+                    share::Target::Name(name) => share.name.as_ref() == Some(name),
+                    share::Target::Address(address) => share.address.digest == address.digest,
+                };
+                let tasks = job.files.iter().map(|it| it.task);
+                if is_meant {
+                    of_share.extend(tasks);
+                } else {
+                    other_shares.push((job.name().map(ToString::to_string), tasks.collect()));
+                }
+            }
+        }
+        Self {
+            target,
+            of_share,
+            other_shares,
+        }
+    }
+
+    /// Removes what `who` may see. Also returns the names for which files stay.
+    pub(crate) async fn run(
+        self,
+        node: &Handle,
+        who: Principal,
+    ) -> Result<(Removed, BTreeSet<String>), OpError> {
+        let (catalogue, all) = (Catalogue::of(node), node.tasks().await);
+        let own = self.find(node, &all).await;
+        let tasks: BTreeSet<_> = own.iter().map(|it| it.task).collect();
+        let visible: Vec<_> = own
+            .into_iter()
+            .filter(|it| Audience::of_task(it).includes(who))
+            .collect();
+        let (mut removed, mut names) = (Removed::default(), BTreeSet::new());
+        if !self.is_known_to(&catalogue, who, &visible).await {
+            return Ok((removed, names));
+        }
+        // The target itself may be what is pinned, and then must not be forgotten.
+        let needed = if tasks
+            .iter()
+            .all(|task| node.hooks().policy().is_pinned(task))
+        {
+            BTreeMap::new()
+        } else {
+            self.needed(&catalogue, &tasks, &all).await
+        };
+        for task in &visible {
+            if let Some(name) = needed.get(&task.task) {
+                removed.needed += 1;
+                names.extend(name.show_to(who).cloned());
+                continue;
+            }
+            match node.hooks().remove(who, task.task).await {
+                Ok(bytes) => {
+                    removed.files += 1;
+                    removed.freed_bytes += bytes;
+                }
+                Err(RemoveError::InUse) => removed.in_use += 1,
+                // A previous version goes with its successor.
+                Err(RemoveError::NotFound) => {}
+                Err(error) => return Err(OpError::failed(error.to_string())),
+            }
+        }
+        if removed.in_use == 0 && visible.len() == tasks.len() && !tasks.is_empty() {
+            catalogue.forget(&self.target).await;
+        }
+        Ok((removed, names))
+    }
+
+    async fn find<'a>(&self, node: &Handle, all: &'a [TaskView]) -> Vec<&'a TaskView> {
+        let listed = Catalogue::of(node).tasks_of(&self.target).await;
+        // The proxy may have cached a store's object under its web URL.
+        let url = match &self.target {
+            Target::Image(image) => image.url(),
+            other => other.url().cloned(),
+        };
+        let rule = url.and_then(|url| block_rule(url.as_str()).ok());
+        let named = rule
+            .map(|rule| node.hooks().policy().with_only(&rule))
+            .unwrap_or_default();
+        let is_named = |task: &TaskView, url: Url| {
+            // Any member can write a share, and list any task in it.
+            is_share(&url) && self.of_share.contains(&task.task) || named.check_url(&url).is_err()
+        };
+        let mut own = Vec::new();
+        for task in all {
+            let is_own = listed.contains(&task.task)
+                || task.url.parse().is_ok_and(|url| is_named(task, url));
+            own.extend(is_own.then_some(task));
+            tokio::task::consume_budget().await;
+        }
+        own
+    }
+
+    /// Whether `who` may learn that the target is here. A private image or model can have public files.
+    async fn is_known_to(
+        &self,
+        catalogue: &Catalogue,
+        who: Principal,
+        visible: &[&TaskView],
+    ) -> bool {
+        let has_common_files = self.target.url().is_none() || self.target.place().is_some();
+        if !has_common_files || Audience::OPERATORS.includes(who) {
+            return true;
+        }
+        let family = self.target.family();
+        let mut urls = visible.iter().filter_map(|task| task.url.parse().ok());
+        urls.any(|url| family_of(&url) == family)
+            || catalogue
+                .groups(false)
+                .await
+                .iter()
+                .any(|it| it.family == family && it.audience.includes(who))
+    }
+
+    async fn needed(
+        &self,
+        catalogue: &Catalogue,
+        tasks: &BTreeSet<TaskId>,
+        all: &[TaskView],
+    ) -> BTreeMap<TaskId, Confidential<String>> {
+        let mut needed = catalogue.needed_by_others(&self.target, tasks).await;
+        let others: BTreeSet<_> = all
+            .iter()
+            .map(|it| it.task)
+            .filter(|it| !tasks.contains(it))
+            .collect();
+        for (name, files) in &self.other_shares {
+            // A shared folder begins with its list.
+            if files.first().is_some_and(|list| others.contains(list)) {
+                needed.extend(files.iter().map(|task| (*task, name.clone())));
+            }
+        }
+        needed
+    }
+}
+
+/// The repository, bucket or server of a cached file.
+pub(super) fn family_of(url: &Url) -> String {
+    let mut url = url.clone();
+    url.set_fragment(None);
+    ImageName::of_part(&url).map_or_else(
+        || Target::of_url(&url, false).family(),
+        |it| it.0.repository(),
+    )
+}

@@ -1,0 +1,58 @@
+//! `dfnode rm`.
+
+use crate::fixture::Cluster;
+
+#[test]
+fn a_removal_keeps_what_others_need() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let one = registry.push("team/one:1", &[b"base", b"one"]).by_tag;
+    let two = registry.push("team/two:1", &[b"base", b"two"]).by_tag;
+    node.ok(&["pin", &two, "--wait"]);
+    node.pull(&one, &[]).unwrap();
+    node.wait_until_idle();
+    let said = node.ok(&["rm", &one]);
+    assert!(
+        said.contains("removed 3 files") && said.contains("kept 1 file"),
+        "{said}"
+    );
+    assert!(said.contains(&two), "{said}");
+    assert_eq!(node.run(&["rm", &one]).code, Some(4));
+    let pinned = node.run(&["rm", &two]);
+    assert!(
+        pinned.code == Some(1) && pinned.stderr.contains("dfnode unpin"),
+        "{pinned:#?}"
+    );
+    assert!(node.has(&two) && !node.has(&one));
+}
+
+#[test]
+fn a_removal_counts_files_and_names_hosts() {
+    let cluster = Cluster::start(&[""; 3]);
+    let [first, second, absent] = cluster.each();
+    for name in ["bucket/data/a", "bucket/data/b", "bucket/database"] {
+        let url = cluster.source.store.put(name, b"content");
+        for node in [second, absent] {
+            node.get(&url);
+        }
+    }
+    second.wait_until_idle();
+    absent.kill();
+    let said = first.ok(&["rm", "--cluster", "s3://bucket/data/"]);
+    let line = |name: &str| {
+        said.lines()
+            .find(|it| it.contains(name))
+            .unwrap_or_default()
+    };
+    assert!(said.contains("on 1 of 3 hosts"), "{said}");
+    assert!(line(&second.name()).contains("removed 2 files"), "{said}");
+    assert!(line(&absent.name()).contains("may still have it"), "{said}");
+    assert_eq!(second.tasks(), 1);
+    absent.start();
+    dfnode_tests::wait::wait_until("the late removal", || !absent.has("s3://bucket/data/a"));
+    assert!(
+        first
+            .ok(&["rm", "--cluster", "s3://bucket/other/"])
+            .starts_with("nothing matched")
+    );
+}
