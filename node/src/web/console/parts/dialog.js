@@ -78,7 +78,8 @@ export function ask({ title, text, verb, fields, submit }, next) {
 function toast(text) {
   show(byId("toast"), sentence(text));
   clearTimeout(toastTimer);
-  toastTimer = setTimeout(() => show(byId("toast")), TOAST_MS);
+  // A long report takes longer to read.
+  toastTimer = setTimeout(() => show(byId("toast")), TOAST_MS * Math.ceil(text.length / 100));
 }
 
 /** @param {Field} field */
