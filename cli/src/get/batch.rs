@@ -388,7 +388,9 @@ async fn fetch<'a>(
                 fs::create_dir_all(folder)
                     .with_context(|| format!("cannot create {}", folder.display()))?;
             }
-            session.run_at(path, held).boxed().await?;
+            if let Err(failure) = session.run_at(path, held).boxed().await {
+                listed::make_if_empty(&destination, entry, failure)?;
+            }
         }
         if let Some((snapshot, digest)) = snapshot.as_ref().zip(entry.tag.as_deref()) {
             let linked = item

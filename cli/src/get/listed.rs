@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::anyhow;
-use dfnode_node::get::Fetch;
+use dfnode_content::catalogue::notes::is_of_nothing;
+use dfnode_content::destination::Destination;
+use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Entry, check_scheme};
@@ -39,6 +41,25 @@ pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
         hasher.check(&digest).is_err()
     };
     spawn_blocking(check).await.unwrap_or(true)
+}
+
+/// Creates a file that neither peers nor the source could give, if its digest shows that it is empty. It replaces nothing.
+pub(super) fn make_if_empty(
+    destination: &Destination,
+    entry: &Entry,
+    failure: Failure,
+) -> Result<(), Failure> {
+    if matches!(
+        failure.error.downcast_ref(),
+        Some(GetError::NoSource | GetError::SourceFailed { .. })
+    ) && entry.length == Some(0)
+        && entry.tag.as_deref().is_some_and(is_of_nothing)
+        && let Ok(Some(held)) = destination.hold()
+        && fs::File::create_new(held.path()).is_ok()
+    {
+        return Ok(());
+    }
+    Err(failure)
 }
 
 /// Whether a download of `entry` must have the listed length. Google lists the compressed length of what it decompresses.

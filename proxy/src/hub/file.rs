@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::stand_in::Witness;
 use dfnode_content::catalogue::Catalogue;
+use dfnode_content::catalogue::notes::is_of_nothing;
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
 use dfnode_content::upstream::{body, set};
 use dfnode_http::Body;
@@ -75,7 +76,10 @@ pub(super) async fn serve(
     }
     *described = pinned.filter(|_| !is_head);
     let about = headers_of(site, &file, witness).ok_or(Bypass::Response)?;
-    if !is_head {
+    let is_made_here = witness == Witness::Notes
+        && file.length == Some(0)
+        && file.digest.as_deref().is_some_and(is_of_nothing);
+    if !is_head && !is_made_here {
         let read = Read {
             site,
             place,
@@ -89,7 +93,9 @@ pub(super) async fn serve(
     *answer.headers_mut() = about;
     let length = file.length.ok_or(Bypass::Response)?;
     set(answer.headers_mut(), CONTENT_LENGTH, length.to_string());
-    shared.hubs.announced.insert(key, (file, witness));
+    if is_head {
+        shared.hubs.announced.insert(key, (file, witness));
+    }
     Ok(answer)
 }
 

@@ -230,3 +230,26 @@ fn a_name_without_owner_means_the_same_files() {
     assert_eq!(node.tasks(), 2);
     assert_eq!(node.run(&["get", "hf://unknown"]).code, Some(4));
 }
+
+#[test]
+fn an_empty_file_needs_no_holder() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    cluster.start_first(1);
+    let [first, late] = cluster.each();
+    cluster
+        .source
+        .hub
+        .commit("team/model", &[("config.json", b"{}"), ("empty", b"")]);
+    first.ok(&["pin", "hf://team/model", "--hosts", "all", "--wait"]);
+    cluster.source.stop();
+    // A coordinator remembers the file for a while.
+    first.stop();
+    cluster.start_first(2);
+    late.wait_for_line(&["jobs"], &["ready", "2/2"]);
+    for node in [late, first] {
+        let model = node.load_model("team/model", &[]).unwrap();
+        assert_eq!(model["empty"], b"");
+        node.ok(&["get", "hf://team/model"]);
+        expect_files(node, "model", &model);
+    }
+}

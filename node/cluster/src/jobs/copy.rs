@@ -74,8 +74,8 @@ pub(super) enum Held {
 }
 
 pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<TaskId>) -> Held {
-    // Every node can make an empty share by itself.
-    if file.length == 0 && file.url.parse::<Address>().is_ok() {
+    // Every node can make an empty share by itself, and any other empty file may have no holder to copy it from.
+    if file.length == 0 && (changed.contains(&file.task) || file.url.parse::<Address>().is_ok()) {
         return Held::All;
     }
     let Some(stored) = store.summary(file.task) else {
@@ -221,6 +221,10 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
                 break;
             }
             Err(_) if attempt < ATTEMPTS => sleep(BACKOFF.delay(attempt - 1)).await,
+            Err(GetError::NoSource) if file.length == 0 => {
+                let mut all = jobs.local.lock();
+                all.entry(job.id).or_default().changed.insert(file.task);
+            }
             Err(GetError::NoSource | GetError::SourceFailed { .. }) => return Err(Problem::NoCopy),
             Err(GetError::NoSpace) => return Err(Problem::NoRoom("has no space left".to_owned())),
             Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),

@@ -15,7 +15,7 @@ use crate::error::printable;
 #[derive(Debug, Default)]
 pub(super) struct Local {
     pub(super) problem: Option<Problem>,
-    /// The files of which the cluster has another version than the listed one.
+    /// The files of which the cluster has another version than the listed one, and empty ones that no member offers.
     pub(super) changed: BTreeSet<TaskId>,
     /// Whether files of a share may not have reached the disk.
     pub(super) is_unsynced: bool,

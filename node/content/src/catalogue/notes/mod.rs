@@ -20,4 +20,4 @@ pub(crate) mod tree;
 
 pub use self::repository::{HubPage, MAX_PAGE_BYTES, Recalled, Record, Repository};
 pub use self::state::Notes;
-pub use self::tree::{Item, Tree};
+pub use self::tree::{Item, Tree, is_of_nothing};

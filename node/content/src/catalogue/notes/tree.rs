@@ -116,6 +116,17 @@ impl Tree {
     }
 }
 
+/// Whether a tag is the MD5, the id in git or the SHA-256 of an empty file. No member counts as the holder of such a
+/// file, because it has no block, so callers make it themselves during an outage.
+pub fn is_of_nothing(tag: &str) -> bool {
+    [
+        "d41d8cd98f00b204e9800998ecf8427e",
+        "e69de29bb2d1d6434b8b29ae775ad8c2e48c5391",
+        "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
+    ]
+    .contains(&tag)
+}
+
 /// Each folder that `path` lies in or is, from the top, with the rest of the path.
 pub(super) fn folders_of(path: &str) -> impl Iterator<Item = (&str, &str)> {
     let ends = path.match_indices('/').map(|(at, _)| at + 1);
