@@ -14,6 +14,7 @@ use dfnode_tracker::packed::{Pack, PackedMap};
 use super::entry::{Entry, PackedEntry, Unwritten};
 use super::files::path_in;
 use super::newer::NewerTask;
+use super::url_filter::UrlFilter;
 
 /// Uses within one millisecond get consecutive timestamps, until these are so far ahead of the clock.
 const MAX_LEAD_MS: u64 = 50_000;
@@ -27,6 +28,7 @@ const PACK_PERIOD: usize = 256;
 /// All tasks and their reservations.
 pub(super) struct Catalog {
     slots: PackedMap<Slot>,
+    pub(super) packed_urls: UrlFilter,
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
@@ -103,6 +105,7 @@ impl Catalog {
         let unwritten = Arc::default();
         Self {
             slots: PackedMap::new((folder, Arc::clone(&unwritten))),
+            packed_urls: UrlFilter::new(),
             newer: BTreeMap::new(),
             pins: BTreeMap::new(),
             used_bytes: 0,
@@ -203,7 +206,10 @@ impl Catalog {
             // Without another reference, nobody can change the entry, and no commit of it is pending.
             let is_unused = Arc::get_mut(&mut slot.entry).is_some();
             let is_idle = is_unused && slot.admitted && !self.pins.contains_key(&task);
-            is_idle.then(|| slot.entry.pack())?
+            let packed = is_idle.then(|| slot.entry.pack())??;
+            let url = slot.entry.about().url.unwrap_or_default();
+            self.packed_urls.insert(&url);
+            Some(packed)
         });
     }
 
@@ -344,9 +350,9 @@ impl Catalog {
             .then(|| self.slots.get_open(&task).is_none())
     }
 
-    /// The tasks after `last`, in id order.
-    pub(super) fn after(&self, last: Option<TaskId>) -> impl Iterator<Item = TaskId> {
-        self.slots.after(last).map(|(task, _)| task)
+    /// The tasks after `last` in id order, each with whether it is open.
+    pub(super) fn after(&self, last: Option<TaskId>) -> impl Iterator<Item = (TaskId, bool)> {
+        self.slots.after(last).map(|it| (it.0, it.1.is_some()))
     }
 
     /// [Peeks](Self::peek) at every task that this release can read.

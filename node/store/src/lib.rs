@@ -43,6 +43,7 @@ mod space_watch;
 mod span;
 #[cfg(test)]
 mod tests;
+mod url_filter;
 mod view;
 pub mod whole_digest;
 mod writer;

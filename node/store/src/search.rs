@@ -3,6 +3,7 @@
 use dfnode_tracker::TaskId;
 
 use super::Store;
+use super::url_filter::without_query;
 
 /// A search takes this many tasks at a time.
 const TASKS_PER_STEP: usize = 256;
@@ -21,28 +22,43 @@ impl Store {
         is_packed.is_some_and(|it| it || self.summary(task).is_some_and(|it| it.is_whole()))
     }
 
-    /// The tasks whose stored URL `is_wanted`, with that URL. This looks at every task, so it is not for an event loop.
+    /// The tasks with the URL `name`, or below it if it ends in `/`, each with its URL. Queries are ignored. Blocking.
+    #[doc(hidden)]
+    pub fn tasks_at(&self, name: &str) -> Vec<(TaskId, String)> {
+        self.search(Some(name), &|url| {
+            let rest = without_query(url).strip_prefix(name);
+            rest.is_some_and(|rest| rest.is_empty() || name.ends_with('/'))
+        })
+    }
+
+    /// The tasks whose URL `is_wanted`, each with that URL. This looks at every task. Blocking.
     #[doc(hidden)]
     pub fn find_urls(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(TaskId, String)> {
+        self.search(None, &is_wanted)
+    }
+
+    fn search(
+        &self,
+        name: Option<&str>,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Vec<(TaskId, String)> {
         let (mut found, mut last) = (Vec::new(), None);
         loop {
-            let tasks: Vec<_> = self
-                .inner()
-                .catalog()
-                .after(last)
-                .take(TASKS_PER_STEP)
-                .collect();
-            let Some(end) = tasks.last() else {
+            let catalog = self.inner().catalog();
+            let may_be_packed = name.is_none_or(|name| catalog.packed_urls.may_have(name));
+            let tasks: Vec<_> = catalog.after(last).take(TASKS_PER_STEP).collect();
+            drop(catalog);
+            let Some((end, _)) = tasks.last() else {
                 return found;
             };
             last = Some(*end);
-            for task in tasks {
+            for (task, _) in tasks
+                .into_iter()
+                .filter(|(_, is_open)| *is_open || may_be_packed)
+            {
                 let url = self.inner().catalog().peek(task, |entry| entry.about().url);
-                found.extend(
-                    url.flatten()
-                        .filter(|url| is_wanted(url))
-                        .map(|url| (task, url)),
-                );
+                let url = url.flatten().filter(|url| is_wanted(url));
+                found.extend(url.map(|url| (task, url)));
             }
         }
     }

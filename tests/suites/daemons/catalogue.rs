@@ -141,6 +141,8 @@ fn an_image_answers_to_tag_and_digest() {
     let names = [&*one.by_tag, &two.by_tag, &old.by_digest];
     pulling.ok(&[&["pin", "--wait", "--hosts", holding.name()], &names[..]].concat());
     holding.ok(&["unpin", &one.by_tag]);
+    holding.stop();
+    holding.start();
     registry.switch_off();
     for node in [pulling, holding] {
         assert_eq!(rows(node, &[]), names);

@@ -128,10 +128,7 @@ impl Catalogue {
                 .place()
                 .is_none_or(|it| it.revision == it.hub.default_revision())
             {
-                let own = target.stored_url();
-                let found = store.find_urls(|url| {
-                    covers(&own, url.split(['?', '#']).next().unwrap_or_default())
-                });
+                let found = store.tasks_at(&target.stored_url());
                 tasks.extend(found.into_iter().map(|(task, _)| task));
             }
             tasks
@@ -206,30 +203,6 @@ impl Catalogue {
         let mut entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;
         entries.retain(|it| it.head.witness.source.as_deref() == Some(source));
         entries.iter().find_map(Entry::version).map(str::to_owned)
-    }
-
-    /// The endpoints from which something of the target's repository or bucket was listed.
-    pub async fn sources_of(&self, target: &Target) -> Vec<String> {
-        let (family, entries) = (
-            target.family(),
-            self.with_disk(|shelf, _| shelf.all()).await,
-        );
-        let own = entries
-            .into_iter()
-            .filter(|it| is_within(&family, &it.head.name));
-        let sources: BTreeSet<_> = own.filter_map(|it| it.head.witness.source).collect();
-        sources.into_iter().filter(|it| !it.is_empty()).collect()
-    }
-
-    /// Every name that has an entry.
-    pub async fn names(&self) -> Vec<Target> {
-        let entries = self.with_disk(|shelf, _| shelf.all()).await.into_iter();
-        let names: BTreeSet<_> = entries.map(|it| it.head.name).collect();
-        names
-            .iter()
-            .filter(|it| it.contains("://") || split_image(it).is_some())
-            .filter_map(|it| it.parse().ok())
-            .collect()
     }
 }
 

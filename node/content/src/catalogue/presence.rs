@@ -95,17 +95,12 @@ pub async fn look_for(node: &Handle, who: Principal, user: u32, target: &Target)
         return Presence::Lacking;
     }
     let name = target.stored_url();
-    let is_wanted = move |url: &str| {
-        let url = url.split(['?', '#']).next().unwrap_or_default();
-        if is_folder {
-            below(&name, url).is_some()
-        } else {
-            url == name
-        }
-    };
-    let found = catalogue
-        .with_disk(move |_, store| store.find_urls(is_wanted))
+    let length = name.len();
+    let mut found = catalogue
+        .with_disk(move |_, store| store.tasks_at(&name))
         .await;
+    // A web server's URL is one page, unless `ls` prints it as the folder of some files.
+    found.retain(|(_, stored)| !is_web(url) || !stored[length..].contains('/'));
     let found = found.into_iter().take(MAX_CANDIDATES).map(|(task, _)| task);
     if !visible(node, who, found.collect())
         .await

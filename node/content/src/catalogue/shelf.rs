@@ -136,7 +136,7 @@ impl Shelf {
             }
             let items: BTreeMap<_, _> = old.items().map(|it| (it.path.clone(), it)).collect();
             bytes.clear();
-            entry::encode(&Vec::from_iter(items.into_values()), &mut bytes)?;
+            entry::encode(&items.into_values().collect::<Vec<_>>(), &mut bytes)?;
             // A small gain would bring the entry back to the same power of two at once.
             if bytes.len() as u64 > after / 4 * 3 {
                 return Ok(());

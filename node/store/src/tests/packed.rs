@@ -30,6 +30,9 @@ async fn a_packed_entry_is_small_and_the_same() {
     let open = facts();
     store.evict_idle();
     assert_eq!(facts(), open);
+    let found = |path| store.tasks_at(&format!("https://example.org/{path}")).len();
+    assert_eq!(["", "file", "fi", "file/"].map(found), [1, 1, 0, 0]);
+    assert!(store.has_all(task(1)) && !store.has_any(task(2)));
     let bytes = store.inner().catalog().packed_bytes(task(1));
     assert!(bytes.is_some_and(|bytes| bytes <= 200), "{bytes:?}");
     store.inner().catalog().assert_totals();
