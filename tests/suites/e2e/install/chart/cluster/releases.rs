@@ -117,6 +117,7 @@ pub(super) fn no_pull_fails_during_an_upgrade(site: &mut Site<'_>) {
     let upgrade = format!(
         "{UPGRADE} --reset-values --set image.repository=registry.test/dfnode,image.tag=latest \
          --set config.cache-size=300M,minReadySeconds=0,readinessProbe.periodSeconds=2 \
+         --set config.hub-upstream={ENDPOINT} --set 'podProxy.upstreams[0]={SOURCE_NAME}' \
          --set containerd.socket={SOCKET}"
     );
     let mut pulls = 0;
