@@ -107,7 +107,15 @@ pub(super) async fn remove_target(args: &RmArgs, target: &Target) -> Result<Remo
             filter: Vec::new(),
             tag: String::new(),
         })
-        .await?;
+        .await;
+    // The name is valid, so only an older node rejects it.
+    let reply = reply.map_err(|it| {
+        if it.exit == Exit::Usage {
+            too_old()
+        } else {
+            it
+        }
+    })?;
     let report = serde_json::from_value(reply.get("report").cloned().ok_or_else(too_old)?)?;
     Removal::of_cluster(serde_json::from_value(reply)?, report).unless_pinned()
 }

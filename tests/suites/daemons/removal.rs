@@ -1,5 +1,7 @@
 //! `dfnode rm`.
 
+use dfnode_tests::wait::wait_until;
+
 use crate::fixture::Cluster;
 
 #[test]
@@ -8,7 +10,7 @@ fn a_removal_keeps_what_others_need() {
     let ([node], registry) = (cluster.each(), &cluster.source.registry);
     let one = registry.push("team/one:1", &[b"base", b"one"]).by_tag;
     let two = registry.push("team/two:1", &[b"base", b"two"]).by_tag;
-    node.ok(&["pin", &two, "--wait"]);
+    node.ok(&["pin", &two, "--hosts", "all", "--wait"]);
     node.pull(&one, &[]).unwrap();
     node.wait_until_idle();
     let said = node.ok(&["rm", &one]);
@@ -37,7 +39,7 @@ fn a_removal_counts_files_and_names_hosts() {
         }
     }
     second.wait_until_idle();
-    absent.kill();
+    absent.stop();
     let said = first.ok(&["rm", "--cluster", "s3://bucket/data/"]);
     let line = |name: &str| {
         said.lines()
@@ -49,7 +51,8 @@ fn a_removal_counts_files_and_names_hosts() {
     assert!(line(&absent.name()).contains("may still have it"), "{said}");
     assert_eq!(second.tasks(), 1);
     absent.start();
-    dfnode_tests::wait::wait_until("the late removal", || !absent.has("s3://bucket/data/a"));
+    wait_until("the late removal", || absent.tasks() == 1);
+    assert!(absent.has("s3://bucket/database"));
     assert!(
         first
             .ok(&["rm", "--cluster", "s3://bucket/other/"])

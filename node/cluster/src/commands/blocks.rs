@@ -109,8 +109,8 @@ pub(crate) async fn add(
             if let (Ok(Outcome { removed, .. }), Some(Ok(before))) =
                 (&mut host.reply, before.map(|it| &it.reply))
             {
-                // The second round has seen the same image again if it removed anything.
-                if removed.files == 0 {
+                // The second round counts these anew only if another tag had kept the image.
+                if removed.files == 0 || before.removed.in_use > 0 {
                     removed.needed = before.removed.needed;
                 }
                 removed.files = removed.files.saturating_add(before.removed.files);

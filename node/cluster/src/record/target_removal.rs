@@ -101,7 +101,8 @@ impl TargetRemoval {
                 Err(error) => return Err(OpError::failed(error.to_string())),
             }
         }
-        if removed.in_use == 0 && visible.len() == tasks.len() && !tasks.is_empty() {
+        // A user must not change what a name means for others.
+        if removed.in_use == 0 && Audience::OPERATORS.includes(who) && !tasks.is_empty() {
             catalogue.forget(&self.target).await;
         }
         Ok((removed, names))
