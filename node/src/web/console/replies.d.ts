@@ -20,7 +20,8 @@ declare namespace Api {
   type Arguments = { count: number | null; headers: Record<string, string> | null; ips: Array<string> | null; password: string; percentage: number | null; platform: string; scope: string; url: string; urls: Array<string> | null; username: string };
   type Asked = { answered: number; host: string; missing: number; refresh_ms: number; sees_private: boolean; took_ms: number; unix_ms: number };
   type AuditLine = { refused: string | null; unix_ms: number; via: string; what: string; who: string };
-  type BlockView = { by: string; reason: string; rule: string; unix_ms: number };
+  type BlockChange = { notes: Array<string>; report: Array<HostRemoval>; too_old: Array<string>; what: string };
+  type BlockView = { also?: Array<string>; by: string; reason: string; rule: string; unix_ms: number };
   type Cache = { bytes: number; files: number; limit: number };
   type ContentList = { asked: Asked; content: Array<Item>; next: string | null; private: Hidden };
   type Download = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; ended_unix_ms: number | null; error: string | null; explanation: string; hosts: RunCounts; id: string; is_private: boolean; kind: Kind; length: number | null; limit: Wait | null; name: string; part: string | null; rates: Origins; server: string; state: State; waited_seconds: Record<string, number>; waiting_for: Record<string, number>; wanted_bytes: number };
@@ -34,6 +35,7 @@ declare namespace Api {
   type HostCounts = { alive: number; down: number; silent: number; too_old: number; total: number; versions: Record<string, number> };
   type HostList = { asked: Asked; hosts: Array<Host>; offset: number; total: number };
   type HostProgress = { address: string; bytes: number; name: string; problem: string | null; ready: boolean };
+  type HostRemoval = { files: number; freed_bytes: number; in_use: number; name: string; needed: number; problem: string | null };
   type HostState = "down" | "too-old" | "silent" | "alive";
   type HostView = { address: string; labels: Record<string, string>; name: string; peer: string; state: string; zone: string };
   type Item = { bytes: number; files: number; holders: Names; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names };
