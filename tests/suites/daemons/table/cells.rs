@@ -62,8 +62,8 @@ fn expect_on_disk(row: &Row<'_>, node: &Node, is_there: bool) {
 
 /// The combination makes no sense, so the error must name the command that does.
 #[track_caller]
-fn expect_referral(row: &Row<'_>, command: &str, other: &str) {
-    let done = row.operator.run(&[command, row.name()]);
+fn expect_referral(node: &Node, row: &Row<'_>, command: &str, other: &str) {
+    let done = node.run(&[command, row.name()]);
     assert!(
         done.code != Some(0) && done.stderr.contains(&format!("`dfnode {other}")),
         "{done:?}"
@@ -75,9 +75,11 @@ fn ls(row: &Row<'_>) {
     expect_on_disk(row, row.holder, true);
     let only = |args: &[&str], kind: &str| {
         let args = [&["ls", "--host", row.holder.name()], args].concat();
+        let is_part = kind != row.kind.word();
+        let hosts = if is_part { "partial" } else { "holders" };
         let is_right = |rows: &Value| {
             rows[0]["kind"] == kind
-                && rows[0]["holders"]["names"] == json!([row.holder.name()])
+                && rows[0][hosts]["names"] == json!([row.holder.name()])
                 && rows[1].is_null()
         };
         let rows = eventually(|| row.operator.json(&args)["content"].take(), is_right);
@@ -101,11 +103,19 @@ fn ls(row: &Row<'_>) {
 }
 
 fn has(row: &Row<'_>) {
-    eventually(|| row.holder.has(row.name()), |has| *has);
+    if row.is_unlistable() {
+        expect_referral(row.holder, row, "has", "ls");
+    } else {
+        eventually(|| row.holder.has(row.name()), |has| *has);
+    }
     assert!(!row.third.has(row.name()));
 }
 
 fn why(row: &Row<'_>) {
+    if (row.kind, row.route) == (Kind::Share, Route::Job) {
+        // No host has read a source or served a caller, so there is no download to explain.
+        return expect_referral(row.operator, row, "why", "ls");
+    }
     let args = ["why", row.name(), "--host", row.holder.name()];
     eventually(
         || row.operator.run(&args),
@@ -118,7 +128,7 @@ fn shares(row: &Row<'_>) {
         row.third
             .wait_for_line(&["shares", row.name()], &[&row.word]);
     } else {
-        expect_referral(row, "shares", "jobs");
+        expect_referral(row.operator, row, "shares", "jobs");
     }
 }
 
@@ -141,55 +151,60 @@ fn unblock(row: &Row<'_>) {
 
 fn get(row: &Row<'_>) {
     if row.kind.arrives_by(Route::Get) {
-        row.get(row.third, row.name()).unwrap();
+        row.get(row.third, row.readable_name()).unwrap();
     } else {
-        expect_referral(row, "get", "preheat");
+        expect_referral(row.operator, row, "get", "preheat");
     }
 }
 
 fn rm(row: &Row<'_>) {
-    // A file that is still being sent stays, so the command may have to be repeated.
-    let remove = || {
-        let done = row.operator.run(&["rm", "--cluster", row.name()]);
-        (
-            [row.on_disk(row.holder), row.on_disk(row.third)].concat(),
-            done,
-        )
-    };
-    eventually(remove, |(files, _)| !files.contains(&true));
+    if row.is_unlistable() {
+        remove(row, row.name(), &[row.holder]);
+    }
+    remove(row, row.readable_name(), &[row.holder, row.third]);
     assert!(!row.holder.has(row.name()));
 }
 
+/// A file that is still being sent stays, so the command may have to be repeated.
+#[track_caller]
+fn remove(row: &Row<'_>, name: &str, hosts: &[&Node]) {
+    let attempt = || {
+        let done = row.operator.run(&["rm", "--cluster", name]);
+        (hosts.iter().any(|it| row.on_disk(it).contains(&true)), done)
+    };
+    eventually(attempt, |(is_left, _)| !is_left);
+}
+
 fn pin(row: &Row<'_>) {
-    row.job("pin", row.name(), row.holder);
-    let done = row.operator.run(&["rm", "--cluster", row.name()]);
+    row.job("pin", row.readable_name(), row.holder);
+    let done = row.operator.run(&["rm", "--cluster", row.readable_name()]);
     assert!(!row.on_disk(row.holder).contains(&false), "{done:?}");
 }
 
 fn expect_in_outage(row: &Row<'_>, node: &Node) {
     if matches!(row.kind, Kind::Object | Kind::StoreFolder) {
         // The store itself authorizes each request of its own clients.
-        return row.get(node, row.name()).unwrap();
+        return row.get(node, row.readable_name()).unwrap();
     }
-    for (client, outcome) in row.read(node, row.name()) {
+    for (client, outcome) in row.read(node, row.readable_name()) {
         assert_eq!(outcome, Ok(()), "{client:?}");
     }
 }
 
 fn jobs(row: &Row<'_>) {
     row.third.wait_for_line(
-        &["jobs", row.name()],
+        &["jobs", row.readable_name()],
         &["pin ", &format!("on {}", row.holder.name())],
     );
 }
 
 fn unpin(row: &Row<'_>) {
-    row.third.ok(&["unpin", row.name()]);
-    rm(row);
+    row.third.ok(&["unpin", row.readable_name()]);
+    remove(row, row.readable_name(), &[row.holder]);
 }
 
 fn preheat(row: &Row<'_>) {
-    row.job("preheat", row.name(), row.third);
+    row.job("preheat", row.readable_name(), row.third);
     assert!(!row.on_disk(row.third).contains(&false));
 }
 
@@ -198,6 +213,6 @@ fn unshare(row: &Row<'_>) {
         row.operator.ok(&["unshare", row.name()]);
         expect_on_disk(row, row.third, false);
     } else {
-        expect_referral(row, "unshare", "unpin");
+        expect_referral(row.operator, row, "unshare", "unpin");
     }
 }

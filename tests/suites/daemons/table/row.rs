@@ -157,6 +157,21 @@ impl<'a> Row<'a> {
         self.printed.get().unwrap()
     }
 
+    /// Without a key for the bucket, the proxy caches objects by their web URLs. A store has no listing at such a URL.
+    pub(super) fn is_unlistable(&self) -> bool {
+        (self.kind, self.route) == (Kind::StoreFolder, Route::Proxy)
+            && !self.name().starts_with("s3:")
+    }
+
+    /// The printed name, unless the source cannot list that.
+    pub(super) fn readable_name(&self) -> &str {
+        if self.is_unlistable() {
+            &self.typed
+        } else {
+            self.name()
+        }
+    }
+
     /// Runs a command that reads the source. To those, a web server's URL means a folder only with `-r`.
     pub(super) fn reading(&self, node: &Node, args: &[&str]) -> Finished {
         let flag = (self.kind == Kind::WebFolder).then_some("-r");
