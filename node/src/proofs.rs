@@ -3,6 +3,7 @@
 //! A proof is noted only after the bytes that it was compared with have matched their digest.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use dfnode_api::get::{Ending, Fetch, Outcome};
 use dfnode_source::share::is_share;
@@ -13,6 +14,9 @@ use tokio::runtime;
 use url::Url;
 
 use crate::ops::{Operations, Topic};
+
+/// How often a proof is noted again while its content is in use.
+const RENEWAL: Duration = Duration::from_mins(10);
 
 /// The topic of the proofs for one digest. Their names are the authorities.
 fn topic_of(digest: &Digest) -> Option<Url> {
@@ -61,8 +65,21 @@ impl Recorder {
             && let Some((topic, notes)) = of(&stored, false)
             && let (Some(node), Ok(runtime)) = (self.node.upgrade(), runtime::Handle::try_current())
         {
-            runtime.spawn(async move { Topic::of(&node, &topic).await.write(notes).await });
+            runtime.spawn(async move { renew(&node, &topic, notes).await });
         }
+    }
+}
+
+async fn renew(node: &Operations, topic: &Url, notes: Vec<(String, Note)>) {
+    let here = Topic::here(node, topic).await;
+    let is_fresh = |name| {
+        node.notes
+            .find(&here.name(name))
+            .own
+            .is_some_and(|it| it.age < RENEWAL)
+    };
+    if !notes.iter().all(|(name, _)| is_fresh(name)) {
+        Topic::of(node, topic).await.write(notes).await;
     }
 }
 

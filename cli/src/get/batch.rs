@@ -402,6 +402,7 @@ async fn fetch<'a>(
         Ok(Exit::Ok)
     };
     let outcome = outcome.await;
+    session.report.unconfirmed |= plan.unconfirmed.contains(&item.base);
     if outcome.is_err() || session.report.is_unchanged() {
         session.progress.drop_part(entry.length);
     }

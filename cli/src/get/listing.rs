@@ -26,6 +26,8 @@ pub(super) struct Listing<'a> {
     pub(super) selection: &'a Selection,
     /// The paths in it that cannot be read.
     pub(super) missing: Vec<(String, Failure)>,
+    /// Whether the cluster has answered for the source.
+    pub(super) is_unconfirmed: bool,
 }
 
 impl Access for Listing<'_> {
@@ -57,6 +59,7 @@ impl Access for Listing<'_> {
         match page {
             Ok(page) => {
                 if page.is_unconfirmed() {
+                    self.is_unconfirmed = true;
                     let folder = Redacted(&self.base.url);
                     print::note(format!(
                         "the source of {folder} is down or busy; using the last listing that the cluster knows"

@@ -42,6 +42,8 @@ pub(super) struct Plan {
     pub(super) items: BTreeMap<PathBuf, Item>,
     /// What cannot be downloaded, after the index of its base.
     pub(super) missing: Vec<(usize, PathBuf, Failure)>,
+    /// The indexes of the bases whose listing the source has not confirmed.
+    pub(super) unconfirmed: Vec<usize>,
     /// The folder that the user is told.
     pub(super) folder: PathBuf,
 }
@@ -294,8 +296,11 @@ impl Plan {
             base,
             selection,
             missing: Vec::new(),
+            is_unconfirmed: false,
         };
         let contents = resolve(&Target::Folder(base.url.clone()), selection, &mut listing).await;
+        self.unconfirmed
+            .extend(listing.is_unconfirmed.then_some(self.bases.len()));
         for (path, failure) in listing.missing {
             self.miss(output.join(path), failure);
         }

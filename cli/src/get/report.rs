@@ -26,7 +26,7 @@ pub(super) struct Report {
     error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
-    unconfirmed: bool,
+    pub(super) unconfirmed: bool,
     /// Whether the output was there already.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unchanged: bool,

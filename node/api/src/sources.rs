@@ -26,7 +26,7 @@ use crate::stand_in::{Attempt, StandIn, Witness};
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
 /// The pauses before further attempts at a listing, or at a hub's digest.
-const RETRY_PAUSES: [Duration; 4] = [
+pub const RETRY_PAUSES: [Duration; 4] = [
     Duration::from_millis(200),
     Duration::from_secs(1),
     Duration::from_secs(2),
@@ -134,11 +134,14 @@ impl Sources {
             max_age: request.max_age.unwrap_or(settings.max_age),
             wants_details: true,
         };
-        let ask = |is_last| {
+        let ask = |failures| {
             let (request, place) = (&request, &place);
             async move {
                 match self.stand_in(request) {
-                    Some(it) => it.file(Attempt { request, is_last }, place, question).await,
+                    Some(it) => {
+                        it.file(Attempt { request, failures }, place, question)
+                            .await
+                    }
                     None => Ok((self.describe(request, place, question).await?, Witness::Hub)),
                 }
             }
@@ -210,10 +213,10 @@ impl Sources {
         }
         let named = self.direct(&settings, uid, &mut request).await?;
         let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
-        let mut page = with_retries(|is_last| async move {
+        let mut page = with_retries(|failures| async move {
             let _turn = self.listings.acquire().await;
             if let Some(stand_in) = self.stand_in(request).filter(|_| cursor.is_none()) {
-                return stand_in.first_page(Attempt { request, is_last }).await;
+                return stand_in.first_page(Attempt { request, failures }).await;
             }
             let read = request.for_source(Extent::Probe, Vec::new());
             self.source.list(&read, cursor).await
@@ -403,16 +406,16 @@ async fn supply(mounts: Vec<PathBuf>, uid: u32, mut request: Fetch) -> Result<Fe
         .with_supply(supply, unshared))
 }
 
-/// Repeats `ask` while the source is down or busy, and tells it which attempt is the last.
+/// Repeats `ask` while the source is down or busy, and tells it how many attempts have failed.
 ///
 /// # Errors
 /// With the last failure.
-pub async fn with_retries<T, F>(ask: impl Fn(bool) -> F) -> Result<T, GetError>
+pub async fn with_retries<T, F>(ask: impl Fn(usize) -> F) -> Result<T, GetError>
 where
     F: Future<Output = Result<T, SourceFailure>>,
 {
-    for pause in RETRY_PAUSES {
-        match ask(false).await {
+    for (failures, pause) in RETRY_PAUSES.into_iter().enumerate() {
+        match ask(failures).await {
             Err(SourceFailure::Transient { .. }) => sleep(pause).await,
             Err(SourceFailure::Busy { retry_after_ms, .. }) => {
                 sleep(Duration::from_millis(retry_after_ms).clamp(pause, MAX_BUSY_PAUSE)).await;
@@ -420,7 +423,7 @@ where
             outcome => return Ok(outcome?),
         }
     }
-    Ok(ask(true).await?)
+    Ok(ask(RETRY_PAUSES.len()).await?)
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, SourceFailure>> +
 pub struct Attempt<'a> {
     /// The request, with its final URL and credential.
     pub request: &'a Fetch,
-    /// Whether the caller fails if this attempt does.
-    pub is_last: bool,
+    /// How many attempts have failed before.
+    pub failures: usize,
 }
 
 /// Who has described a file.

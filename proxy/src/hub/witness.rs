@@ -6,8 +6,8 @@ use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::head;
 use dfnode_http::{Body, copy};
-use dfnode_source::hubs::{Place, is_hash};
-use hyper::header::HOST;
+use dfnode_source::hubs::{Hub, Place, is_hash};
+use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use serde_json::Value;
 
@@ -141,9 +141,20 @@ pub(super) fn saw_relayed(
         head(request),
     );
     request.headers_mut().remove(HOST);
+    let description = format!("{}/api/{}/revision/main", site.prefix, place.name());
+    let description = description
+        .parse()
+        .ok()
+        .filter(|_| is_listing && site.hub == Hub::HuggingFace);
     shared.notes.spawn(Box::pin(async move {
         let is_known = matches!(&lack, Lack::File(commit) if repository.was_public(commit));
-        if remove_login(request.headers_mut()) && !is_known {
+        // A filter in front of the hub may refuse just this client's headers.
+        if lack == Lack::Refused {
+            let agent = HeaderValue::from_static(concat!("dfnode/", env!("CARGO_PKG_VERSION")));
+            *request.headers_mut() = [(USER_AGENT, agent)].into_iter().collect();
+            *request.uri_mut() = description.unwrap_or_else(|| request.uri().clone());
+        }
+        if lack == Lack::Refused || remove_login(request.headers_mut()) && !is_known {
             let answer = client.send_in_time(&origin, copy(&request)).await.ok();
             if answer.and_then(|it| Lack::of(&it, is_listing)).as_ref() != Some(&lack) {
                 return;

@@ -108,7 +108,7 @@ fn only_a_hosts_own_request_outranks_a_job() {
     asking.ok(&["preheat", &image, "hf://team/model", "--wait"]);
     source.registry.push("team/app:1", &[b"new"]);
     let (_, new) = commit(&cluster, "team/model", 2);
-    idle.ok(&["get", "hf://team/model", "--dry-run"]);
+    idle.ok(&["get", "hf://team/model", "--include", "config.json"]);
     asking.pull(&image, &[]).unwrap();
     asking.ok(&["get", "hf://team/model"]);
     source.registry.fail_with(429);
@@ -157,13 +157,18 @@ fn a_login_neither_hides_nor_exposes_a_pin() {
         }
     }
 
-    source.hub.switch_on();
+    // The node checks in the background, so the hub stays up for a further command.
+    let loads_after = |status: u16| {
+        source.hub.switch_on();
+        assert_eq!(other.ask_proxy("HEAD", CONFIG, &[]).status(), status);
+        other.ok(&["status"]);
+        source.hub.fail_with(429);
+        asking.load_model("team/model", &[]).is_ok()
+    };
     source.hub.make_private("team/model", "token");
-    assert_eq!(other.fetch(CONFIG, &[]), Err(401));
-    source.hub.fail_with(429);
-    wait_until("the model's withdrawal", || {
-        asking.fetch(CONFIG, &[]) == Err(429)
-    });
+    wait_until("the pin's withdrawal", || !loads_after(401));
+    source.hub.make_public("team/model");
+    wait_until("the pin's return", || loads_after(200));
 }
 
 #[test]

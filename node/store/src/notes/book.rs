@@ -171,7 +171,11 @@ impl Book {
             for (id, mut entry) in entries {
                 let had = pages.own.get(&id);
                 entry.label = had.map(|had| had.label.clone()).unwrap_or_default();
-                if adopts && had.is_none_or(|had| had.unix_ms < entry.unix_ms) {
+                // A job has an empty note, a content proof, for each large file.
+                if adopts
+                    && !entry.text.is_empty()
+                    && had.is_none_or(|had| had.unix_ms < entry.unix_ms)
+                {
                     self.insert(&mut pages.own, id, entry.clone());
                 }
                 pages.carried.insert((id, job), entry);

@@ -38,13 +38,20 @@ pub(super) async fn for_job(notes: &Notes, request: &Fetch, tree: &Tree) -> Opti
         .await
 }
 
-/// Notes that the source has refused a listed folder to a caller without a login.
-pub(super) async fn close(notes: &Notes, request: &Fetch) {
-    if let Some((topic, name)) = place_of(notes, request)
-        && topic.current(&name, Reach::Here).await.is_some()
-    {
-        topic.close().await;
-    }
+/// Notes whether the source still gives a job's folder to a caller without a login.
+pub(super) fn note_access(notes: &Notes, request: &Fetch, is_given: bool) {
+    let Some((topic, name)) = place_of(notes, request) else {
+        return;
+    };
+    notes.spawn(Box::pin(async move {
+        if let Some(listing) = topic.current(&name, Reach::Here).await {
+            if !is_given {
+                topic.close().await;
+            } else if !topic.closure(CLOSED, Reach::Keepers).await.spares(&listing) {
+                topic.reopen().await;
+            }
+        }
+    }));
 }
 
 /// What a job has listed in the folder of `request`, or in one above it. Members are asked only for the folder itself.

@@ -112,7 +112,7 @@ async fn of_target(
     };
     match with_retries(|_| notes.node.describe(&fetch, &sample, question)).await {
         Ok(file) => all.extend(own.for_job(file, tree.cloned()).await.ok_or(UNFIT)?),
-        Err(GetError::SourceRefused { .. } | GetError::NotFound) => {}
+        Err(GetError::SourceRefused { .. } | GetError::NotFound) => all.clear(),
         Err(error) => return Err(error.to_string()),
     }
     Ok(all)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
-use dfnode_node::notes::{Note, Reach};
+use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_source::hubs::{File, Hub, Place, Question, is_hash, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,12 @@ pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";
+/// A job with more files always outranks a later commit, because each request would have to look at them all.
+const MAX_COMPARED: usize = 256;
+const AFRESH: Question = Question {
+    max_age: Duration::ZERO,
+    wants_details: false,
+};
 const FULL_NAME: &str = "full name";
 
 /// What a note says.
@@ -55,7 +61,7 @@ pub struct Recalled {
     pub commit: String,
     /// `None` if that commit lacks it.
     pub file: Option<File>,
-    /// Whether a job has brought it into the cluster.
+    /// Whether a current job has brought it into the cluster.
     pub(super) is_held: bool,
 }
 
@@ -69,11 +75,6 @@ pub struct Repository {
 
 fn text(name: String, record: &impl Serialize) -> (String, String) {
     (name, serde_json::to_string(record).unwrap_or_default())
-}
-
-/// The name of the note that says that a file of `commit` was asked for.
-fn read_name(commit: &str) -> String {
-    format!("read {commit}")
 }
 
 /// The request of `caller` for `place`, without its login.
@@ -114,6 +115,28 @@ impl Repository {
         format!("branch {}", self.place.revision)
     }
 
+    /// A job for a part of the repository names the commit of that part alone.
+    fn branch_name_of(&self, part: &str) -> String {
+        format!("{} {part}", self.branch_name())
+            .trim_end()
+            .to_owned()
+    }
+
+    /// What this host knows of the branch for each part that the place lies in, the largest first.
+    async fn branches(&self) -> Vec<Found> {
+        let mut parts: Vec<_> = folders_of(&self.place.path).map(|it| it.0).collect();
+        parts.push(&self.place.path);
+        let mut found = Vec::new();
+        for part in parts {
+            found.push(
+                self.topic
+                    .find(&self.branch_name_of(part), Reach::Here)
+                    .await,
+            );
+        }
+        found
+    }
+
     /// `note`, and which commit the branch has.
     fn at(&self, commit: Option<&str>, note: (String, String)) -> Vec<(String, String)> {
         let commit = commit.filter(|commit| *commit != self.place.revision);
@@ -143,9 +166,8 @@ impl Repository {
 
     /// Notes the [`Record::File`] or [`Record::Absent`] of the place.
     pub async fn write_file(&self, commit: &str, record: &Record) {
-        let mut texts = self.at(Some(commit), text(self.file_name(commit), record));
-        texts.extend(matches!(record, Record::File(_)).then(|| (read_name(commit), String::new())));
-        self.write(texts).await;
+        self.write(self.at(Some(commit), text(self.file_name(commit), record)))
+            .await;
     }
 
     /// Notes the [`Record::Page`] or [`Record::Absent`] of a path and query, which may name the revision's `commit`.
@@ -183,7 +205,11 @@ impl Repository {
             ),
             None => text(self.file_name(&commit), &Record::File(file)),
         };
-        self.topic.for_job(self.at(Some(&commit), note)).await
+        let branch = text(
+            self.branch_name_of(&self.place.path),
+            &Record::Commit(commit),
+        );
+        self.topic.for_job(vec![note, branch]).await
     }
 
     pub(super) async fn full_name_for_job(&self, name: String) -> Option<Vec<JobNote>> {
@@ -211,11 +237,7 @@ impl Repository {
         let Some(fetch) = anonymous(caller, file) else {
             return false;
         };
-        let question = Question {
-            max_age: Duration::ZERO,
-            wants_details: false,
-        };
-        let described = notes.node.describe(&fetch, file, question).await;
+        let described = notes.node.describe(&fetch, file, AFRESH).await;
         if described.is_err() || !may_be_on_display(&file.path) {
             notes.public.insert(key, described.is_ok());
         }
@@ -236,36 +258,103 @@ impl Repository {
         self.is_public(caller, &self.place).await;
     }
 
+    /// Takes back a refusal that has ended a job's notes, if the hub gives the file to anybody again.
+    pub(super) async fn check_reopening(&self, caller: &Fetch) {
+        // The hub is always asked about a branch, but not about a commit.
+        let mut usual = self.clone();
+        self.place
+            .hub
+            .default_revision()
+            .clone_into(&mut usual.place.revision);
+        let branches = [self.branches().await, usual.branches().await];
+        let of_job = branches.into_iter().flatten().find_map(|it| it.of_job);
+        let key = key_of((self.topic.url.as_str(), CLOSED, ()));
+        if let Some(note) =
+            of_job.filter(|_| !may_be_on_display(&self.place.path) && !self.notes.public.has(&key))
+            && !self
+                .topic
+                .closure(CLOSED, Reach::Keepers)
+                .await
+                .spares(&note)
+            && let Some(fetch) = anonymous(caller, &usual.place)
+        {
+            match self.notes.node.describe(&fetch, &usual.place, AFRESH).await {
+                Ok(_) => self.topic.reopen().await,
+                Err(SourceFailure::Refused { .. }) => self.notes.public.insert(key, false),
+                Err(_) => {}
+            }
+        }
+    }
+
     async fn record(&self, note: Option<Note>, closure: Closure) -> Option<Record> {
         let note = note.filter(|note| closure.spares(note))?;
         serde_json::from_str(&self.topic.whole(&note, 2 * MAX_PAGE_BYTES).await?).ok()
     }
 
-    /// The commit that the revision last had, and then the one that it had for a job.
+    /// The commit of the revision: a job's, unless this host has since loaded the same files of another. The job's then
+    /// comes second.
     async fn commits(&self, closure: Closure, reach: Reach) -> Vec<String> {
         if self.place.hub != Hub::HuggingFace || is_hash(&self.place.revision) {
             return vec![self.place.revision.clone()];
         }
-        let (name, mut commits) = (self.branch_name(), Vec::new());
-        let of_job = self.topic.find(&name, Reach::Here).await.of_job;
-        for note in [self.topic.current(&name, reach).await, of_job] {
+        let (branches, mut commits) = (self.branches().await, Vec::new());
+        let of_job = branches.iter().find_map(|it| it.of_job.clone());
+        let own = branches.into_iter().find_map(|it| it.own);
+        let latest = match &of_job {
+            Some(of_job) => own.filter(|own| own.age < of_job.age),
+            None => self.topic.current(&self.branch_name(), reach).await.or(own),
+        };
+        for note in [latest, of_job] {
             if let Some(Record::Commit(commit)) = self.record(note, closure).await {
                 commits.extend(is_hash(&commit).then_some(commit));
             }
         }
         commits.dedup();
-        // A mere look at a later commit must not end a pin.
-        if let [later, _] = &commits[..]
-            && self
-                .topic
-                .find(&read_name(later), Reach::Here)
-                .await
-                .own
-                .is_none()
+        if let [later, pinned] = &commits[..]
+            && !Box::pin(self.has_replaced(pinned, later, closure)).await
         {
             commits.remove(0);
         }
         commits
+    }
+
+    /// Whether each file that a job holds of the commit `pinned` is noted for the `later` one.
+    async fn has_replaced(&self, pinned: &str, later: &str, closure: Closure) -> bool {
+        let paths = match self.tree((FILES, pinned), closure, Reach::Here).await {
+            Some((tree, rest)) => {
+                let folder = self.place.path.strip_suffix(rest).unwrap_or_default();
+                let held = tree
+                    .items
+                    .iter()
+                    .filter(|it| it.held)
+                    .take(MAX_COMPARED + 1);
+                held.map(|it| format!("{folder}{}", it.path)).collect()
+            }
+            None => vec![self.place.path.clone()],
+        };
+        if paths.len() > MAX_COMPARED {
+            return false;
+        }
+        let mut file = self.clone();
+        for path in paths {
+            file.place.path = path;
+            if file.file_at(later, closure, Reach::Here).await.is_none() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether a current job has a tree of `commit` around the place.
+    pub(super) async fn is_in_job(&self, commit: &str) -> bool {
+        let folders: Vec<_> = folders_of(&self.place.path).collect();
+        for (folder, _) in folders {
+            let name = format!("{FILES} {commit} {folder}");
+            if self.topic.find(&name, Reach::Here).await.of_job.is_some() {
+                return true;
+            }
+        }
+        false
     }
 
     /// A tree that covers the place, and the place's path in it. Members are asked only for the top folder's.
@@ -340,7 +429,7 @@ impl Repository {
                 return tree.get(path).is_none().then_some((None, false));
             }
         };
-        let is_held = item.map_or_else(|| tree.is_some(), |item| item.held);
+        let is_held = item.is_some_and(|item| item.held) && self.is_in_job(commit).await;
         Some((file, is_held || found.of_job.is_some()))
     }
 

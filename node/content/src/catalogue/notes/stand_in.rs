@@ -3,24 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_api::stand_in::{Answer, Attempt, StandIn, Witness};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, Hub, Place, Question, may_be_on_display};
-use dfnode_source::{Page, ReadRequest, Redacted, authority, secrets, served_at};
+use dfnode_source::{Page, ReadRequest, Redacted, secrets};
 use dfnode_tracker::{Extent, SourceFailure};
+use tokio::time::timeout;
 use tracing::warn;
 
 use super::folder;
-use super::repository::{Recalled, Record, Repository};
+use super::repository::{Recalled, Record, Repository, anonymous};
 use super::state::{Notes, key_of};
 use super::tree::Pages;
+
+/// A folder may have grown since a job listed it, so that listing answers only after this many retries,
+const FOLDER_RETRIES: usize = 2;
+/// or after this silence, or if the source asks for a longer pause.
+const FOLDER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Which notes may answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Allowed {
     None,
-    /// Those of what a job has brought. Other files may have left the cluster, so a retry is worth its time.
+    /// Those of the files of a current job. Other files may have left the cluster, so a retry is worth its time.
     Held,
     All,
 }
@@ -57,10 +64,6 @@ fn probe(request: &Fetch) -> ReadRequest {
     request.for_source(Extent::Probe, Vec::new())
 }
 
-fn server_of(request: &Fetch) -> String {
-    authority(&served_at(&request.url))
-}
-
 impl Notes {
     /// Makes these notes answer for the node's own callers, as long as they exist.
     pub fn stand_in(self: &Arc<Self>) {
@@ -72,11 +75,11 @@ impl Notes {
         Repository::of(self, place, request.cacert.as_deref())
     }
 
-    fn allowed(&self, Attempt { request, is_last }: Attempt<'_>) -> Allowed {
-        let key = key_of((server_of(request), &request.cacert));
+    fn allowed(&self, Attempt { request, failures }: Attempt<'_>, place: &Place) -> Allowed {
+        let key = key_of((&place.endpoint, place.name(), &request.cacert));
         if request.is_background() {
             Allowed::None
-        } else if is_last {
+        } else if failures == RETRY_PAUSES.len() {
             if is_ordinary(request) {
                 self.down.insert(key, ());
             }
@@ -179,7 +182,8 @@ impl Notes {
             let repository = &repository;
             Box::pin(async move {
                 let (commit, tree) = repository.recall_tree(Reach::Wide).await?;
-                let tree = Some(tree).filter(|tree| allowed.takes(tree.is_held()))?;
+                let is_held = tree.is_held() && repository.is_in_job(&commit).await;
+                let tree = allowed.takes(is_held).then_some(tree)?;
                 let mut page = tree.into_page(|it| {
                     place
                         .at(&commit, &format!("{}{}", place.path, it.path))
@@ -196,7 +200,7 @@ impl Notes {
                 &place.endpoint,
                 asking,
                 is_down,
-                recall(self.allowed(attempt)),
+                recall(self.allowed(attempt, place)),
             )
             .await
         {
@@ -211,7 +215,9 @@ impl Notes {
                     return Ok(page);
                 }
             }
-            Err(SourceFailure::Refused { .. }) if is_bare(request) => repository.close().await,
+            Err(SourceFailure::Refused { .. }) if is_bare(request) && place.path.is_empty() => {
+                repository.close().await
+            }
             Ok(page) if page.next.is_none() && is_ordinary(request) && repository.takes_notes() => {
                 let mut pages = Pages::default();
                 pages.add("", page, |_, _| false);
@@ -228,25 +234,38 @@ impl Notes {
         answer
     }
 
-    async fn list_folder(&self, attempt: Attempt<'_>) -> Result<Page, SourceFailure> {
-        let (request, read) = (attempt.request, probe(attempt.request));
-        let allowed = self.allowed(attempt);
-        let recalling = Box::pin(async {
-            let reach = match allowed {
-                Allowed::None => return None,
-                Allowed::Held => Reach::Here,
-                Allowed::All => Reach::Wide,
-            };
-            folder::recall(self, request, reach).await
-        });
-        let asking = self.node.sources().source().list(&read, None);
-        let answer = self
-            .ask_or_recall(&server_of(request), asking, is_down, recalling)
-            .await;
-        if matches!(answer, Ok(Err(SourceFailure::Refused { .. }))) && is_bare(request) {
-            folder::close(self, request).await;
+    async fn list_folder(
+        &self,
+        Attempt { request, failures }: Attempt<'_>,
+    ) -> Result<Page, SourceFailure> {
+        let read = probe(request);
+        let mut asking = Box::pin(self.node.sources().source().list(&read, None));
+        let answered = timeout(FOLDER_PATIENCE, &mut asking).await;
+        let is_lasting = match &answered {
+            Ok(Err(SourceFailure::Busy { retry_after_ms, .. }))
+                if Duration::from_millis(*retry_after_ms) > FOLDER_PATIENCE =>
+            {
+                true
+            }
+            Ok(answer) => is_down(answer) && failures >= FOLDER_RETRIES,
+            Err(_) => true,
+        };
+        let is_last = failures == RETRY_PAUSES.len();
+        let reach = if is_last { Reach::Wide } else { Reach::Here };
+        if is_lasting
+            && (is_last || request.max_age != Some(Duration::ZERO))
+            && let Some(page) = Box::pin(folder::recall(self, request, reach)).await
+        {
+            return Ok(page);
         }
-        answer.unwrap_or_else(Ok)
+        let answer = match answered {
+            Ok(answer) => answer,
+            Err(_) => asking.await,
+        };
+        if matches!(answer, Ok(_) | Err(SourceFailure::Refused { .. })) && is_bare(request) {
+            folder::note_access(self, request, answer.is_ok());
+        }
+        answer
     }
 
     /// Finds the owner that `place` lacks. Returns `None` if the hub names none.
@@ -283,7 +302,15 @@ impl Notes {
         {
             Ok(Ok(Some(full))) => {
                 if let Some(repository) = noted.filter(|_| is_ordinary(request)) {
-                    repository.write_full_name(full.repository.clone()).await;
+                    if !request.has_credentials() {
+                        repository.write_full_name(full.repository.clone()).await;
+                    } else if let Some(bare) = anonymous(request, place) {
+                        self.spawn(Box::pin(note_owner(
+                            Arc::clone(self),
+                            repository.clone(),
+                            bare,
+                        )));
+                    }
                 }
                 Some(full)
             }
@@ -302,7 +329,18 @@ impl Notes {
     }
 }
 
+/// Notes a full name if the hub tells it to this request, which has no login.
+async fn note_owner(notes: Arc<Notes>, repository: Repository, request: Fetch) {
+    let source = notes.node.sources().source();
+    if let Ok(Some(full)) = source.with_owner(&probe(&request), &repository.place).await {
+        repository.write_full_name(full.repository).await;
+    }
+}
+
 async fn note_file(repository: Repository, request: Fetch, answer: Result<File, SourceFailure>) {
+    if answer.is_ok() {
+        repository.check_reopening(&request).await;
+    }
     match answer {
         Ok(file) if repository.takes_notes() => {
             let place = repository.place.at(&file.revision, &repository.place.path);
@@ -343,7 +381,12 @@ impl StandIn for Notes {
     ) -> Answer<'a, (File, Witness)> {
         Box::pin(async move {
             match self
-                .ask_file(attempt.request, place, question, self.allowed(attempt))
+                .ask_file(
+                    attempt.request,
+                    place,
+                    question,
+                    self.allowed(attempt, place),
+                )
                 .await
             {
                 Ok(answer) => Ok((answer?, Witness::Hub)),

@@ -19,7 +19,7 @@ use super::topic::Topic;
 use super::tree::{MAX_TREE_BYTES, Tree};
 use crate::upstream::{KeyedLocks, Recent};
 
-/// How long a source may take before the notes answer. The clients of hubs give up after 10 s.
+/// How long a hub may take before the notes answer. The clients of hubs give up after 10 s.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The same for a source that has lately missed that time.
 const SHORT_PATIENCE: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub struct Notes {
     pub(super) written: Recent<Key, Key>,
     /// The full name that a hub has given to each caller for a name without an owner.
     pub(super) full_names: Recent<Key, Option<String>>,
-    /// The servers at which a caller has used up its retries.
+    /// The repositories at which a caller has used up its retries.
     pub(super) down: Recent<Key>,
     slow: Recent<Key>,
     /// The last listings, by the text of their first note.

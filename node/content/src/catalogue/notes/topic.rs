@@ -11,6 +11,8 @@ use super::long::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
 
 /// The name of the note that says that a repository or folder wants a login.
 pub(super) const CLOSED: &str = "closed";
+/// The text of that note once the source wants none again. To release 2059bc71, every text is a refusal.
+const REOPENED: &str = "reopened";
 
 /// The notes under one URL.
 #[derive(Clone)]
@@ -47,7 +49,8 @@ impl Topic {
 
     /// Looks for the refusal with this name.
     pub(crate) async fn closure(&self, name: &str, reach: Reach) -> Closure {
-        Closure(self.find(name, reach).await.youngest.map(|it| it.age))
+        let note = self.find(name, reach).await.youngest;
+        Closure(note.filter(|it| it.text != REOPENED).map(|it| it.age))
     }
 
     /// The note that counts: a job's, unless this host has asked the source since. Without a job, the youngest.
@@ -93,6 +96,12 @@ impl Topic {
     /// Notes that the source has refused a caller without a login.
     pub(super) async fn close(&self) {
         self.write(vec![(CLOSED.to_owned(), format!("\"{CLOSED}\""))])
+            .await;
+    }
+
+    /// Takes the refusal back, because a job's notes are never written again.
+    pub(super) async fn reopen(&self) {
+        self.write(vec![(CLOSED.to_owned(), REOPENED.to_owned())])
             .await;
     }
 
