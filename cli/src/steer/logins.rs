@@ -62,7 +62,8 @@ impl Logins {
             return failure;
         };
         if let Some((_, login)) = self.images.values().find(|it| it.0.to_string() == name) {
-            if failure.exit == Exit::SourceRefused && !login.faults.is_empty() {
+            let is_broken = login.login == RegistryLogin::Anonymous && !login.faults.is_empty();
+            if failure.exit == Exit::SourceRefused && is_broken {
                 failure.exit = Exit::Usage;
             }
             return with_advice(failure, login);

@@ -145,7 +145,7 @@ fn every_spelling_means_the_same_pin() {
             "2 files",
         ),
         ("hf://model", "hf://team/model", "hf://model", "2 files"),
-        (&flag, &at, "hf://team/model/", "2 files"),
+        (&at, &flag, "hf://team/model/", "2 files"),
         (
             "-r s3://bucket/set",
             "s3://bucket/set/",
@@ -168,12 +168,14 @@ fn every_spelling_means_the_same_pin() {
         assert_eq!((count(), node.run(&["unpin", last]).code), (0, Some(4)));
     }
 
-    node.ok(&["pin", "hf://team/model", &image.by_tag]);
-    for part in [
-        "hf://team/model/a",
-        "hf://team/model@v2",
-        "registry.test/team/app:2",
-    ] {
+    node.ok(&[
+        "pin",
+        "hf://team/model",
+        "--revision",
+        &commit,
+        &image.by_digest,
+    ]);
+    for part in ["hf://team/model/a", "hf://team/model@main", &image.by_tag] {
         let done = node.run(&["unpin", part]);
         assert!(
             done.code == Some(4) && done.stderr.contains("only pin"),

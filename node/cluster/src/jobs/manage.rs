@@ -57,7 +57,7 @@ const fn is_pin(job: &Job) -> bool {
 }
 
 /// The jobs that `takes` accepts and that an id or a name means, the newest first.
-async fn find(jobs: &Jobs, text: &str, takes: fn(&Job) -> bool) -> Vec<Arc<Job>> {
+async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -> Vec<Arc<Job>> {
     let mut changes = jobs.subscribe();
     if let Ok(id) = text.parse::<u32>() {
         if jobs
@@ -77,19 +77,21 @@ async fn find(jobs: &Jobs, text: &str, takes: fn(&Job) -> bool) -> Vec<Arc<Job>>
     let Ok(target) = text.parse::<Target>() else {
         return Vec::new();
     };
-    let found = Wanted::as_spelled(target.clone()).closest(jobs, Relation::AsTyped, takes);
-    if !found.is_empty() {
+    let wanted = Wanted { target };
+    let found = wanted.closest(jobs, Relation::SameVersion, takes);
+    // The question for a model's owner has no allowlist, so a request over HTTP must not cause it.
+    let may_ask = found.is_empty() && !actor.is_remote();
+    let Some(url) = wanted.target.url().filter(|_| may_ask) else {
         return found;
-    }
-    Box::pin(Wanted::completed(jobs, target))
-        .await
-        .closest(jobs, Relation::AnyRevision, takes)
+    };
+    let target = Target::of_url(&jobs.cx.node.hooks().with_owner(url).await, false);
+    Wanted { target }.closest(jobs, Relation::SameVersion, takes)
 }
 
 /// Says that `text` means no job of this kind, and names the closest one.
 fn nothing_matches(jobs: &Jobs, text: &str, kind: &str) -> Error {
     let is_open = |job: &Job| job.is_active() || job.spec.is_pin;
-    let near = |it| Wanted::as_spelled(it).closest(jobs, Relation::Near, is_open);
+    let near = |target| Wanted { target }.closest(jobs, Relation::Near, is_open);
     let near = text.parse().map(near).unwrap_or_default();
     let Some(job) = near.into_iter().chain(named(jobs, text)).next() else {
         return no_such(kind);
@@ -144,8 +146,12 @@ pub(crate) async fn list(jobs: Arc<Jobs>, _: Actor, _: ListJobs) -> Result<Vec<J
     Ok(survey::views(&jobs, found).await)
 }
 
-pub(crate) async fn show(jobs: Arc<Jobs>, _: Actor, request: ShowJob) -> Result<JobView, Error> {
-    let found = find(&jobs, &request.job, |_| true).await;
+pub(crate) async fn show(
+    jobs: Arc<Jobs>,
+    actor: Actor,
+    request: ShowJob,
+) -> Result<JobView, Error> {
+    let found = find(&jobs, &actor, &request.job, |_| true).await;
     let id = found
         .first()
         .ok_or_else(|| nothing_matches(&jobs, &request.job, "job"))?
@@ -159,9 +165,9 @@ pub(crate) async fn cancel(
     request: CancelJob,
 ) -> Result<Written, Error> {
     let (found, kind) = if request.only_pins {
-        (find(&jobs, &request.job, is_pin).await, "pin")
+        (find(&jobs, &actor, &request.job, is_pin).await, "pin")
     } else {
-        let mut found = find(&jobs, &request.job, |job| job.spec.share.is_none()).await;
+        let mut found = find(&jobs, &actor, &request.job, |job| job.spec.share.is_none()).await;
         found.truncate(1);
         (found, "job")
     };

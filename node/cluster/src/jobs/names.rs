@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use dfnode_content::Target;
-use dfnode_content::catalogue::Catalogue;
 
 use super::Jobs;
 use crate::entries::job::Job;
@@ -16,19 +15,15 @@ pub(super) enum Relation {
     Same,
     /// It lacks what a flag or the hub has added: a revision, an owner, or the final slash.
     AsTyped,
-    /// One is a tag or a branch, and the other its digest or commit.
+    /// It has the digest or commit that the job's tag or branch stood for.
     SameVersion,
-    /// It is a model without a revision, and the job has one.
-    AnyRevision,
     /// One is a part of the other, or they are different versions. Only errors mention such a job.
     Near,
 }
 
 /// A name that a command was given.
 pub(super) struct Wanted {
-    target: Target,
-    /// The digest or commit that it stands for, as far as this host knows.
-    version: Option<String>,
+    pub(super) target: Target,
 }
 
 /// The one spelling of a job's name. Released members write names as they were typed.
@@ -51,25 +46,6 @@ fn split(target: &Target) -> (String, Option<String>) {
 }
 
 impl Wanted {
-    pub(super) const fn as_spelled(target: Target) -> Self {
-        Self {
-            target,
-            version: None,
-        }
-    }
-
-    /// Adds what this host knows about the name.
-    pub(super) async fn completed(jobs: &Jobs, mut target: Target) -> Self {
-        if let Some(url) = target.url() {
-            target = Target::of_url(&jobs.cx.node.hooks().with_owner(url).await, false);
-        }
-        let versions = Catalogue::of(&jobs.cx.node).versions_of(&target).await;
-        Self {
-            target,
-            version: versions.into_iter().next(),
-        }
-    }
-
     /// The closest of the jobs that `takes` accepts, the newest first, unless they are further than `limit`.
     pub(super) fn closest(
         &self,
@@ -103,11 +79,8 @@ impl Wanted {
             }
             _ => self.by_version(job, name),
         };
-        let typed = job
-            .spec
-            .typed
-            .contains(&wanted)
-            .then_some(Relation::AsTyped);
+        let is_typed = job.spec.typed.contains(&wanted) && !self.has_revision();
+        let typed = is_typed.then_some(Relation::AsTyped);
         job.spec.names.iter().filter_map(of_name).chain(typed).min()
     }
 
@@ -118,20 +91,24 @@ impl Wanted {
                 |folder: &str, part: &str| folder.ends_with('/') && part.starts_with(folder);
             return (covers(&own, &other) || covers(&other, &own)).then_some(Relation::Near);
         }
-        let mut resolved = job.feed.resolved.iter();
-        let is_plain = self
-            .target
-            .place()
-            .is_some_and(|it| it.revision == it.hub.default_revision());
-        Some(
-            if pinned == self.version || resolved.any(|it| it.name == name && it.version == asked) {
-                Relation::SameVersion
-            } else if is_plain {
-                Relation::AnyRevision
-            } else {
-                Relation::Near
-            },
-        )
+        let is_same = job
+            .feed
+            .resolved
+            .iter()
+            .any(|it| it.name == name && it.version == asked);
+        Some(if is_same {
+            Relation::SameVersion
+        } else {
+            Relation::Near
+        })
+    }
+
+    /// Whether a revision was written out. The key omits the default one.
+    fn has_revision(&self) -> bool {
+        let url = self.target.url().filter(|_| self.target.place().is_some());
+        url.is_some_and(|it| {
+            it.path().contains('@') || it.query_pairs().any(|it| it.0 == "revision")
+        })
     }
 }
 
@@ -142,6 +119,6 @@ pub(super) fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     }
     let found = text
         .parse()
-        .map(|it| Wanted::as_spelled(it).closest(jobs, Relation::AsTyped, |_| true));
+        .map(|target| Wanted { target }.closest(jobs, Relation::AsTyped, |_| true));
     found.unwrap_or_default()
 }

@@ -161,14 +161,15 @@ impl Search {
         (is_same || is_hub && self.registry == DOCKER_HUB).then(|| path.trim_end_matches('/'))
     }
 
-    /// How much of the repository's path `key` names, if it covers the repository.
-    fn closeness(&self, key: &str) -> Option<usize> {
+    /// If `key` covers the repository: how much of its path it names, and whether it is as `docker login` writes it.
+    fn closeness(&self, key: &str) -> Option<(usize, bool)> {
         let path = self.path_of(key)?;
         if self.path.starts_with(&format!("/{path}/")) {
-            return Some(path.len());
+            return Some((path.len(), !key.contains("://")));
         }
         // Engines ignore the path of a whole URL.
-        (key.contains("://") || ["", "v1", "v2"].contains(&path)).then_some(0)
+        (key.contains("://") || ["", "v1", "v2"].contains(&path))
+            .then_some((0, key == server_of(&self.registry)))
     }
 
     /// The login for the longest path, or else the helper's, or else the one for the registry; and where it is from.
@@ -184,10 +185,13 @@ impl Search {
             }
         }
         let best = found.into_iter().rev().max_by_key(|(rank, _)| *rank);
-        let mut helpers = logins.cred_helpers.unwrap_or_default().into_iter();
-        let helper = helpers.find_map(|(key, helper)| self.closeness(&key).map(|_| helper));
+        let helpers = logins.cred_helpers.unwrap_or_default().into_iter();
+        let helper = helpers
+            .filter_map(|(key, it)| Some((self.closeness(&key)?, it)))
+            .max()
+            .map(|it| it.1);
         if let Some(helper) = helper.or(logins.creds_store).filter(|it| !it.is_empty())
-            && best.as_ref().is_none_or(|(rank, _)| *rank == 0)
+            && best.as_ref().is_none_or(|(rank, _)| rank.0 == 0)
         {
             let program = format!("docker-credential-{helper}");
             match ask_helper(&program, &self.registry).await {
@@ -243,13 +247,17 @@ fn decoded(auth: &str) -> Option<(String, String)> {
     Some((user.to_owned(), password.to_owned()))
 }
 
-/// An error ends a sentence about the program.
-async fn ask_helper(program: &str, registry: &str) -> Result<Option<RegistryLogin>, String> {
-    let server = if registry == DOCKER_HUB {
+fn server_of(registry: &str) -> &str {
+    if registry == DOCKER_HUB {
         HUB_SERVER
     } else {
         registry
-    };
+    }
+}
+
+/// An error ends a sentence about the program.
+async fn ask_helper(program: &str, registry: &str) -> Result<Option<RegistryLogin>, String> {
+    let server = server_of(registry);
     let asking = async {
         let mut command = Command::new(program);
         command
@@ -300,6 +308,7 @@ mod tests {
             HUB_SERVER: auth("me:a:b"),
             "docker.io/team": auth("hub:1\n"),
             "r.lan:5000": {"username": "you", "password": "c"},
+            "https://r.lan:5000/v1/": auth("stale:0"),
             "r.lan:5000/team": auth("team:2"),
             "r.lan:5000/team/app": auth("app:3"),
             "R.lan:443/only/": auth("only:4"),

@@ -119,7 +119,7 @@ fn why(row: &Row<'_>) {
     let args = ["why", row.name(), "--host", row.holder.name()];
     eventually(
         || row.operator.run(&args),
-        |it| it.stdout.contains(&row.word),
+        |it| it.code == Some(0) && it.stdout.contains(&row.word),
     );
 }
 
@@ -178,7 +178,11 @@ fn remove(row: &Row<'_>, name: &str, hosts: &[&Node]) {
 fn pin(row: &Row<'_>) {
     row.job("pin", row.readable_name(), row.holder);
     let done = row.operator.run(&["rm", "--cluster", row.readable_name()]);
-    assert!(!row.on_disk(row.holder).contains(&false), "{done:?}");
+    let says_why = format!("{}{}", done.stdout, done.stderr).contains("pin");
+    assert!(
+        says_why && !row.on_disk(row.holder).contains(&false),
+        "{done:?}"
+    );
 }
 
 fn expect_in_outage(row: &Row<'_>, node: &Node) {

@@ -29,8 +29,9 @@ fn every_command_takes_every_name() {
         .flat_map(|kind| Route::ALL.map(|route| (kind, route)));
     let possible = all.filter(|(kind, route)| kind.arrives_by(*route));
     let mut rows: Vec<_> = possible
-        .map(|(kind, route)| Row::publish(&cluster, kind, route))
+        .map(|(kind, route)| Row::publish(&cluster, "x", kind, route))
         .collect();
+    let bystanders = bystanders(&cluster);
     let mut failed = Vec::new();
     for (command, source, cell) in COLUMNS {
         cluster.source.set_reachable(*source == Source::On);
@@ -58,8 +59,38 @@ fn every_command_takes_every_name() {
             }
             passed
         });
+        for it in &bystanders {
+            assert!(
+                !it.on_disk(it.holder).contains(&false),
+                "{command} took {}",
+                it.typed
+            );
+        }
+    }
+    let jobs = cluster.nodes[0].json(&["jobs"]);
+    for it in bystanders.iter().filter(|it| it.route == Route::Job) {
+        let mut all = jobs.as_array().unwrap().iter();
+        assert!(
+            all.any(|job| job["names"].to_string().contains(&it.word)),
+            "{it} is unpinned"
+        );
     }
     assert!(failed.is_empty(), "{failed:#?}");
+}
+
+/// A cached and a pinned target at each source, which no command names and none may touch.
+fn bystanders(cluster: &Cluster) -> Vec<Row<'_>> {
+    let pair = |kind| {
+        let [cached, pinned] =
+            [Route::Proxy, Route::Job].map(|it| Row::publish(cluster, "y", kind, it));
+        cached.arrive();
+        pinned.job("pin", &pinned.typed, pinned.holder);
+        [cached, pinned]
+    };
+    [Kind::WebFile, Kind::Object, Kind::Model, Kind::ImageByTag]
+        .into_iter()
+        .flat_map(pair)
+        .collect()
 }
 
 #[test]

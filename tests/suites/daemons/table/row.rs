@@ -107,9 +107,9 @@ impl fmt::Display for Row<'_> {
 }
 
 impl<'a> Row<'a> {
-    pub(super) fn publish(cluster: &'a Cluster, kind: Kind, route: Route) -> Self {
+    pub(super) fn publish(cluster: &'a Cluster, prefix: &str, kind: Kind, route: Route) -> Self {
         let ([operator, holder, third], source) = (cluster.each(), &cluster.source);
-        let word = format!("x{kind:?}{route:?}").to_lowercase();
+        let word = format!("{prefix}{kind:?}{route:?}").to_lowercase();
         let count = match kind.word() {
             "folder" => NAMES.len(),
             "model" | "image" => 2,
