@@ -85,7 +85,7 @@ impl Wanted {
     }
 
     fn by_version(&self, job: &Job, name: &str) -> Option<Relation> {
-        let ((own, asked), (other, pinned)) = (split(&self.target), split(&name.parse().ok()?));
+        let ((own, asked), (other, _)) = (split(&self.target), split(&name.parse().ok()?));
         if own != other {
             let covers =
                 |folder: &str, part: &str| folder.ends_with('/') && part.starts_with(folder);
