@@ -83,6 +83,11 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     if args.json {
         return print::json(&removal.json());
     }
+    if let Some(RemoveTarget::Named(target)) = &args.what
+        && let Some(meaning) = removal.meaning(target)
+    {
+        print::note(meaning);
+    }
     print::line(removal.text())
 }
 

@@ -202,6 +202,10 @@ fn failure(error: RemoveError) -> Failure {
 /// Why a member may still have a copy, as a word for scripts and as text. `None` if it has none.
 fn remainder(host: &HostReply<Removed>) -> Option<(&'static str, &str)> {
     Some(match &host.reply {
+        Ok(removed) if removed.files == 0 && removed.needed > 0 => (
+            "in-use",
+            "keeps all files, because other cached content needs them",
+        ),
         Ok(removed) if removed.in_use == 0 => return None,
         Ok(_) => (
             "in-use",
@@ -233,6 +237,24 @@ impl Removal {
             return Err(anyhow!(self.text()).into());
         }
         Ok(self)
+    }
+
+    /// Says how a name with two meanings was read.
+    pub(super) fn meaning(&self, target: &Target) -> Option<String> {
+        let is_web_folder = matches!(target, Target::File(url) if url.as_str().ends_with('/'));
+        let has_matched = self.report.iter().any(|it| it.files > 0 || it.needed > 0);
+        if is_web_folder && self.outcome.task == NO_TASK {
+            Some(format!(
+                "the page {target} is not cached, so that name means all files below it"
+            ))
+        } else if is_web_folder {
+            Some(format!(
+                "{target} means that page; without a cached page it means all files below it"
+            ))
+        } else {
+            (target.url().is_none() && !has_matched)
+                .then(|| format!("the name means the image {target}; a URL begins with its scheme"))
+        }
     }
 
     pub(super) fn json(&self) -> Value {

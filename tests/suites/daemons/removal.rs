@@ -59,3 +59,35 @@ fn a_removal_counts_files_and_names_hosts() {
             .starts_with("nothing matched")
     );
 }
+
+#[test]
+fn a_typed_revision_spares_the_others() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    let old = format!(
+        "hf://team/model@{}",
+        hub.commit("team/model", &[("a", b"old")])
+    );
+    hub.commit("team/model", &[("a", b"new")]);
+    node.ok(&["get", &old, "-o", "old"]);
+    node.ok(&["get", "hf://team/model", "-o", "new"]);
+    node.wait_until_idle();
+    node.ok(&["rm", "--cluster", "hf://team/model@main"]);
+    assert!(node.has(&old) && node.tasks() == 1);
+    node.ok(&["rm", "hf://team/"]);
+    assert_eq!(node.tasks(), 0);
+}
+
+#[test]
+fn a_cached_page_goes_before_its_folder() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [first, second] = cluster.each();
+    let [page, file] = ["dir/", "dir/file"].map(|name| cluster.source.publish(name, b"content"));
+    second.get(&page);
+    second.get(&file);
+    second.wait_until_idle();
+    for left in [1, 0] {
+        first.ok(&["rm", "--cluster", &page]);
+        assert_eq!(second.tasks(), left);
+    }
+}

@@ -25,6 +25,18 @@ impl Scope {
         let is_bare = plain.is_ok() && !text.contains(['/', '@']) || text.starts_with("sha256:");
         let target = text.parse().ok().filter(|_| !is_bare);
         let rule = match &target {
+            // It may be a URL without its scheme, or mean all tags.
+            Some(Target::Image(image))
+                if !text.ends_with(&format!(":{}", image.reference()))
+                    && image.digest().is_none()
+                    && !text.contains("://") =>
+            {
+                let all = image.url().and_then(|it| it.join("..").ok());
+                let all = all.map(String::from).unwrap_or_default();
+                Err(format!(
+                    "write {image} for that tag, {all} for all tags, or https://{text} for a file"
+                ))
+            }
             Some(Target::Image(image))
                 if !text.starts_with("http://") && !text.starts_with("https://") =>
             {
@@ -114,6 +126,16 @@ impl Scope {
         if also.is_empty() && (is_tag || self.around_revision().is_some()) {
             notes.push("no host has said which digest or commit this name stands for, so a request for that still works; block it too".to_owned());
         }
+        if let Some(place) = self.target.as_ref().and_then(Target::place) {
+            if !place.has_owner() {
+                let name = &place.repository;
+                notes.push(format!("it covers all that an owner called {name} has, and the model of that name; block the model's full name too unless that is shown above"));
+            } else if !self.rule.contains('@') {
+                notes.push("it covers every revision; MODEL@REVISION names one".to_owned());
+            }
+        } else if self.rule.starts_with("http://") && !is_tag {
+            notes.push("it covers the same URL with https too".to_owned());
+        }
         if self.in_store().is_some() {
             notes.push("its web URL is refused only at the vendor, at the proxy's stores and at any server that is named above".to_owned());
         }
@@ -149,6 +171,8 @@ mod tests {
         ] {
             assert_eq!(Scope::of(text).unwrap().rule, rule);
         }
-        assert!(Scope::of("sha256:abc").is_err());
+        for unclear in ["sha256:abc", "files.example/leaked.tar"] {
+            assert!(Scope::of(unclear).is_err(), "{unclear}");
+        }
     }
 }

@@ -26,7 +26,7 @@ use crate::entries::removal::{PREFIX, Removal};
 use crate::error::Error;
 use crate::record::RecordStore;
 use crate::record::removals::Outcome;
-use crate::record::target_removal::TargetRemoval;
+use crate::record::target_removal::{TargetRemoval, name_of};
 
 /// A host that comes back within this time still obeys.
 const LIFETIME: Duration = Duration::from_hours(24);
@@ -135,11 +135,12 @@ pub(crate) async fn remove(
             filter,
             tag,
         };
-        // A web server's folder has the URL of its index page.
-        let task = hooks.task_of(what.clone()).await;
-        let is_cached = task.and_then(|task| hooks.store()?.summary(task)).is_some();
+        let reply = remove_task(record, actor, what, plain(url)).await?;
+        // A web server's folder has the URL of its index page, and is meant only if no host has that page.
+        let mut hosts = reply["report"].as_array().into_iter().flatten();
+        let is_cached = hosts.any(|it| it["files"] != 0 || it["in_use"] != 0);
         if is_selected || is_cached || url.query().is_some() || !url.path().ends_with('/') {
-            return remove_task(record, actor, what, plain(url)).await;
+            return Ok(reply);
         }
     } else if is_selected {
         return Err(Error::Invalid(NEEDS_FILE.to_owned()));
@@ -151,7 +152,7 @@ pub(crate) async fn remove(
         record,
         actor,
         Removal {
-            name: target.key(),
+            name: name_of(&target),
             copies: None,
         },
     )

@@ -12,7 +12,7 @@ use url::Url;
 
 use crate::error::printable;
 
-pub(super) const PREFIX: &str = "block/";
+pub(crate) const PREFIX: &str = "block/";
 /// The limit on the further rules of a block.
 pub(crate) const MAX_ALSO: usize = 64;
 

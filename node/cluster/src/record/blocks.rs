@@ -19,7 +19,7 @@ use url::Url;
 use super::RecordStore;
 use super::removals::Outcome;
 use super::sweep::{self, Covered};
-use crate::entries::block::{MAX_ALSO, blocks, in_effect};
+use crate::entries::block::{MAX_ALSO, PREFIX, blocks, in_effect};
 use crate::entries::job::{self, AllJobs};
 
 /// The pause before another attempt at files whose callers or pins have yet to let go.
@@ -31,12 +31,15 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) fn update_policy(record: &RecordStore) -> BTreeMap<String, (u64, String)> {
     // The lock keeps an older state from overtaking a newer one.
     let locked = record.lock();
-    if record
-        .cx
-        .node
-        .hooks()
-        .policy()
-        .set_blocks(in_effect(&locked))
+    let entries: Vec<_> = locked.starting_with(PREFIX).cloned().collect();
+    let before = std::mem::replace(&mut *record.in_policy.lock(), Some(entries.clone()));
+    if before != Some(entries)
+        && record
+            .cx
+            .node
+            .hooks()
+            .policy()
+            .set_blocks(in_effect(&locked))
     {
         record.blocks_changed.notify_one();
     }
@@ -161,7 +164,7 @@ async fn describe(node: &Handle, rule: &str, covered: &Covered) -> Outcome {
     let mut outcome = Outcome::default();
     if let Ok(target) = rule.parse() {
         outcome.versions = Catalogue::of(node).versions_of(&target).await;
-        outcome.versions.truncate(1);
+        outcome.versions.truncate(MAX_ALSO);
     }
     outcome
         .versions
@@ -179,14 +182,14 @@ async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
     removed.in_use = 0;
     for task in std::mem::take(&mut covered.tasks) {
         match node.hooks().remove(Principal::Program, task).await {
-            Err(RemoveError::InUse) => {
-                removed.in_use += 1;
-                covered.tasks.insert(task);
-            }
             // A file may have gone with its successor or its share.
-            freed => {
+            freed @ (Ok(_) | Err(RemoveError::NotFound)) => {
                 removed.files += 1;
                 removed.freed_bytes += freed.unwrap_or(0);
+            }
+            Err(_) => {
+                removed.in_use += 1;
+                covered.tasks.insert(task);
             }
         }
     }

@@ -31,7 +31,11 @@ type Awaited = watch::Receiver<Option<Result<Removed, OpError>>>;
 
 /// The outcomes of the latest removals, by their keys.
 #[derive(Default)]
-pub(crate) struct Removals(Mutex<VecDeque<(String, Awaited)>>);
+pub(crate) struct Removals {
+    outcomes: Mutex<VecDeque<(String, Awaited)>>,
+    /// One removal runs at a time, because each lists the whole cache.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
 
 impl Removals {
     /// Starts the removals among entries that are new.
@@ -41,12 +45,13 @@ impl Removals {
                 continue;
             };
             let (outcome, awaited) = watch::channel(None);
-            let mut removals = self.0.lock();
+            let mut removals = self.outcomes.lock();
             removals.push_front((entry.body.key.clone(), awaited));
             removals.truncate(MAX_REMEMBERED);
-            let node = cx.node.clone();
+            let (node, turn) = (cx.node.clone(), Arc::clone(&self.turn));
             let target = name.parse().map(|it| TargetRemoval::new(record, it));
             cx.spawn(async move {
+                let _turn = turn.lock().await;
                 outcome.send_replace(Some(match (copies, target) {
                     (Some(copies), _) => node.hooks().remove_copies(copies).await,
                     (None, Ok(target)) => {
@@ -60,7 +65,7 @@ impl Removals {
 
     /// Waits until the removal with this key has ended.
     pub(crate) async fn outcome(&self, key: &str) -> Result<Removed, OpError> {
-        let known = self.0.lock().iter().find(|it| it.0 == key).cloned();
+        let known = self.outcomes.lock().iter().find(|it| it.0 == key).cloned();
         let (_, mut awaited) = known
             .ok_or_else(|| OpError::failed("takes the removal for an old one; check its clock"))?;
         let outcome = awaited.wait_for(Option::is_some).await;

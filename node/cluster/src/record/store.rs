@@ -30,6 +30,8 @@ pub(crate) struct RecordStore {
     pub(crate) blocks_changed: Notify,
     /// For the key of each block, the number of the entry that this host has obeyed, and what that removed.
     pub(super) swept: watch::Sender<BTreeMap<String, (u64, Outcome)>>,
+    /// The entries of which the policy has the rules.
+    pub(super) in_policy: Mutex<Option<Vec<Arc<Entry>>>>,
     pub(super) file: RecordFile,
     record: Mutex<Record>,
     changes: watch::Sender<()>,
@@ -58,6 +60,7 @@ impl RecordStore {
             removals: Removals::default(),
             blocks_changed: Notify::new(),
             swept: watch::Sender::default(),
+            in_policy: Mutex::default(),
             file: saved.file,
             record: Mutex::new(saved.record),
             changes: watch::Sender::new(()),

@@ -12,6 +12,7 @@ use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskView};
 use dfnode_node::ops::{OpError, Principal, Removed};
 use dfnode_record::Record;
+use dfnode_source::hubs::Place;
 use dfnode_source::share::{self, is_share};
 use dfnode_tracker::TaskId;
 use url::Url;
@@ -60,11 +61,17 @@ impl TargetRemoval {
 
     /// Removes what `who` may see. Also returns the names for which files stay.
     pub(crate) async fn run(
-        self,
+        mut self,
         node: &Handle,
         who: Principal,
     ) -> Result<(Removed, BTreeSet<String>), OpError> {
         let (catalogue, all) = (Catalogue::of(node), node.tasks().await);
+        if let Some(place) = default_branch(&self.target)
+            && let Some(commit) = catalogue.versions_of(&self.target).await.first()
+            && let Ok(url) = place.at(commit, &place.path).url()
+        {
+            self.target = Target::of_url(&url, false);
+        }
         let own = self.find(node, &all).await;
         let tasks: BTreeSet<_> = own.iter().map(|it| it.task).collect();
         let visible: Vec<_> = own
@@ -115,6 +122,8 @@ impl TargetRemoval {
             Target::Image(image) => image.url(),
             other => other.url().cloned(),
         };
+        // The cache's URLs name no revision.
+        let url = url.filter(|url| !url.query_pairs().any(|(name, _)| name == "revision"));
         let rule = url.and_then(|url| block_rule(url.as_str()).ok());
         let named = rule
             .map(|rule| node.hooks().policy().with_only(&rule))
@@ -161,6 +170,11 @@ impl TargetRemoval {
         all: &[TaskView],
     ) -> BTreeMap<TaskId, Confidential<String>> {
         let mut needed = catalogue.needed_by_others(&self.target, tasks).await;
+        if let Some(place) = self.target.place().filter(|it| !it.has_owner()) {
+            // No model has this name, so it means all models of that owner.
+            let owner = format!("/{}/", place.repository);
+            needed.retain(|_, name| !name.for_node().contains(&owner));
+        }
         let others: BTreeSet<_> = all
             .iter()
             .map(|it| it.task)
@@ -184,4 +198,18 @@ pub(super) fn family_of(url: &Url) -> String {
         || Target::of_url(&url, false).family(),
         |it| it.0.repository(),
     )
+}
+
+/// The name under which other hosts look up `target`.
+pub(crate) fn name_of(target: &Target) -> String {
+    let revision = default_branch(target).map(|it| format!("?revision={}", it.revision));
+    target.key() + revision.unwrap_or_default().as_str()
+}
+
+/// Its place, if it spells out the default branch. Its key leaves that out, and so would mean all revisions.
+fn default_branch(target: &Target) -> Option<Place> {
+    let (url, place) = (target.url()?, target.place()?);
+    let is_typed = url.query_pairs().any(|(name, _)| name == "revision")
+        || url.as_str().contains(&format!("{}@", place.repository));
+    (is_typed && place.revision == place.hub.default_revision()).then_some(place)
 }
