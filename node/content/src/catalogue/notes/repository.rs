@@ -318,7 +318,7 @@ impl Repository {
         commits
     }
 
-    /// Whether each file that a job holds of the commit `pinned` is noted for the `later` one.
+    /// Whether this host has asked for each file that a job holds of the commit `pinned`, as far as the `later` one has it.
     async fn has_replaced(&self, pinned: &str, later: &str, closure: Closure) -> bool {
         let paths = match self.tree((FILES, pinned), closure, Reach::Here).await {
             Some((tree, rest)) => {
@@ -338,7 +338,17 @@ impl Repository {
         let mut file = self.clone();
         for path in paths {
             file.place.path = path;
-            if file.file_at(later, closure, Reach::Here).await.is_none() {
+            let own = self
+                .topic
+                .find(&file.file_name(later), Reach::Here)
+                .await
+                .own;
+            if own.is_none()
+                && !matches!(
+                    file.file_at(later, closure, Reach::Here).await,
+                    Some((None, _))
+                )
+            {
                 return false;
             }
         }
