@@ -69,7 +69,10 @@ pub(super) async fn serve(
     {
         return Ok(crate::error_response::forbidden(&blocked));
     }
-    if let Some(pinned) = pinned.clone() {
+    if let Some(mut pinned) = pinned.clone() {
+        if witness == Witness::Notes {
+            pinned.source = SourcePolicy::Never;
+        }
         Catalogue::of(&shared.node)
             .pinned(None, place.revision.clone(), pinned)
             .await;

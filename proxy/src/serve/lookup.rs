@@ -53,7 +53,7 @@ pub(crate) async fn serve(
             .images
             .attribute(origin, path, &content.digest, &[]);
         Catalogue::of(&shared.node)
-            .saw_manifest(origin, request, &content.digest, None)
+            .saw_manifest(origin, request, &content.digest, None, true)
             .await;
         witness::saw(&shared.registries, origin, request, Some(content));
     }

@@ -57,7 +57,11 @@ pub(crate) async fn enter_jobs(jobs: &Jobs) {
         else {
             continue;
         };
-        let is_whole = job.files.iter().rev().all(|it| store.has_all(it.task));
+        let is_whole = job
+            .files
+            .iter()
+            .rev()
+            .all(|it| it.length == 0 || store.has_all(it.task));
         drop(store);
         if is_whole || was_whole.is_none() && jobs.local.lock().contains_key(&job.id) {
             let files = job

@@ -113,7 +113,7 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
         Err(Error::Source(_, GetError::NotFound)) if target.place().is_some() => Ok(false),
         Err(error) => Err(Error::Failed(format!(
             "cannot tell: this host has files of {target}, but no list to compare them with ({error}); \
-             `dfnode ls` shows the files, and `dfnode get -r` makes the list with your credentials"
+             `dfnode ls` shows the files, and `dfnode has` takes each of them"
         ))),
     }
 }

@@ -181,13 +181,19 @@ impl Catalogue {
         .await;
     }
 
-    /// The digests or commits that a tag or branch stood for, the newest first.
+    /// The digests or commits that a tag or branch stood for, the newest first. A hub that a user chose does not count.
     pub async fn versions_of(&self, target: &Target) -> Vec<String> {
         let top = target
             .place()
             .map(|it| key_of_place(&it.at(&it.revision, "")));
         let name = top.unwrap_or_else(|| target.key());
-        let entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;
+        let mut entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;
+        let meant = target.place().map(|it| it.endpoint);
+        let operators = [0, rustix::process::getuid().as_raw()];
+        entries.retain(|it| {
+            let witness = &it.head.witness;
+            witness.user.is_none_or(|user| operators.contains(&user)) || witness.source == meant
+        });
         entries
             .iter()
             .filter_map(Entry::version)
@@ -342,7 +348,12 @@ fn group(
         let url = store.summary(task).and_then(|it| it.about.url);
         url.is_some_and(|url| below(&group.family, &url).is_some())
     };
-    let is_cached = group.tasks().any(|task| group.is_whole || is_own(task));
+    let was_fetched = entries
+        .iter()
+        .any(|it| matches!(it.head.form, Form::Asked | Form::Job));
+    let is_cached = group
+        .tasks()
+        .any(|task| group.is_whole && was_fetched || is_own(task));
     is_cached.then_some(group)
 }
 

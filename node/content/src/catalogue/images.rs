@@ -30,12 +30,14 @@ const MAX_MANIFESTS: usize = 256;
 
 impl Catalogue {
     /// Remembers that a registry answered `request` with the manifest `digest`, which has these verified `bytes`.
+    /// An answer from the notes is not confirmed, and moves no tag.
     pub async fn saw_manifest(
         &self,
         origin: &Origin,
         request: &Request<()>,
         digest: &str,
         bytes: Option<Bytes>,
+        is_confirmed: bool,
     ) {
         let Some(name) = origin
             .url(request.uri().path())
@@ -48,6 +50,9 @@ impl Catalogue {
         self.write(move |shelf| {
             if let Some(bytes) = bytes {
                 put_manifest(shelf, &name.at(&digest), &bytes)?;
+            }
+            if !is_confirmed && by_digest(shelf, &name).is_some() {
+                return Ok(());
             }
             put_tag(shelf, &name, &digest, unix_millis())
         })
@@ -63,6 +68,21 @@ impl Catalogue {
         if let Some(name) = name {
             self.write(move |shelf| put_public(shelf, &name)).await;
         }
+    }
+
+    /// Withdraws [`Self::saw_public`], because the repository wants a login.
+    pub(crate) async fn saw_closed(&self, origin: &Origin, request: &Request<()>) {
+        let of = |url: Url| ImageName::of_url(&url).or_else(|| Some(ImageName::of_part(&url)?.0));
+        let Some(name) = origin.url(request.uri().path()).and_then(of) else {
+            return;
+        };
+        self.write(move |shelf| {
+            for entry in shelf.named(&name.repository()) {
+                shelf.remove(&entry);
+            }
+            Ok(())
+        })
+        .await;
     }
 
     /// Whether the repository of `name` has given an image without a login.

@@ -4,7 +4,7 @@ use std::io;
 
 use dfnode_api::access::task_of;
 use dfnode_base::ambient::unix_millis;
-use dfnode_node::get::{ContentName, Fetch};
+use dfnode_node::get::{ContentName, Fetch, SourcePolicy};
 use dfnode_node::hooks::Observer;
 use dfnode_source::hubs::{self, Place};
 use dfnode_source::{Entry as Listed, Page, is_web, normalize};
@@ -66,7 +66,10 @@ impl Observer for Catalogue {
                 ..Item::default()
             };
             self.write(move |shelf| {
-                put_branch(shelf, &place, &revision, &head.witness, unix_millis())?;
+                let branch = key_of_place(&place.at(&revision, ""));
+                if request.source != SourcePolicy::Never || shelf.named(&branch).is_empty() {
+                    put_branch(shelf, &place, &revision, &head.witness, unix_millis())?;
+                }
                 shelf.add(&head, item)
             })
             .await;
@@ -108,6 +111,11 @@ impl Catalogue {
         self.local.localise(&mut request).await;
         let (page, local) = (page.clone(), self.local.clone());
         self.write(move |shelf| {
+            // An answer from the notes may be older than what the source has told this host.
+            let is_news = |name: &str| !page.is_unconfirmed() || shelf.named(name).is_empty();
+            if !is_news(&head.name) {
+                return Ok(());
+            }
             let store = local.store().ok_or(io::ErrorKind::Interrupted)?;
             let item = |listed: &Listed| {
                 let mut item = item_of(&head.name, &request, place.as_ref(), listed);
@@ -121,7 +129,9 @@ impl Catalogue {
             };
             let items: Vec<_> = page.entries.iter().map(item).collect();
             drop(store);
-            if let (Some(place), Some(asked), None) = (&place, &asked, &cursor) {
+            if let (Some(place), Some(asked), None) = (&place, &asked, &cursor)
+                && is_news(&key_of_place(&place.at(&asked.revision, "")))
+            {
                 put_branch(shelf, place, &asked.revision, &witness, unix_millis())?;
             }
             shelf.put_page(&head, &items, cursor.as_deref(), page.next.as_deref())
@@ -197,6 +207,7 @@ fn put_job(
         path: relative(folder, key.clone()),
         length: *length,
         tasks: vec![*task],
+        is_optional: *length == 0,
         ..Item::default()
     };
     if let Some(asked) = target.place() {
@@ -307,8 +318,9 @@ pub(super) fn source_of(url: &Url) -> String {
 fn witness(user: Option<u32>, request: &Fetch) -> Witness {
     let mut by_url = request.clone();
     by_url.content = None;
+    // A web server may show each login its own files.
     let is_plain = task_of(&by_url, None) == task_of(&Fetch::new(request.url.clone()), None)
-        && (request.url.query().is_none() || !is_web(&request.url));
+        && (request.url.query().is_none() && !request.has_credentials() || !is_web(&request.url));
     Witness {
         source: is_plain.then(|| source_of(&request.url)),
         user,

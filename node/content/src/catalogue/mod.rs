@@ -38,7 +38,7 @@ use self::shelf::Shelf;
 
 /// The catalogue's place in the data folder.
 const FOLDER: &str = "catalogue";
-/// How long a slow disk may delay a caller. The write goes on without it.
+/// How long a slow disk may delay a caller. A write that has a place in the queue goes on without it.
 const WRITE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The catalogue of one node.
@@ -79,7 +79,12 @@ impl Catalogue {
                 }
                 drop(turn);
             };
-            spawn_blocking(write).await
+            let shelf = Arc::clone(&self.shelf);
+            let queued = async move {
+                let _first = shelf.queue.lock().await;
+                spawn_blocking(write).await
+            };
+            tokio::spawn(queued).await
         };
         let _ = timeout(WRITE_PATIENCE, writing).await;
     }

@@ -16,12 +16,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::entry::{self, END, Entry, Form, Head, Item};
 
-/// The limit on all entries together. Those that were resolved longest ago make room.
+/// The limit on all entries together. Those of users make room first, and the oldest before others.
 const MAX_BYTES: u64 = 256 << 20;
 /// An entry counts in whole blocks, which limits the number of entries too.
 const BLOCK_BYTES: u64 = 4096;
-/// The limit on the threads that wait for the disk on behalf of callers.
-const MAX_WRITERS: usize = 4;
+/// The limit on the writes that wait for the disk.
+const MAX_WRITERS: usize = 256;
 /// The extension of an entry that is still being written.
 const DRAFT: &str = "draft";
 
@@ -32,6 +32,8 @@ pub(super) struct Shelf {
     /// How much may be written before the entries are measured again. Writers hold this lock.
     room: Mutex<u64>,
     writers: Arc<Semaphore>,
+    /// Keeps waiting writes in order, without a thread for each.
+    pub(super) queue: tokio::sync::Mutex<()>,
 }
 
 impl Shelf {
@@ -40,6 +42,7 @@ impl Shelf {
             folder,
             max_bytes: MAX_BYTES,
             room: Mutex::new(0),
+            queue: tokio::sync::Mutex::default(),
             writers: Arc::new(Semaphore::new(MAX_WRITERS)),
         }
     }
@@ -216,7 +219,13 @@ impl Shelf {
         let mut used: u64 = self.files().filter_map(measure).map(|it| it.1).sum();
         if used > most {
             let mut all: Vec<_> = self.files().filter_map(measure).collect();
-            all.sort_unstable();
+            all.sort_by_cached_key(|(time, _, path)| {
+                let entry = Entry::read(path.clone());
+                (
+                    entry.is_some_and(|it| it.head.witness.user.is_none()),
+                    *time,
+                )
+            });
             for (_, bytes, path) in all {
                 if used > most && fs::remove_file(path).is_ok() {
                     used = used.saturating_sub(bytes);

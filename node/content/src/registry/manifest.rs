@@ -95,7 +95,13 @@ pub async fn fetch(
         .attribute(origin, path, &content.digest, &bytes);
     let catalogue = Catalogue::of(&registries.client.node);
     catalogue
-        .saw_manifest(origin, request, &content.digest, Some(bytes.clone()))
+        .saw_manifest(
+            origin,
+            request,
+            &content.digest,
+            Some(bytes.clone()),
+            source == SourcePolicy::Auto,
+        )
         .await;
     if source == SourcePolicy::Auto {
         if let Some(request) =

@@ -171,6 +171,8 @@ async fn judge(
     let mut notes = Vec::new();
     if access == Access::WantsLogin && !was_closed {
         registries.images.closed.insert(repository, ());
+        let catalogue = Catalogue::of(&registries.client.node);
+        catalogue.saw_closed(origin, request).await;
         let mut note = Record::default().to_note();
         note.travels = true;
         notes.push((closed_note(&place.repository), note));
