@@ -7,8 +7,10 @@ mod cells;
 mod row;
 
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{fs, thread};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use self::cells::{COLUMNS, Source};
@@ -18,8 +20,9 @@ use crate::fixture::{Cluster, Node};
 /// The commands that take no name of content.
 const WITHOUT_TARGET: &str = "access audit ca completions config demo doctor env exec hosts key man peers reload run \
     setup share status tasks top";
-/// No earlier answer of a source may stand in for one during the outage.
-const SETTINGS: &str = "proxy-rule = ['source.test']\nmax-age = '0s'";
+const SETTINGS: &str = "proxy-rule = ['source.test']";
+/// The number of cells that run at once.
+const WORKERS: usize = 4;
 
 #[test]
 fn every_command_takes_every_name() {
@@ -32,33 +35,30 @@ fn every_command_takes_every_name() {
         .map(|(kind, route)| Row::publish(&cluster, "x", kind, route))
         .collect();
     let bystanders = bystanders(&cluster);
-    let mut failed = Vec::new();
+    let (failed, mut before) = (Mutex::new(Vec::new()), &Source::On);
     for (command, source, cell) in COLUMNS {
-        cluster.source.set_reachable(*source == Source::On);
+        if std::mem::replace(&mut before, source) != source {
+            switch(&cluster, *source == Source::On);
+        }
         // A row that has failed is in no state for its later cells.
-        rows = thread::scope(|scope| {
-            let start = |row| {
-                let name = format!("{command} of {row}, source {source:?}");
-                let work = move || {
-                    cell(&row);
-                    row
-                };
-                (
-                    thread::Builder::new()
-                        .name(name.clone())
-                        .spawn_scoped(scope, work),
-                    name,
-                )
-            };
-            let mut passed = Vec::new();
-            for (thread, name) in Vec::from_iter(rows.into_iter().map(start)) {
-                match thread.unwrap().join() {
-                    Ok(row) => passed.push(row),
-                    Err(_) => failed.push(name),
+        let (waiting, passed) = (Mutex::new(rows), Mutex::new(Vec::new()));
+        let next = || waiting.lock().pop();
+        let work = || {
+            while let Some(row) = next() {
+                match catch_unwind(AssertUnwindSafe(|| cell(&row))) {
+                    Ok(()) => passed.lock().push(row),
+                    Err(_) => failed
+                        .lock()
+                        .push(format!("{command} of {row}, source {source:?}")),
                 }
             }
-            passed
+        };
+        thread::scope(|scope| {
+            for _ in 0..WORKERS {
+                scope.spawn(work);
+            }
         });
+        rows = passed.into_inner();
         for it in &bystanders {
             assert!(
                 !it.on_disk(it.holder).contains(&false),
@@ -75,7 +75,18 @@ fn every_command_takes_every_name() {
             "{it} is unpinned"
         );
     }
+    let failed = failed.into_inner();
     assert!(failed.is_empty(), "{failed:#?}");
+}
+
+/// Switches all sources. During an outage, no earlier answer of theirs counts as fresh.
+fn switch(cluster: &Cluster, is_on: bool) {
+    cluster.source.set_reachable(is_on);
+    let max_age = if is_on { "1m" } else { "0s" };
+    for node in &cluster.nodes {
+        node.configure(&format!("{SETTINGS}\nmax-age = '{max_age}'"));
+        node.ok(&["reload"]);
+    }
 }
 
 /// A cached and a pinned target at each source, which no command names and none may touch.
