@@ -114,6 +114,8 @@ pub(super) async fn run(jobs: Arc<Jobs>, id: u32) {
         }
         super::catalogue::enter_jobs(&jobs).await;
         let has_failed = problem.is_some();
+        // While the asking host still reads, a missing copy is no loss.
+        problem.take_if(|it| *it == Problem::NoCopy && !job.is_listed);
         report(&jobs, &job, problem);
         if !has_failed && !job.spec.is_pin {
             return;

@@ -144,15 +144,22 @@ impl JobSource {
         if wanted.part().is_some() && matches!(outcome, Err(GetError::SourceRefused { .. })) {
             outcome = self.read_once(jobs, wanted, None).await;
         }
-        outcome.map_err(|error| Error::Source(wanted.name(), error))
+        // A download that has fallen back to a plain request leaves nothing for the hosts to copy.
+        if outcome == Ok(false) {
+            outcome = self.read_once(jobs, wanted, None).await;
+        }
+        outcome
+            .map(drop)
+            .map_err(|error| Error::Source(wanted.name(), error))
     }
 
+    /// Returns whether the cache has the file afterwards.
     async fn read_once(
         &self,
         jobs: &Jobs,
         wanted: &Wanted,
         begun: Option<Begun>,
-    ) -> Result<(), GetError> {
+    ) -> Result<bool, GetError> {
         let Begun {
             mut download,
             started,
@@ -183,11 +190,15 @@ impl JobSource {
                         .proofs(started.task, with_supplier)
                         .await;
                     self.known.lock().notes.extend(proofs);
-                    return self.note(
+                    self.note(
                         jobs,
                         &started,
                         Some(summary.bytes).filter(|_| started.length.is_none()),
                         listed,
+                    )?;
+                    let store = jobs.cx.node.hooks().store();
+                    return Ok(
+                        summary.bytes == 0 || store.is_some_and(|it| it.has_all(started.task))
                     );
                 }
                 GetEvent::Progress(_) | GetEvent::Restarted => {}
