@@ -22,12 +22,12 @@ fn name_of(path: &str, accepted: &str) -> Option<String> {
     Some(Place::of(&request, ContentPath::of(path)?)?.name)
 }
 
-/// `named` is the path of the image, and `parts` are those of its digests, the named one first. `registries` must have
+/// `image` is the path of the image, and `parts` are those of its digests, the named one first. `registries` must have
 /// served only this image.
 pub(crate) async fn notes(
     registries: &Registries,
     origin: &Origin,
-    named: &str,
+    image: &str,
     parts: &[String],
 ) -> Vec<JobNote> {
     let (client, Some(topic)) = (&registries.client, origin.url("/")) else {
@@ -35,7 +35,7 @@ pub(crate) async fn notes(
     };
     client.tasks.close();
     let _ = timeout(WITNESS_TIMEOUT, client.tasks.wait()).await;
-    let paths = [named].into_iter().chain(parts.iter().map(String::as_str));
+    let paths = [image].into_iter().chain(parts.iter().map(String::as_str));
     let mut names: Vec<_> = paths.filter_map(|path| name_of(path, INDEX)).collect();
     let for_all: Vec<_> = names.iter().map(|name| for_all_note(name)).collect();
     names.extend(for_all.into_iter().chain([REGISTRY_NOTE.to_owned()]));
@@ -45,7 +45,7 @@ pub(crate) async fn notes(
         .map(|it| it.own.filter(|note| note.travels))
         .collect();
     if let [Some(tag), Some(manifest), ..] = &mut notes[..]
-        && let Some(name) = fix_tag(tag, manifest, named).filter(|name| *name != names[0])
+        && let Some(name) = fix_tag(tag, manifest, image).filter(|name| *name != names[0])
     {
         let tag = tag.clone();
         names.push(name);

@@ -37,7 +37,7 @@ pub async fn of_listings(notes: &Arc<Notes>, uid: u32, files: &[File]) -> Vec<Jo
         match Box::pin(noting).await {
             Ok(found) => all.extend(found),
             Err(why) => {
-                warn!(url = %Redacted(&request.url), "a job's name will not work during an outage: {why}")
+                warn!(url = %Redacted(&request.url), "a job's name will not work during an outage: {why}");
             }
         }
     }
