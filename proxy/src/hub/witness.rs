@@ -166,7 +166,7 @@ pub(super) fn saw_relayed(
             Lack::Folder => {
                 repository
                     .write_page(target_of(&request), &Record::Absent, None)
-                    .await
+                    .await;
             }
         }
     }));
