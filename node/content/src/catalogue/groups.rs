@@ -252,7 +252,7 @@ fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
             None if group.target.url().is_none()
                 || group.target.place().is_some_and(|it| is_hash(&it.revision)) =>
             {
-                untagged.push(group)
+                untagged.push(group);
             }
             None => found.push(group),
         }

@@ -63,8 +63,8 @@ impl Catalogue {
         &self,
         work: impl FnOnce(&Shelf, &Store) -> T + Send + 'static,
     ) -> T {
-        let (shelf, local) = (Arc::clone(&self.shelf), self.local.clone());
-        let done = spawn_blocking(move || local.store().map(|store| work(&shelf, &store)));
+        let (disk, local) = (Arc::clone(&self.shelf), self.local.clone());
+        let done = spawn_blocking(move || local.store().map(|store| work(&disk, &store)));
         done.await.ok().flatten().unwrap_or_default()
     }
 
@@ -72,16 +72,16 @@ impl Catalogue {
     async fn write(&self, work: impl FnOnce(&Shelf) -> io::Result<()> + Send + 'static) {
         let writing = async {
             let turn = self.shelf.turn().await;
-            let shelf = Arc::clone(&self.shelf);
+            let disk = Arc::clone(&self.shelf);
             let write = move || {
-                if let Err(error) = work(&shelf) {
+                if let Err(error) = work(&disk) {
                     debug!(%error, "cannot write to the catalogue");
                 }
                 drop(turn);
             };
-            let shelf = Arc::clone(&self.shelf);
+            let disk = Arc::clone(&self.shelf);
             let queued = async move {
-                let _first = shelf.queue.lock().await;
+                let _first = disk.queue.lock().await;
                 spawn_blocking(write).await
             };
             tokio::spawn(queued).await

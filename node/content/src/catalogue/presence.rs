@@ -202,20 +202,20 @@ impl Asker {
     }
 
     /// The entries of `key` and of the folders above it, the newest first.
-    fn around(&self, shelf: &Shelf, key: &str) -> Vec<Entry> {
+    fn around(&self, disk: &Shelf, key: &str) -> Vec<Entry> {
         let slashes = key.match_indices('/').skip(2).take(MAX_ANCESTORS);
         let names = slashes.flat_map(|(at, _)| [&key[..at], &key[..=at]]);
-        let mut entries: Vec<_> = names.flat_map(|name| shelf.named(name)).collect();
+        let mut entries: Vec<_> = names.flat_map(|name| disk.named(name)).collect();
         entries.retain(|it| it.version().is_none() && self.believes(&it.head.witness));
         entries.sort_by_key(|it| std::cmp::Reverse(it.unix_ms));
         entries
     }
 
     /// Also returns the tasks that hold the files.
-    fn look(&self, shelf: &Shelf, store: &Store, target: &Target) -> (Presence, Vec<TaskId>) {
+    fn look(&self, disk: &Shelf, store: &Store, target: &Target) -> (Presence, Vec<TaskId>) {
         let (mut key, mut is_commit) = (target.url().map(key_of_url).unwrap_or_default(), false);
         if let Some(place) = target.place() {
-            let branches = shelf.named(&key_of_place(&place.at(&place.revision, "")));
+            let branches = disk.named(&key_of_place(&place.at(&place.revision, "")));
             let commit = branches
                 .iter()
                 .filter(|it| self.believes(&it.head.witness))
@@ -231,18 +231,18 @@ impl Asker {
         };
         if !target.is_folder()
             && !key.ends_with('/')
-            && let Some(has) = search.file(&self.around(shelf, &key), &key)
+            && let Some(has) = search.file(&self.around(disk, &key), &key)
         {
             return (Presence::of(has), search.tasks);
         }
         let top = format!("{}/", key.trim_end_matches('/'));
-        let mut presence = search.folder(&self.around(shelf, &top), &top);
+        let mut presence = search.folder(&self.around(disk, &top), &top);
         let mut seen = BTreeSet::from([top]);
         while presence == Presence::Whole
             && let Some(folder) = search.folders.pop()
         {
             if seen.insert(folder.clone()) {
-                let mut entries = shelf.named(&folder);
+                let mut entries = disk.named(&folder);
                 entries.retain(|it| self.believes(&it.head.witness));
                 // A folder that was never listed was left out.
                 presence = Presence::of(search.folder(&entries, &folder) == Presence::Whole);

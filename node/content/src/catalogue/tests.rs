@@ -68,7 +68,7 @@ fn a_listing_cannot_skip_a_page() {
     let page = |path, cursor, next| {
         shelf
             .put_page(&head("n", Form::Listing), &[item(path)], cursor, next)
-            .unwrap()
+            .unwrap();
     };
     page("a", None, Some("2"));
     page("c", Some("3"), None);
