@@ -51,7 +51,7 @@ fn a_blocked_tag_covers_digest_and_layers() {
     let good = registry.push("team/app:good", &[b"base", b"good"]).by_tag;
     second.pull(&good, &[]).unwrap();
     let before = second.tasks();
-    second.ok(&["pin", &bad.by_tag, "--hosts", &second.name(), "--wait"]);
+    second.ok(&["pin", &bad.by_tag, "--hosts", second.name(), "--wait"]);
     let said = first.ok(&["block", &bad.by_tag]);
     for words in [
         &bad.by_digest,

@@ -47,8 +47,8 @@ fn a_removal_counts_files_and_names_hosts() {
             .unwrap_or_default()
     };
     assert!(said.contains("on 1 of 3 hosts"), "{said}");
-    assert!(line(&second.name()).contains("removed 2 files"), "{said}");
-    assert!(line(&absent.name()).contains("may still have it"), "{said}");
+    assert!(line(second.name()).contains("removed 2 files"), "{said}");
+    assert!(line(absent.name()).contains("may still have it"), "{said}");
     assert_eq!(second.tasks(), 1);
     absent.start();
     wait_until("the late removal", || absent.tasks() == 1);

@@ -57,8 +57,7 @@ impl HubName {
             ["api", "resolve-cache", _, _, _, revision, path @ ..] => {
                 return Some(Self::new(scheme, &all[2..5], revision, path));
             }
-            ["api", rest @ ..] => rest,
-            rest => rest,
+            rest => rest.strip_prefix(&["api"]).unwrap_or(rest),
         };
         let kinds = usize::from(KINDS.contains(rest.first()?));
         [2, 1].into_iter().find_map(|names| {

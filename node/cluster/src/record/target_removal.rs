@@ -120,7 +120,9 @@ impl TargetRemoval {
         // The proxy may have cached a store's object under its web URL.
         let url = match &self.target {
             Target::Image(image) => image.url(),
-            other => other.url().cloned(),
+            Target::File(url) | Target::Folder(url) | Target::Model(url) | Target::Share(url) => {
+                Some(url.clone())
+            }
         };
         // The cache's URLs name no revision.
         let url = url.filter(|url| !url.query_pairs().any(|(name, _)| name == "revision"));
