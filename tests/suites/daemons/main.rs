@@ -3,6 +3,7 @@
 //! These tests need no root, and no program but `dfnode`, whose commands they run as a user does.
 #![expect(
     clippy::unwrap_used,
+    clippy::unwrap_in_result,
     reason = "the fixture fails a test as the test itself does"
 )]
 

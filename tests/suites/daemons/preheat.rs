@@ -97,7 +97,7 @@ fn a_login_is_used_or_its_absence_explained() {
             node.path(".docker/config.json"),
             format!("\u{feff}{text}\r\n"),
         )
-        .unwrap()
+        .unwrap();
     };
     let login = r#"{"auths": {"registry.test/team": {"username": "robot", "password": "dummy"}}}"#;
     for (text, cause) in [

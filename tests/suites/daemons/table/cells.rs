@@ -36,7 +36,7 @@ pub(super) const COLUMNS: &[(&str, Source, Cell)] = &[
     ("unpin", Source::Off, unpin),
     ("preheat", Source::On, preheat),
     ("preheat", Source::Off, |row| {
-        expect_in_outage(row, row.third)
+        expect_in_outage(row, row.third);
     }),
     ("unshare", Source::Off, unshare),
 ];
