@@ -9,6 +9,7 @@ use std::{fmt, fs};
 use dfnode_tests::files::noise;
 use dfnode_tests::lab::Finished;
 use dfnode_tests::servers::counting::Resource;
+use dfnode_tests::wait::wait_until;
 
 use crate::fixture::{Cluster, Node, REFUSED, url};
 
@@ -189,7 +190,15 @@ impl<'a> Row<'a> {
         if self.kind == Kind::Share {
             fs::write(self.operator.path(&self.word), &self.files[0]).unwrap();
             let name = format!("team/{}", self.word);
-            self.operator.ok(&["share", &self.word, "--name", &name]);
+            // After a block the earlier share looks for a copy, and the command says to try again meanwhile.
+            wait_until("the share", || {
+                let done = self.operator.run(&["share", &self.word, "--name", &name]);
+                assert!(
+                    done.code == Some(0) || done.stderr.contains("in use; try again"),
+                    "{done:?}"
+                );
+                done.code == Some(0)
+            });
             self.holder.wait_for_line(&["shares"], &[&name]);
         }
         match self.route {
