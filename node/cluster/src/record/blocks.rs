@@ -32,7 +32,7 @@ pub(crate) fn update_policy(record: &RecordStore) -> BTreeMap<String, (u64, Stri
     // The lock keeps an older state from overtaking a newer one.
     let locked = record.lock();
     let entries: Vec<_> = locked.starting_with(PREFIX).cloned().collect();
-    let before = std::mem::replace(&mut *record.in_policy.lock(), Some(entries.clone()));
+    let before = record.in_policy.lock().replace(entries.clone());
     if before != Some(entries)
         && record
             .cx
@@ -181,16 +181,14 @@ async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
     let removed = &mut outcome.removed;
     removed.in_use = 0;
     for task in std::mem::take(&mut covered.tasks) {
-        match node.hooks().remove(Principal::Program, task).await {
-            // A file may have gone with its successor or its share.
-            freed @ (Ok(_) | Err(RemoveError::NotFound)) => {
-                removed.files += 1;
-                removed.freed_bytes += freed.unwrap_or(0);
-            }
-            Err(_) => {
-                removed.in_use += 1;
-                covered.tasks.insert(task);
-            }
+        let freed = node.hooks().remove(Principal::Program, task).await;
+        // A file may have gone with its successor or its share.
+        if matches!(freed, Ok(_) | Err(RemoveError::NotFound)) {
+            removed.files += 1;
+            removed.freed_bytes += freed.unwrap_or(0);
+        } else {
+            removed.in_use += 1;
+            covered.tasks.insert(task);
         }
     }
 }

@@ -216,7 +216,7 @@ impl Notes {
                 }
             }
             Err(SourceFailure::Refused { .. }) if is_bare(request) && place.path.is_empty() => {
-                repository.close().await
+                repository.close().await;
             }
             Ok(page) if page.next.is_none() && is_ordinary(request) && repository.takes_notes() => {
                 let mut pages = Pages::default();
