@@ -180,7 +180,10 @@ impl Table {
             what: "no peer has all of this, and no node that wants it may read the source"
                 .to_owned(),
         };
+        let rests = |peer| self.registrants.get(peer).is_some_and(|it| it.is_resting);
         match self.leases.failure() {
+            // Its next registration says whether it reads.
+            None if lacking.iter().any(rests) => {}
             Some(failure) if failure.is_reader_specific() => {
                 // The source refused only these callers. A later one may have other credentials.
                 self.send_failure(cx, &failure);

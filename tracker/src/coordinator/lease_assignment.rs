@@ -282,7 +282,7 @@ impl Table {
                 let is_needless = report.bytes == 0 && self.leases.is_shared(report.lease);
                 ends = self.lease_done(cx, report.lease);
                 if is_needless && let Some(known) = self.registrants.get_mut(&from) {
-                    known.can_read = false;
+                    known.is_resting |= std::mem::take(&mut known.can_read);
                 }
             }
             Some(LeaseEnd::Returned) => {
@@ -293,7 +293,7 @@ impl Table {
                 // that case it gets none until it registers again.
                 let may_go_on = has_read && self.leases.unread.len() == before;
                 if !may_go_on && let Some(known) = self.registrants.get_mut(&from) {
-                    known.can_read = false;
+                    known.is_resting |= std::mem::take(&mut known.can_read);
                 }
             }
             Some(LeaseEnd::Failed(failure)) => self.lease_failed(cx, from, report.lease, &failure),

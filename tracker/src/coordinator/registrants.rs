@@ -34,6 +34,8 @@ pub(super) struct Registrant {
     pub(super) addr: Option<SocketAddr>,
     pub(super) wants: bool,
     pub(super) can_read: bool,
+    /// Whether it could read, but gets no lease until it registers again.
+    pub(super) is_resting: bool,
     /// The blocks of the table's version that it held when it last registered.
     holds: BlockSet,
     /// The blocks that its neighbours held at that time.
@@ -77,6 +79,7 @@ impl Registrant {
             addr: None,
             wants: false,
             can_read: false,
+            is_resting: false,
             holds: BlockSet::new(),
             nearby: BlockSet::new(),
             scope: Scope::Whole,

@@ -284,6 +284,7 @@ impl Table {
             // The next `can_read` will be for a new caller, which may have other credentials.
             self.leases.refused.remove(&from);
         }
+        known.is_resting = false;
         known.can_read = register.can_read && !self.leases.refused.contains(&from);
         known.version = version;
         let scope = Scope::of(register.parts);

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::sessions::pair;
+use super::succession::register;
 use crate::ids::BlockIndex;
-use crate::message::{Message, Outcome, Registered};
+use crate::message::{LeaseEnd, LeaseReport, Message, Outcome, Register, Registered};
 
 fn is_report_request(message: &Message) -> bool {
     matches!(message, Message::Registered(registered) if registered.outcome == Outcome::Report)
@@ -74,5 +75,41 @@ fn a_reader_keeps_its_lease_as_long_as_it_reports() {
         cluster.dead.insert(reader);
         cluster.pass(Duration::from_millis(1500));
         assert_eq!(cluster.reads().len(), 2, "{zones:?}");
+    }
+}
+
+#[test]
+fn a_reader_that_returned_a_lease_is_not_failed_with_a_taker() {
+    let mut cluster = Cluster::new(5);
+    let ranks = cluster.by_rank();
+    let [coordinator, reader, taker] = [ranks[0], ranks[3], ranks[4]];
+    cluster.want(reader);
+    cluster.pass(Duration::from_secs(1));
+    let returned = LeaseReport {
+        task: task(),
+        lease: cluster.reads()[0].2.id,
+        read_to: 0,
+        bytes: 0,
+        meta: None,
+        unspread: 0,
+        end: Some(LeaseEnd::Returned),
+    };
+    let only_takes = Message::Register(Register {
+        can_read: false,
+        stalled: true,
+        ..register(task(), true)
+    });
+    for (from, message, has_failed) in [
+        (taker, only_takes.clone(), false),
+        (reader, Message::LeaseReport(returned), false),
+        (taker, only_takes.clone(), false),
+        (reader, only_takes, true),
+    ] {
+        let (now, from) = (cluster.now, cluster.peer(from));
+        cluster.nodes[coordinator]
+            .handle_message(now, from, message)
+            .expect("a sound message");
+        cluster.settle();
+        assert_eq!(cluster.failure(reader).is_some(), has_failed);
     }
 }
