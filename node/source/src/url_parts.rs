@@ -25,7 +25,11 @@ pub(crate) struct Parts<const N: usize> {
 pub(crate) fn parse<const N: usize>(url: &Url, names: [&str; N]) -> Result<Parts<N>, String> {
     let scheme = url.scheme();
     if has_user_info(url) {
-        return Err(format!("a {scheme}:// URL cannot hold a login"));
+        let advice = match scheme {
+            "hf" | "modelscope" => "; write a revision as OWNER/NAME@REVISION",
+            _ => "",
+        };
+        return Err(format!("a {scheme}:// URL cannot hold a login{advice}"));
     }
     if url.fragment().is_some() {
         return Err("write `%23` for a `#` in a name".to_owned());
