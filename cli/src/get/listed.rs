@@ -49,10 +49,12 @@ pub(super) fn make_if_empty(
     entry: &Entry,
     failure: Failure,
 ) -> Result<(), Failure> {
-    if matches!(
+    let has_failed = matches!(
         failure.error.downcast_ref(),
-        Some(GetError::NoSource | GetError::SourceFailed { .. })
-    ) && entry.length == Some(0)
+        Some(GetError::SourceFailed { .. })
+    );
+    if (has_failed || failure.exit == Exit::NoSource)
+        && entry.length == Some(0)
         && entry.tag.as_deref().is_some_and(is_of_nothing)
         && let Ok(Some(held)) = destination.hold()
         && fs::File::create_new(held.path()).is_ok()

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_content::local;
 use dfnode_credentials::{Environment, Login, Options};
-use dfnode_node::get::{Auth, Fetch, GetError, Role};
+use dfnode_node::get::{Auth, Fetch, GetError, Role, SourcePolicy};
 use dfnode_source::hubs::{Place, is_hash};
 use dfnode_source::share::is_share;
 use dfnode_source::supply::FILE_SCHEME;
@@ -193,6 +193,11 @@ impl Opened {
             (Some(GetError::NoSource), _) if is_share(url) => anyhow!(
                 "no live host has all of this share: it has ended, its hosts are down, or its file was changed; see `dfnode jobs`"
             ),
+            (Some(GetError::NoSource), _)
+                if self.request.source != SourcePolicy::Never && Place::of(url).is_some() =>
+            {
+                anyhow!("no peer has it, and the hub is down or busy")
+            }
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
                 anyhow!("{error:#}; {}", not_found_advice(url))
             }

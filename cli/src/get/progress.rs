@@ -166,7 +166,11 @@ impl Progress {
                 () = cell.retried() => self.with(|display| display.tick(Clock::now())),
             }
         };
-        self.waits_for(Awaited::Output);
+        self.waits_for(if self.part.is_some() {
+            Awaited::Files
+        } else {
+            Awaited::Output
+        });
         event
     }
 

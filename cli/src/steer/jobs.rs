@@ -44,6 +44,11 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
     };
     logins.warn();
     print::warnings(job.skipped.iter().map(|it| format!("skipped {it}")));
+    for id in &job.replaced {
+        print::note(format!(
+            "this replaces pin {id} of the same names; files that only that pin had can be evicted"
+        ));
+    }
     warn_of_old_hosts(&job.too_old);
     if args.wait {
         print::note(progress::heading(&job));

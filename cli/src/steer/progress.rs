@@ -8,7 +8,7 @@ use dfnode_cluster::jobs::{HostProgress, JobState, JobView, ShowJob};
 use dfnode_view::counted;
 use tokio::time::{Instant, sleep};
 
-use super::table_or;
+use super::{table_or, time};
 use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
@@ -56,8 +56,11 @@ pub(super) fn summary(job: &JobView) -> String {
     let (ready, wanted) = (job.ready, job.wanted);
     match (job.state, &job.error) {
         (JobState::Ready, _) => {
+            let past = job.ended_unix_ms.map(time).map_or_else(String::new, |end| {
+                format!(" when it ended at {end}; `dfnode ls --all` shows who still has it")
+            });
             return format!(
-                "{ready} of {wanted} hosts ready, with {} each ({} on {})",
+                "{ready} of {wanted} hosts ready, with {} each ({} on {}){past}",
                 size(job.bytes),
                 counted(job.files as u64, "file"),
                 job.ready_hosts()
@@ -142,7 +145,7 @@ impl Lines {
 
 /// Shows the progress until the job has come to rest. With `--json` that is one object on each line.
 pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
-    let id = job.id;
+    let (id, ended_unix_ms) = (job.id, job.ended_unix_ms);
     let lines = if steer.is_json {
         Lines::Json
     } else {
@@ -165,7 +168,11 @@ pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
     if steer.is_json {
         print::line(serde_json::to_string(&job)?)?;
     } else if job.state == JobState::Ready {
-        print::line(summary(&job))?;
+        // An end that this command has waited for is current.
+        print::line(summary(&JobView {
+            ended_unix_ms,
+            ..job.clone()
+        }))?;
     }
     if job.state == JobState::Ready {
         Ok(Exit::Ok)

@@ -258,3 +258,36 @@ fn an_empty_file_needs_no_holder() {
         expect_files(node, "model", &model);
     }
 }
+
+#[test]
+fn a_pin_answers_once_the_later_image_is_removed() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("team/app:1", &[b"old"]).by_tag;
+    node.ok(&["pin", &image, "--hosts", "all", "--wait"]);
+    let later = registry.push("team/app:1", &[b"new"]).by_digest;
+    node.pull(&image, &[]).unwrap();
+    registry.fail_with(429);
+    let pulls = |layer: &[u8]| node.pull(&image, &[]).is_ok_and(|it| it == [layer]);
+    wait_until("the later image", || pulls(b"new"));
+    // A file that is still being sent stays.
+    wait_until("the pinned image", || {
+        node.run(&["rm", &later]);
+        pulls(b"old")
+    });
+}
+
+#[test]
+fn a_file_outside_the_pin_blames_the_hub() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], name) = (cluster.each(), "hf://team/model");
+    commit(&cluster, "team/model", 1);
+    node.ok(&["pin", name, "--include", "*.json", "--hosts", "1", "--wait"]);
+    cluster.source.hub.fail_with(503);
+    let said = node.run(&["get", name]).stderr;
+    assert!(
+        said.contains("weights: no peer has it, and the hub is down"),
+        "{said}"
+    );
+    assert!(!said.contains("waiting for the output"), "{said}");
+}

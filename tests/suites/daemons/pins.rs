@@ -184,3 +184,15 @@ fn every_spelling_means_the_same_pin() {
     }
     assert_eq!(count(), 1);
 }
+
+#[test]
+fn the_end_of_a_pin_is_told_truly() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], file) = (cluster.each(), cluster.source.publish("file", b"text"));
+    let pin = ["pin", &file, "--label", "on=none"];
+    let expected = format!("replaces pin {}", node.json(&pin)["id"]);
+    let second = node.run(&pin);
+    assert!(second.stderr.contains(&expected), "{second:#?}");
+    let said = node.ok(&["unpin", &file]);
+    assert!(said.contains("none of its hosts"), "{said}");
+}

@@ -184,3 +184,20 @@ fn a_listing_stops_at_the_limit() {
         "{done:#?}"
     );
 }
+
+#[test]
+fn an_ended_preheat_does_not_speak_for_the_cache() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("team/app:1", &[b"old"]).by_tag;
+    node.ok(&["preheat", &image, "--wait"]);
+    node.wait_for_line(&["jobs", &image, "--wait"], &["when it ended"]);
+    wait_until("the removal", || {
+        node.run(&["rm", &image]);
+        node.tasks() == 0
+    });
+    assert!(!node.has(&image));
+    registry.push("team/app:1", &[b"new"]);
+    node.pull(&image, &[]).unwrap();
+    wait_until("the later image", || node.has(&image));
+}

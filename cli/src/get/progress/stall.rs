@@ -26,6 +26,8 @@ pub(super) enum Awaited {
     Data { host: String, cell: WaitReasonCell },
     /// This process is writing what it has received.
     Output,
+    /// One of several files has had its turn, and the others may be in any step.
+    Files,
 }
 
 /// One wait, and what the user was told about it.
@@ -68,6 +70,7 @@ impl Stall {
         self.next_message = waited + waited.min(MAX_INTERVAL);
         Some(match &self.awaited {
             Awaited::Node => format!("waiting for this host's node to answer ({seconds} s)"),
+            Awaited::Files => format!("waiting for the remaining files ({seconds} s)"),
             Awaited::Output => format!("waiting for the output to be written ({seconds} s)"),
             Awaited::Data { .. } if figures.length == Some(figures.done) => {
                 format!("all bytes have arrived; waiting for their verification ({seconds} s)")

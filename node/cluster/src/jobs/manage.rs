@@ -113,6 +113,11 @@ fn nothing_matches(jobs: &Jobs, text: &str, kind: &str) -> Error {
 fn describe_end(jobs: &Jobs, job: &Job, view: &JobView) -> String {
     let (files, bytes) = (counted(view.files as u64, "file"), size(view.bytes));
     let (id, names, hosts) = (job.id, view.names.join(", "), view.ready_hosts());
+    if view.ready == 0 {
+        return format!(
+            "ended pin {id} of {names}: {files} of {bytes}; none of its hosts had reported a whole copy"
+        );
+    }
     let tasks: BTreeSet<_> = job.files.iter().map(|file| file.task).collect();
     let all = jobs.all();
     let mut pins = all.values().filter(|it| is_pin(it) && it.is_active());

@@ -65,6 +65,9 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
             .await
     {
         let is_ready = survey::here(jobs, &job).is_ready;
+        if !is_ready && !is_id && Box::pin(has_later(jobs, actor, &job, &target)).await {
+            return Ok(true);
+        }
         match one_of_several(&job, &target).filter(|_| !is_ready && !is_id) {
             Some(version) => target = version,
             None => return Ok(is_ready),
@@ -116,6 +119,17 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
              `dfnode ls` shows the files, and `dfnode has` takes each of them"
         ))),
     }
+}
+
+/// Whether this host has all of the version that an image or model has had here since an ended job.
+async fn has_later(jobs: &Jobs, actor: &Actor, job: &Job, target: &Target) -> bool {
+    // A catalogue that lacks the job may name an earlier version.
+    let is_entered = jobs.catalogued.lock().await.contains_key(&job.id);
+    let (who, user) = (actor.sight(&jobs.record), actor.caller().uid);
+    is_entered
+        && !job.is_active()
+        && matches!(target, Target::Image(_) | Target::Model(_))
+        && look_for(&jobs.cx.node, who, user, target).await == Presence::Whole
 }
 
 /// The version of an image or model that a job has beside other names, which the asker does not wait for.

@@ -205,11 +205,15 @@ pub(crate) async fn start_job(
     let resolved = super::describe::describe(&jobs, actor.caller(), &request, &files).await;
     let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
     // Nothing waits between these two steps, so a client that leaves cannot part a job from its reads.
-    let id = write(&jobs, &actor, &spec, &reads.feed())?;
+    let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed())?;
     jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
     jobs.record.save().await;
     let view = super::manage::view_of(&jobs, id).await?;
-    Ok(JobView { skipped, ..view })
+    Ok(JobView {
+        skipped,
+        replaced,
+        ..view
+    })
 }
 
 /// Writes a job that has failed before it began, for a client that asks for the reason later.
@@ -227,11 +231,12 @@ pub(crate) async fn record_failure(
         error: Some(printable(&why.to_string())),
         ..Feed::default()
     };
-    let id = write(jobs, actor, &spec, &feed)?;
+    let (id, _) = write(jobs, actor, &spec, &feed)?;
     super::manage::view_of(jobs, id).await
 }
 
-fn write(jobs: &Jobs, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<u32, Error> {
+/// Returns the job's id, and those of the pins that it replaces.
+fn write(jobs: &Jobs, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<(u32, Vec<u32>), Error> {
     let id = new_id(|id| jobs.record.lock().get(&key_of(id)).is_none());
     let lifetime = u64::try_from(PREHEAT_LIFETIME.as_millis())
         .ok()
@@ -247,10 +252,11 @@ fn write(jobs: &Jobs, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<u32, Er
     let replaced = all
         .values()
         .filter(|job| job.id != id && replaces(spec, &job.spec));
-    let ends = replaced.map(|job| draft(key_of(job.id), None::<&()>));
+    let replaced: Vec<_> = replaced.map(|job| job.id).collect();
+    let ends = replaced.iter().map(|id| draft(key_of(*id), None::<&()>));
     actor.sign(&jobs.record, ends.collect::<Result<_, _>>()?)?;
     source::write_feed(jobs, id, feed)?;
-    Ok(id)
+    Ok((id, replaced))
 }
 
 #[cfg(test)]

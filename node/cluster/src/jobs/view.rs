@@ -63,6 +63,10 @@ pub struct JobView {
     /// Only in the reply to its start: up to 20 files that it leaves out, each with the reason, and the number of others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
+    /// Only in the reply to its start, for the command line: the ids of the pins that it has ended.
+    #[schemars(skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<u32>,
 }
 
 /// The state of a job.
@@ -139,6 +143,7 @@ impl JobView {
             forecast: None,
             too_old: roster.too_old(),
             skipped: Vec::new(),
+            replaced: Vec::new(),
         };
         if spec.is_cancelled {
             view.state = JobState::Cancelled;
