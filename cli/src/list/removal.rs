@@ -3,7 +3,7 @@
 use anyhow::anyhow;
 use dfnode_cluster::commands::host::ListHosts;
 use dfnode_cluster::commands::removal::{FOLLOWS_ANNOUNCEMENT, NO_TASK, RemoveFile, RemoveTarget};
-use dfnode_cluster::commands::report::{HostRemoval, lines};
+use dfnode_cluster::commands::report::{HostRemoval, folder_hint, lines};
 use dfnode_content::Target;
 use dfnode_node::control::Client;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
@@ -133,8 +133,11 @@ pub(super) async fn remove_here(
     };
     let own = HostRemoval::of(&reply.removed);
     if own == HostRemoval::default() {
+        let hint = folder_hint(target, &[])
+            .map(|it| format!(" ({it})"))
+            .unwrap_or_default();
         let what = anyhow!(
-            "nothing that you may remove on this host matches {target}; `dfnode ls` lists what is cached"
+            "nothing that you may remove on this host matches {target}{hint}; `dfnode ls` lists what is cached"
         );
         return Err(Failure::new(Exit::NotFound, what));
     }
@@ -254,6 +257,7 @@ impl Removal {
         } else {
             (target.url().is_none() && !has_matched)
                 .then(|| format!("the name means the image {target}; a URL begins with its scheme"))
+                .or_else(|| folder_hint(target, &self.report))
         }
     }
 

@@ -91,3 +91,64 @@ fn a_cached_page_goes_before_its_folder() {
         assert_eq!(second.tasks(), left);
     }
 }
+
+#[test]
+fn an_image_goes_with_its_last_name() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let [one, two] = ["team/one:1", "team/two:1"].map(|it| registry.push(it, &[b"layer"]));
+    for name in [&one.by_tag, &one.by_digest] {
+        for image in [&one, &two] {
+            node.pull(&image.by_tag, &[]).unwrap();
+        }
+        node.wait_until_idle();
+        node.wait_for_line(&["ls"], &[&one.by_tag]);
+        assert!(node.ok(&["rm", name]).contains(&two.by_tag));
+        node.ok(&["rm", &two.by_tag]);
+        assert_eq!(node.tasks(), 0);
+    }
+    assert!(node.ok(&["block", &two.by_tag]).contains(&two.by_digest));
+}
+
+#[test]
+fn a_question_keeps_no_file() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    let one = source
+        .registry
+        .push("team/one:1", &[b"base", b"one"])
+        .by_tag;
+    let two = source
+        .registry
+        .push("team/two:1", &[b"base", b"two"])
+        .by_tag;
+    let [old, new] = [b"old", b"new"].map(|it| {
+        let commit = source
+            .hub
+            .commit("team/model", &[("a", b"same"), ("b", it)]);
+        format!("hf://team/model@{commit}")
+    });
+    node.pull(&one, &[]).unwrap();
+    node.ok(&["get", &old, "-o", "old"]);
+    node.wait_until_idle();
+    for name in [&two, &new, "hf://team/model"] {
+        assert!(!node.has(name), "{name}");
+    }
+    for name in [&one, &old] {
+        let said = node.ok(&["rm", name]);
+        assert!(!said.contains("kept"), "{said}");
+    }
+}
+
+#[test]
+fn a_folder_without_its_slash_gets_a_hint() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    node.get(&cluster.source.store.put("bucket/data/a", b"content"));
+    for command in [&["rm"][..], &["rm", "--cluster"], &["block"]] {
+        let done = node.run(&[command, &["s3://bucket/data"]].concat());
+        let said = format!("{}{}", done.stdout, done.stderr);
+        assert!(said.contains("write s3://bucket/data/"), "{said}");
+    }
+    assert_eq!(node.tasks(), 1);
+}

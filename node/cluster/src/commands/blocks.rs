@@ -121,9 +121,18 @@ pub(crate) async fn add(
         }
     }
     let report = HostRemoval::all(&replies, |it| &it.removed, &host::all(&record), TOO_OLD);
+    let hint = scope
+        .target
+        .as_ref()
+        .and_then(|it| report::folder_hint(it, &report));
     Ok(BlockChange {
         written: Written::of(&record, &[entry]),
-        notes: [report::lines(&report), scope.notes(&block.also)].concat(),
+        notes: [
+            report::lines(&report),
+            Vec::from_iter(hint),
+            scope.notes(&block.also),
+        ]
+        .concat(),
         report,
     })
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_content::Target;
 use dfnode_node::ops::{HostReply, OpError, OpErrorKind, Principal, Removed};
 use dfnode_record::{Entry, Refusal};
 use dfnode_view::{counted, size};
@@ -145,6 +146,16 @@ impl HostRemoval {
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
+}
+
+/// Says how to name a folder, if `target` is one file and no host had it.
+pub fn folder_hint(target: &Target, hosts: &[HostRemoval]) -> Option<String> {
+    let is_file = matches!(target, Target::File(url) if !url.path().ends_with('/'));
+    let has_matched = hosts
+        .iter()
+        .any(|it| it.files > 0 || it.needed > 0 || it.in_use > 0);
+    (is_file && !has_matched)
+        .then(|| format!("the name means one file; for a folder, write {target}/"))
 }
 
 /// The sum over all hosts, and then a line for the hosts of each different result.

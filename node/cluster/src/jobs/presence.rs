@@ -89,6 +89,7 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
             login,
             fetch: None,
             earlier: 0,
+            is_lookup: true,
         },
         Selection::default(),
     );

@@ -86,6 +86,7 @@ async fn add(
         login: login(request, name),
         fetch,
         earlier: found.files.len() + found.skipped.len(),
+        is_lookup: false,
     };
     let is_listed = match target {
         Target::Folder(_) | Target::Model(_) => true,
@@ -178,6 +179,8 @@ pub(super) struct JobAccess<'a> {
     pub(super) fetch: Option<Fetch>,
     /// The number of files of the job's earlier names.
     pub(super) earlier: usize,
+    /// Whether the target is only asked about.
+    pub(super) is_lookup: bool,
 }
 
 impl JobAccess<'_> {
@@ -250,6 +253,7 @@ impl Access for JobAccess<'_> {
         let config = cx.config.borrow().registries.clone();
         let allowlist = self.actor.allowlist(cx);
         ImageReader::new(config, cx.node.clone(), allowlist, name.clone(), login)
+            .map(|reader| reader.with_lookup(self.is_lookup))
             .map_err(|error| Error::Source(name.to_string(), error))
     }
 

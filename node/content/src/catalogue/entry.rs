@@ -29,6 +29,10 @@ pub(super) enum Form {
     Job,
     /// Callers asked for these files. Of items with one path, the last counts.
     Asked,
+    /// A mark: an operator removed this tag or manifest.
+    Removed,
+    /// A mark: this tag or manifest was only asked about.
+    LookedUp,
 }
 
 /// Who learned something, and where.

@@ -11,7 +11,7 @@ use super::entry::{Entry, Form, Item};
 use super::listings::below;
 use super::presence::holder;
 use super::shelf::Shelf;
-use super::{Catalogue, images};
+use super::{Catalogue, images, marks};
 use crate::Target;
 use crate::target::{key_of_place, split_image};
 
@@ -164,8 +164,13 @@ impl Catalogue {
         needed
     }
 
-    /// Forgets a tag or a model that was removed, so that it does not count as needing the files that others kept.
+    /// Forgets an image or a model that was removed, so that it does not count as needing the files that others kept.
     pub async fn forget(&self, target: &Target) {
+        if let Target::Image(name) = target.clone() {
+            self.with_disk(move |shelf, _| marks::put_removal(shelf, &name).ok())
+                .await;
+            return;
+        }
         let (key, is_model) = (target.key(), matches!(target, Target::Model(_)));
         self.with_disk(move |shelf, _| {
             for entry in if is_model {
@@ -216,7 +221,9 @@ fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
     // The entries of each version and source, the newest first, and the tags and branches of each.
     let (mut versions, mut tags) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     let mut newest = BTreeMap::new();
-    for entry in shelf.all() {
+    let (marked, entries): (Vec<_>, Vec<_>) = shelf.all().into_iter().partition(marks::is_mark);
+    let marked: BTreeSet<_> = marked.into_iter().map(|it| it.head.name).collect();
+    for entry in entries {
         let Ok(target) = entry.head.name.parse::<Target>() else {
             continue;
         };
@@ -233,22 +240,35 @@ fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
         };
         if entry.version().is_none() {
             versions.entry((exact, source)).or_default().push(entry);
-        } else if *newest
-            .entry((name, source.clone()))
-            .or_insert_with(|| exact.clone())
-            == exact
+        } else if !marked.contains(&name)
+            && *newest
+                .entry((name, source.clone()))
+                .or_insert_with(|| exact.clone())
+                == exact
         {
             tags.entry((exact, source)).or_default().push(entry);
         }
     }
     let (mut found, mut untagged, mut whole) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut cached, mut fetched) = (Vec::new(), BTreeSet::new());
     // A folder comes after those in it.
     for (version, entries) in versions.iter().rev() {
-        let Some(group) = group(shelf, store, &version.0, entries, &mut whole) else {
+        if let Some(group) = group(shelf, store, &version.0, entries, &mut whole) {
+            let (is_model, is_fetched) = (group.target.place().is_some(), was_fetched(entries));
+            if is_model && is_fetched {
+                fetched.extend(group.tasks());
+            }
+            cached.push((version, is_model && !is_fetched && !group.is_whole, group));
+        }
+    }
+    for (version, is_only_listed, group) in cached {
+        // A revision is not partly here just because it has files in common with another.
+        if is_only_listed && group.tasks().all(|task| fetched.contains(&task)) {
             continue;
-        };
+        }
         match tags.get(version) {
             Some(tags) => found.extend(tagged(&group, tags)),
+            None if marked.contains(&version.0) => {}
             None if group.target.url().is_none()
                 || group.target.place().is_some_and(|it| is_hash(&it.revision)) =>
             {
@@ -348,13 +368,17 @@ fn group(
         let url = store.summary(task).and_then(|it| it.about.url);
         url.is_some_and(|url| below(&group.family, &url).is_some())
     };
-    let was_fetched = entries
-        .iter()
-        .any(|it| matches!(it.head.form, Form::Asked | Form::Job));
+    let was_fetched = was_fetched(entries);
     let is_cached = group
         .tasks()
         .any(|task| group.is_whole && was_fetched || is_own(task));
     is_cached.then_some(group)
+}
+
+fn was_fetched(entries: &[Entry]) -> bool {
+    entries
+        .iter()
+        .any(|it| matches!(it.head.form, Form::Asked | Form::Job))
 }
 
 fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeSet<String>) {

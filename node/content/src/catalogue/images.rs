@@ -18,6 +18,7 @@ use url::Url;
 
 use super::Catalogue;
 use super::entry::{Entry, Form, Head, Item, Witness};
+use super::marks::{self, OnlyLooking};
 use super::shelf::Shelf;
 use crate::image::ImageName;
 use crate::image::manifest::{listed, own_platform};
@@ -47,7 +48,13 @@ impl Catalogue {
             return;
         };
         let digest = digest.to_owned();
+        let is_lookup = request.extensions().get::<OnlyLooking>().is_some();
         self.write(move |shelf| {
+            if let Some(bytes) = bytes.as_ref().filter(|_| is_lookup) {
+                return marks::put_lookup(shelf, &name, &digest, bytes);
+            }
+            marks::clear(shelf, &name);
+            marks::clear(shelf, &name.at(&digest));
             if let Some(bytes) = bytes {
                 put_manifest(shelf, &name.at(&digest), &bytes)?;
             }
@@ -167,6 +174,7 @@ pub(super) fn adopt(
     {
         return Err(io::ErrorKind::InvalidData.into());
     }
+    marks::clear(shelf, name);
     put_manifest(shelf, name, &bytes)
 }
 
@@ -182,7 +190,7 @@ pub(super) fn roots(shelf: &Shelf, mut manifests: Vec<ImageName>) -> Vec<ImageNa
 }
 
 /// The registry is a part of an image's name, so all callers are one witness.
-fn head(name: String, form: Form) -> Head {
+pub(super) fn head(name: String, form: Form) -> Head {
     Head::new(name, form, &Witness::default())
 }
 
@@ -195,6 +203,7 @@ pub(super) fn put_tag(
     if name.digest().is_some() {
         return Ok(());
     }
+    marks::clear(shelf, name);
     shelf.put(
         &head(name.to_string(), Form::Version(digest.to_owned())),
         &[],
@@ -216,7 +225,7 @@ pub(super) fn is_public(shelf: &Shelf, name: &ImageName) -> bool {
         .any(|it| it.head.witness.is_public)
 }
 
-fn put_manifest(shelf: &Shelf, name: &ImageName, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn put_manifest(shelf: &Shelf, name: &ImageName, bytes: &[u8]) -> io::Result<()> {
     let own = listed(bytes, &[own_platform()]).unwrap_or_default();
     let mut items = vec![Item {
         path: name.reference().to_owned(),
@@ -262,15 +271,14 @@ pub(super) fn by_digest(shelf: &Shelf, name: &ImageName) -> Option<ImageName> {
     if name.digest().is_some() {
         return Some(name.clone());
     }
-    Some(
-        name.at(shelf
-            .named(&name.to_string())
-            .iter()
-            .find_map(Entry::version)?),
-    )
+    let entries = shelf.named(&name.to_string());
+    if entries.iter().any(|it| it.head.form == Form::Removed) {
+        return None;
+    }
+    Some(name.at(entries.iter().find_map(Entry::version)?))
 }
 
-fn listing(shelf: &Shelf, name: &ImageName) -> Option<Vec<Item>> {
+pub(super) fn listing(shelf: &Shelf, name: &ImageName) -> Option<Vec<Item>> {
     listing_of(shelf, name.to_string())
 }
 

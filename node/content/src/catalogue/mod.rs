@@ -5,6 +5,7 @@
 //!
 //! - `entry` is the format, and `shelf` keeps the entries within their bounds.
 //! - `images` and `listings` write and read the entries of images, and of folders and models.
+//! - `marks` sets apart the images that were removed or only asked about.
 //! - `presence` says whether this host has all of a target.
 //! - `groups` lists the cached files by target.
 //! - [`notes`] is the part that members share. Unlike the entries, it answers callers while a source is down.
@@ -13,6 +14,7 @@ mod entry;
 mod groups;
 mod images;
 mod listings;
+mod marks;
 pub mod notes;
 mod presence;
 mod shelf;
@@ -33,6 +35,7 @@ use tracing::debug;
 
 pub use self::groups::{Group, Member};
 pub use self::listings::{JobFile, Resolved};
+pub(crate) use self::marks::OnlyLooking;
 pub use self::presence::{Presence, look_for};
 use self::shelf::Shelf;
 

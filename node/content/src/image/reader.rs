@@ -20,6 +20,7 @@ use url::Url;
 use super::login::{RegistryLogin, failed, refusal};
 use super::manifest::{Part, listed, own_platform};
 use super::name::ImageName;
+use crate::catalogue::OnlyLooking;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::question::{self, MAX_MANIFEST_BYTES};
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest};
@@ -37,6 +38,7 @@ pub struct ImageReader {
     name: ImageName,
     login: RegistryLogin,
     authorization: Mutex<Option<HeaderValue>>,
+    is_lookup: bool,
 }
 
 impl ImageReader {
@@ -69,7 +71,15 @@ impl ImageReader {
             name,
             authorization: Mutex::new(login.first()),
             login,
+            is_lookup: false,
         })
+    }
+
+    /// Says whether the image is only asked about, so that it does not count as cached content.
+    #[must_use]
+    pub const fn with_lookup(mut self, is_lookup: bool) -> Self {
+        self.is_lookup = is_lookup;
+        self
     }
 
     /// Lists the image's parts for `platforms`, or for this host's if there are none. The named manifest is the first.
@@ -210,6 +220,9 @@ impl ImageReader {
         }
         if let Some(value) = self.authorization.lock().await.clone() {
             request = request.header(AUTHORIZATION, value);
+        }
+        if self.is_lookup {
+            request = request.extension(OnlyLooking);
         }
         request.body(()).map_err(failed)
     }
