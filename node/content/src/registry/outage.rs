@@ -7,7 +7,6 @@ use std::time::Duration;
 use dfnode_http::Body;
 use dfnode_http::origin::Origin;
 use dfnode_node::notes::{Found, Reach};
-use dfnode_node::ops::Principal;
 use dfnode_node::{Handle, OutagePulls};
 use dfnode_source::hubs::is_plain_404;
 use hyper::header::{
@@ -21,10 +20,7 @@ use url::Url;
 use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
 use super::question::{Answered, DIGEST, is_replaced};
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
-use crate::Target;
 use crate::catalogue::notes::topic::Topic;
-use crate::catalogue::{Presence, look_for};
-use crate::image::ImageName;
 use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 
 /// How long members may delay the challenge of a registry that is up.
@@ -199,7 +195,7 @@ async fn recall(
     let mut content = allowed(&found, mode, path.is_tag())?;
     if path.is_tag()
         && let Some(tag) = origin.url(request.uri().path())
-        && let Some(of_job) = Box::pin(back_to_job(node, &tag, &found, &content)).await
+        && let Some(of_job) = back_to_job(node, &tag, &found, &content)
         && accepts(request.headers(), &of_job.media_type)
     {
         content = of_job;
@@ -237,22 +233,17 @@ async fn recall(
 }
 
 /// The job's public image for `tag`, if this host has resolved the tag to a `later` one that has left its cache.
-async fn back_to_job(node: &Handle, tag: &Url, found: &Found, later: &Content) -> Option<Content> {
+fn back_to_job(node: &Handle, tag: &Url, found: &Found, later: &Content) -> Option<Content> {
     let record = Record::of(found.of_job.as_ref()?)?;
     let of_job = record.public_in.and(record.content)?;
     if of_job.digest == later.digest || Record::of(found.own.as_ref()?)?.content? != *later {
         return None;
     }
     let url = tag.join(&format!("./{}", later.digest)).ok()?;
-    let (name, _) = ImageName::of_part(&url)?;
     let (store, tasks) = (node.hooks().store()?, tasks_at(&url)?);
     let has_manifest = tasks.into_iter().any(|task| store.has_all(task));
-    let is_whole = |name| async move {
-        look_for(node, Principal::Program, 0, &Target::Image(name)).await == Presence::Whole
-    };
-    // An engine may have the layers that the cache lacks, so a part of an image yields only to a whole one.
-    let earlier = name.at(&of_job.digest);
-    (!has_manifest || !is_whole(name).await && is_whole(earlier).await).then_some(of_job)
+    // Missing layers prove nothing, because an engine asks only for those that it lacks.
+    (!has_manifest).then_some(of_job)
 }
 
 /// The content that the setting lets a client have.
