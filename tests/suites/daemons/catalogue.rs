@@ -75,8 +75,8 @@ fn a_filtered_or_outdated_model_is_partial() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
     let first = format!("{MODEL}@{}", commit(&cluster, 1));
-    let get_config = || node.ok(&["get", MODEL, "--include", "*.json", "-o", "some"]);
-    get_config();
+    let get_config = |to| node.ok(&["get", MODEL, "--include", "*.json", "-o", to]);
+    get_config("some");
     wait_for(node, "hf://team/model/config.json");
     assert!(!node.has(MODEL) && !node.has("hf://team/model/onnx/weights"));
     assert_eq!(rows(node, &[]), [format!("{MODEL}*")]);
@@ -84,8 +84,11 @@ fn a_filtered_or_outdated_model_is_partial() {
     wait_for(node, MODEL);
     assert!(node.has("hf://model") && !node.has("hf://team/model@v2"));
     commit(&cluster, 2);
-    get_config();
+    // The output is up to date, so the new commit is only listed.
+    get_config("some");
     assert!(!node.has(MODEL) && node.has(&first));
+    assert_eq!(rows(node, &[]), [first.as_str()]);
+    get_config("new");
     assert_eq!(rows(node, &[]), [format!("{MODEL}*"), first]);
 }
 

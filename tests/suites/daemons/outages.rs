@@ -286,7 +286,8 @@ fn a_file_outside_the_pin_blames_the_hub() {
     cluster.source.hub.fail_with(503);
     let said = node.run(&["get", name]).stderr;
     assert!(
-        said.contains("weights: no peer has it, and the hub is down"),
+        said.lines()
+            .any(|it| it.contains("weights: ") && it.contains("busy")),
         "{said}"
     );
     assert!(!said.contains("waiting for the output"), "{said}");
