@@ -116,6 +116,8 @@ impl Site {
         fs::write(&file, payload).unwrap();
         let mut publish = self.lab.source().command("python3");
         publish.args(["-c", include_str!("publish.py"), format]);
+        let list = include_str!("../../../proxy/src/tools/packages.txt");
+        publish.env("PACKAGE_LIST", list);
         publish.arg(file).arg(self.www()).args(origin);
         Job::new(publish).run().expect_success("publish.py");
     }

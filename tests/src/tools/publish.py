@@ -17,8 +17,10 @@ import zipfile
 from pathlib import Path
 
 FORMAT, PAYLOAD, FOLDER = sys.argv[1], Path(sys.argv[2]).read_bytes(), Path(sys.argv[3])
-PUBLIC_ORIGINS = {"wheel": "https://files.pythonhosted.org", "npm": "https://registry.npmjs.org"}
-ORIGIN = sys.argv[4] if sys.argv[4:] else PUBLIC_ORIGINS.get(FORMAT)
+# The first host under the format's heading in the proxy's list is its public server.
+HEADING = "# npm" if FORMAT == "npm" else "# pip and uv"
+PUBLIC_HOST = os.environ["PACKAGE_LIST"].split(f"{HEADING}\nhost ")[1].split()[0]
+ORIGIN = sys.argv[4] if sys.argv[4:] else f"https://{PUBLIC_HOST}"
 CDN = "https://cdn.test"
 # nginx gives every request another id, so no two clients get the same signed URL.
 SIGNATURE = "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Expires=3600&X-Amz-Signature=$request_id"
