@@ -10,6 +10,7 @@
 mod blocks;
 mod catalogue;
 mod fixture;
+mod holds;
 mod outages;
 mod pins;
 mod preheat;

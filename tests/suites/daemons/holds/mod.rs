@@ -1,0 +1,77 @@
+//! The checker of histories for holds: what dfnode has promised to keep, it keeps.
+//!
+//! A seed makes a [`story`], which is [played](play) on a cluster of its own with the commands of users. The
+//! [`ledger`] notes what those have acknowledged, and the [`judge`] compares the healed cluster with it.
+
+mod judge;
+mod ledger;
+mod play;
+mod story;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{env, thread};
+
+use dfnode_tests::sizes::full;
+use parking_lot::Mutex;
+
+use self::play::Player;
+use self::story::{QUICK_SEEDS, Story};
+use self::world::World;
+
+fn variable(name: &str) -> Option<u64> {
+    env::var(name).ok().map(|text| text.parse().unwrap())
+}
+
+/// Plays and judges one history. Returns the number of promises that were due, or the report of a violation.
+fn check(seed: u64) -> Result<usize, String> {
+    let story = Story::new(seed);
+    let world = World::new(story.hosts);
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        let ledger = Player::play(&world, &story)?;
+        judge::judge(&world, &ledger)
+    }));
+    let outcome = outcome.unwrap_or_else(|_| Err("a daemon has failed".to_owned()));
+    outcome.map_err(|violation| {
+        let folder = world.keep_evidence(seed);
+        format!(
+            "DFNODE_HOLDS_SEED={seed}: {violation}\n  the history and the logs are in {}",
+            folder.display()
+        )
+    })
+}
+
+#[test]
+#[expect(clippy::print_stderr, reason = "a long run shows its progress")]
+fn whatever_was_promised_is_kept() {
+    let first = variable("DFNODE_HOLDS_SEED");
+    let usual = if full() { 300 } else { QUICK_SEEDS };
+    let count = variable("DFNODE_HOLDS_HISTORIES").unwrap_or(first.map_or(usual, |_| 1));
+    let first = first.unwrap_or(1);
+    let (seeds, outcomes) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));
+    let next_seed = || seeds.lock().next();
+    thread::scope(|scope| {
+        for _ in 0..variable("DFNODE_HOLDS_AT_ONCE").unwrap_or(20) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    let began = tokio::time::Instant::now();
+                    let outcome = check(seed);
+                    match &outcome {
+                        Ok(due) => eprintln!("{seed}: {due} kept, {:.0?}", began.elapsed()),
+                        Err(report) => eprintln!("{report}"),
+                    }
+                    outcomes.lock().push(outcome);
+                }
+            });
+        }
+    });
+    let outcomes = outcomes.into_inner();
+    let due: usize = outcomes.iter().flatten().sum();
+    let violations = outcomes.iter().filter(|it| it.is_err()).count();
+    eprintln!("{count} histories, {due} promises kept, {violations} violations");
+    assert_eq!(violations, 0);
+    assert!(
+        count < QUICK_SEEDS || due as u64 >= count,
+        "too little was acknowledged to judge"
+    );
+}

@@ -1,0 +1,276 @@
+//! The steps of a history, which follow from its seed alone.
+
+use dfnode_tracker::Rng;
+
+/// The seeds from 1 to this one each begin with another kind of trouble, and never wait for a host to be replaced.
+pub(super) const QUICK_SEEDS: u64 = 10;
+const DAY: i64 = 24 * 3600;
+
+/// What a user shares, and how.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Share {
+    pub(super) host: usize,
+    /// The number of the user's file or folder. Each share has its own.
+    pub(super) path: u64,
+    /// The seed of its bytes.
+    pub(super) content: u64,
+    pub(super) name: Option<u64>,
+    pub(super) replicas: usize,
+    pub(super) is_copied: bool,
+    /// Whether it expires within the history.
+    pub(super) is_brief: bool,
+}
+
+impl Share {
+    pub(super) const fn is_folder(&self) -> bool {
+        self.content % 5 == 4
+    }
+
+    pub(super) fn name(&self) -> Option<String> {
+        self.name.map(|number| format!("team/n{number}"))
+    }
+}
+
+/// A pin of one of the source's folders.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pin {
+    pub(super) host: usize,
+    pub(super) folder: u64,
+    /// The number of its hosts. With `None` it names the asking host.
+    pub(super) copies: Option<usize>,
+}
+
+/// A plain number in a step is that of a host.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Step {
+    Share(Share),
+    Unshare(usize, Share),
+    Edit(Share),
+    Delete(Share),
+    Get(usize, Share),
+    Pin(Pin),
+    /// Pins a folder again while the source lists a file that it does not have.
+    BrokenPin(Pin),
+    Unpin(usize, Pin),
+    /// On each host, a user whom the source refuses asks for a pinned file.
+    RefusedGet(Pin),
+    RemoveAll(usize),
+    CacheSize(usize, &'static str),
+    Start(usize),
+    Stop(usize),
+    Kill(usize),
+    CutOff(usize),
+    Reconnect(usize),
+    BackUp(usize),
+    /// Kills the daemon, and puts the last backup in the place of its folder.
+    Restore(usize),
+    TruncateRecord(usize),
+    FillDisk(usize),
+    /// Sets this host's clock wrong by so many seconds, and all others right.
+    Clock(usize, i64),
+    /// Lets so many seconds pass, in which a fault can do harm. No verdict depends on it.
+    Pause(u64),
+    /// Ends all faults, and waits until the hosts agree.
+    Heal,
+}
+
+pub(super) struct Story {
+    pub(super) hosts: usize,
+    pub(super) steps: Vec<Step>,
+    rng: Rng,
+    shares: Vec<Share>,
+    pins: Vec<Pin>,
+    /// Whether hosts stay away until they are replaced, and commands wait for that.
+    is_slow: bool,
+    is_host_away: bool,
+}
+
+impl Story {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut rng = Rng::new(seed);
+        let mut story = Self {
+            hosts: *rng.pick(&[3, 3, 4]),
+            steps: Vec::new(),
+            is_slow: seed > QUICK_SEEDS && rng.below(12) == 0,
+            is_host_away: false,
+            rng,
+            shares: Vec::new(),
+            pins: Vec::new(),
+        };
+        story.share(|_| {});
+        story.work();
+        story.trouble(seed % QUICK_SEEDS);
+        story.work();
+        let second = story.rng.below(QUICK_SEEDS);
+        story.trouble(second);
+        story.add([Step::Heal]);
+        story
+    }
+
+    fn add(&mut self, steps: impl IntoIterator<Item = Step>) {
+        self.steps.extend(steps);
+    }
+
+    fn host(&mut self) -> usize {
+        self.rng.index(self.hosts)
+    }
+
+    const fn may_ask_others(&self) -> bool {
+        self.is_slow || !self.is_host_away
+    }
+
+    /// Adds a random share, as `adjust` changes it.
+    fn share(&mut self, adjust: impl FnOnce(&mut Share)) -> Share {
+        let path = self.shares.len() as u64;
+        let mut share = Share {
+            host: self.host(),
+            path,
+            content: path * 5 + self.rng.below(5),
+            name: (self.rng.below(4) > 0).then_some(path),
+            replicas: self.rng.index(3),
+            is_copied: self.rng.below(3) == 0,
+            is_brief: false,
+        };
+        adjust(&mut share);
+        if !self.may_ask_others() {
+            share.replicas = 0;
+        }
+        self.shares.push(share);
+        self.add([Step::Share(share)]);
+        share
+    }
+
+    fn pin(&mut self) -> Pin {
+        let pin = Pin {
+            host: self.host(),
+            folder: self.rng.below(2),
+            copies: self.may_ask_others().then(|| 1 + self.rng.index(2)),
+        };
+        self.pins.push(pin);
+        self.add([Step::Pin(pin)]);
+        pin
+    }
+
+    /// Adds something that users do every day.
+    fn work(&mut self) {
+        let (host, old) = (self.host(), *self.rng.pick(&self.shares));
+        match (self.rng.below(12), self.rng.choose(&self.pins)) {
+            (0, _) => self.add([Step::Unshare(host, old)]),
+            (1, _) => self.add([Step::Edit(old)]),
+            (2, _) => self.add([Step::Delete(old)]),
+            (3 | 4, _) => self.add([Step::Get(host, old)]),
+            (5, _) => self.add([Step::RemoveAll(host)]),
+            (6, Some(pin)) => self.add([Step::Unpin(host, pin)]),
+            (6 | 7, _) => _ = self.pin(),
+            (8, _) => _ = self.share(|it| (it.is_brief, it.name, it.replicas) = (true, None, 0)),
+            (9, _) => _ = self.share(|it| it.content = old.content),
+            _ => {
+                for _ in 0..*self.rng.pick(&[1, 1, 3]) {
+                    self.share(|it| (it.host, it.name) = (old.host, old.name));
+                }
+            }
+        }
+    }
+
+    /// Adds a fault with work around it. A full disk and a wrong clock may last into the next one.
+    fn trouble(&mut self, kind: u64) {
+        let host = self.rng.pick(&self.shares).host;
+        match kind {
+            0 => {
+                let size = *self.rng.pick(&["20K", "20K", "200K"]);
+                self.share(|it| it.is_copied = true);
+                self.add([Step::CacheSize(host, size), Step::Pause(3)]);
+                self.work();
+                self.add([Step::CacheSize(host, "10G")]);
+            }
+            1 => {
+                self.add([Step::Stop(host), Step::BackUp(host), Step::Start(host)]);
+                self.share(|it| (it.host, it.replicas) = (host, 2));
+                self.partition(host, &[Step::Restore(host), Step::Start(host)]);
+            }
+            2 => {
+                let offset = *self.rng.pick(&[8 * DAY, 400 * DAY, 8 * DAY, -2 * DAY]);
+                self.share(|it| (it.host, it.replicas) = (host, 0));
+                self.add([Step::Clock(host, offset)]);
+                if self.rng.below(3) == 0 {
+                    self.add([Step::Kill(host), Step::Start(host)]);
+                }
+                self.add([Step::Pause(6)]);
+                self.work();
+                if self.rng.below(3) > 0 {
+                    self.add([Step::Clock(host, 0)]);
+                }
+            }
+            3 => {
+                let first = self.share(|it| it.replicas = 0);
+                let twin = self.share(|it| {
+                    (it.host, it.content) = (first.host, first.content);
+                    (it.replicas, it.is_copied) = (0, false);
+                });
+                let spoilt = *self.rng.pick(&[twin, twin, first]);
+                self.add([Step::Edit(spoilt)]);
+            }
+            4 => {
+                let share = self.share(|it| (it.host, it.replicas) = (host, 0));
+                self.add([Step::Delete(share), Step::Stop(host), Step::Start(host)]);
+            }
+            5 => {
+                self.share(|it| (it.host, it.replicas) = (host, 0));
+                // The others have saved all entries, so the fault destroys none for good.
+                self.add([Step::Heal]);
+                self.add((0..self.hosts).map(Step::Stop));
+                self.add([Step::TruncateRecord(host), Step::Start(host)]);
+                self.add([Step::Pause(5), Step::RemoveAll(host)]);
+                self.add((0..self.hosts).map(Step::Start));
+            }
+            6 => {
+                let pin = self.pin();
+                let step = *self
+                    .rng
+                    .pick(&[Step::BrokenPin(pin), Step::RefusedGet(pin)]);
+                self.add([step]);
+            }
+            7 => {
+                self.add([Step::FillDisk(host)]);
+                self.share(|_| {});
+                self.work();
+            }
+            8 => {
+                self.add([Step::Stop(host), Step::BackUp(host), Step::Start(host)]);
+                self.work();
+                self.share(|it| (it.host, it.replicas) = (host, 2));
+                self.add((0..self.hosts).filter(|it| *it != host).map(Step::Kill));
+                self.add([Step::Restore(host)]);
+                self.add((0..self.hosts).map(Step::Start));
+            }
+            _ if self.rng.below(2) == 0 => self.partition(host, &[]),
+            _ => {
+                self.add([Step::Kill(host)]);
+                self.absence(host);
+                self.add([Step::Start(host)]);
+            }
+        }
+    }
+
+    fn partition(&mut self, host: usize, meanwhile: &[Step]) {
+        self.add([Step::CutOff(host)]);
+        self.add(meanwhile.iter().copied());
+        self.absence(host);
+        self.add([Step::Reconnect(host)]);
+        if !self.is_slow {
+            // A starting daemon looks for the others at once.
+            self.add([Step::Kill(host), Step::Start(host)]);
+        }
+    }
+
+    /// Adds work on both sides while a host is away.
+    fn absence(&mut self, host: usize) {
+        self.is_host_away = true;
+        self.share(|it| it.host = host);
+        self.work();
+        if self.is_slow {
+            self.add([Step::Pause(45)]);
+        }
+        self.is_host_away = false;
+    }
+}
