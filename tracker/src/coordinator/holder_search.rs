@@ -10,6 +10,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::leases::SourceLimits;
+use super::registrants::STALL_TTL;
 use super::table::{Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;
@@ -20,6 +21,8 @@ const ROUND_SIZES: [usize; 3] = [32, 128, 512];
 const ROUND_TIMEOUT: Duration = Duration::from_millis(300);
 /// Another round follows only if at least one in this many members was silent.
 const SILENT_ONE_IN: usize = 4;
+/// How long listed holders have to show blocks that nobody can read. They may have lost what they once announced.
+const LISTED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A table's search for holders.
 #[derive(Debug, Default)]
@@ -29,6 +32,8 @@ pub(super) struct HolderSearch {
     /// Whether a search is needed or running.
     is_open: bool,
     round: Option<Round>,
+    /// The first and the latest of consecutive stalls for blocks that only a listed holder could have.
+    starved: Option<(Now, Now)>,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +58,16 @@ impl HolderSearch {
 
     pub(super) fn note_listed(&mut self, holders: &[PeerId]) {
         holders.clone_into(&mut self.listed);
+    }
+
+    /// Notes a stall for blocks that only a listed holder could have. Returns whether those have had their time.
+    pub(super) fn note_starved(&mut self, now: Now) -> bool {
+        let first = match self.starved {
+            Some((first, latest)) if now.saturating_since(latest) < STALL_TTL => first,
+            Some(_) | None => now,
+        };
+        self.starved = Some((first, now));
+        now.saturating_since(first) >= LISTED_TIMEOUT
     }
 
     pub(super) fn note_answer(&mut self, from: &PeerId) {

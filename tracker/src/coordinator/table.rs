@@ -194,6 +194,9 @@ impl Table {
             } else if lacks && self.leases.readers() == 0 {
                 // The version may have been dropped for a read that then failed.
                 self.ask_holders(cx, holders);
+                if self.search.note_starved(cx.now) {
+                    self.fail_if_no_reader(cx);
+                }
             }
         }
         self.grant_others(cx, limits);
