@@ -41,6 +41,12 @@ pub(crate) enum Bypass {
     NoRegistry,
     /// The request is not a GET of a blob, a manifest or a URL that matches a rule.
     NoContent,
+    /// A `NoRegistry` that `--packages` would intercept.
+    PackageServer,
+    /// A `NoContent` that `--packages` would share.
+    Package,
+    /// A `NoContent` that `--store` would share.
+    UnlistedStore,
     /// The upstream refuses the client, which must see that response.
     Refused,
     /// Another node sent the request.
@@ -56,6 +62,8 @@ pub(crate) enum Bypass {
     Range,
     WantsRedirect,
     Response,
+    /// A `Response` that redirects to something that is not shared in its place.
+    Redirect,
     NodeFailed,
     MirrorLogin,
     /// The request changes an object or a file, which is no loss.
@@ -72,8 +80,8 @@ impl Bypass {
     /// The metric's label, and an explanation if content that could be shared is lost.
     pub(crate) const fn words(self) -> (&'static str, Option<&'static str>) {
         let (label, why) = match self {
-            Self::NoRegistry => return ("no-registry", None),
-            Self::NoContent => return ("no-content", None),
+            Self::NoRegistry | Self::PackageServer => return ("no-registry", None),
+            Self::NoContent | Self::Package | Self::UnlistedStore => return ("no-content", None),
             Self::Refused => return ("refused", None),
             Self::FromNode => return ("from-node", None),
             Self::Write => return ("write", None),
@@ -139,6 +147,10 @@ impl Bypass {
                 "response",
                 "the upstream's response neither identifies the content nor refuses it",
             ),
+            Self::Redirect => (
+                "response",
+                "the upstream redirects the client; a --proxy-rule for the target would share that",
+            ),
             Self::MirrorLogin => (
                 "mirror-login",
                 "the mirror wants a login, which the engine does not give to the node",
@@ -146,6 +158,17 @@ impl Bypass {
             Self::NodeFailed => ("node-failed", "the node could not serve the content"),
         };
         (label, Some(why))
+    }
+
+    /// What a program's user is told. A flag that the operator has left out is no loss, but it is worth a hint.
+    pub(crate) const fn advice(self) -> Option<&'static str> {
+        if matches!(self, Self::PackageServer | Self::Package) {
+            Some("the node runs without --packages")
+        } else if matches!(self, Self::UnlistedStore) {
+            Some("this is an S3 store that no --store of the node names")
+        } else {
+            self.words().1
+        }
     }
 }
 

@@ -75,8 +75,11 @@ impl Usage {
         self.from_peers = with(self.from_peers, other.from_peers);
         self.from_source = with(self.from_source, other.from_source);
         for theirs in &other.passed {
-            let mut rows = self.passed.iter_mut();
-            match rows.find(|row| (&row.host, &row.reason) == (&theirs.host, &theirs.reason)) {
+            let (mut rows, key) = (
+                self.passed.iter_mut(),
+                (&theirs.host, &theirs.reason, &theirs.why),
+            );
+            match rows.find(|row| (&row.host, &row.reason, &row.why) == key) {
                 Some(row) => {
                     row.count = with(row.count, theirs.count);
                     row.bytes = with(row.bytes, theirs.bytes);
@@ -215,6 +218,11 @@ impl Account {
         })
     }
 
+    /// Counts a connection that has brought nothing.
+    pub(crate) fn count_loss(&self, host: &Authority, why: Bypass) {
+        self.row(host, why);
+    }
+
     fn row(&self, host: &Authority, why: Bypass) -> Arc<Row> {
         let (mut rows, key) = (lock(&self.0.passed), (host.clone(), why));
         if rows.len() >= MAX_ROWS && !rows.contains_key(&key) {
@@ -231,7 +239,7 @@ impl Account {
     fn usage(&self) -> Usage {
         let rows = lock(&self.0.passed);
         let passed = rows.iter().map(|((host, bypass), row)| {
-            let (reason, why) = bypass.words();
+            let (reason, why) = (bypass.words().0, bypass.advice());
             Passed {
                 host: host.to_string(),
                 reason: reason.to_owned(),

@@ -10,6 +10,11 @@ const NOTABLE_BYTES: u64 = 1024 * 1024;
 /// The limit on the lines about what went past the cluster.
 const MAX_LINES: usize = 8;
 
+const UNREACHED: &str = "If the program downloaded something, its host is in no_proxy or it ignores the proxy variables: \
+    pandas and pyarrow need `proxy_options`, Maven needs its settings, and `sudo` must come before `dfnode exec`";
+const DISTRUST: &str = "the program does not trust the node's certificate authority; give it the file that $SSL_CERT_FILE \
+    names (in DuckDB: `SET ca_cert_file`), or run `sudo dfnode ca install`. The node tries it again after ten minutes or more";
+
 pub(crate) fn lines(usage: &Usage) -> Vec<String> {
     let mut passed: Vec<_> = usage.passed.iter().collect();
     passed.retain(|row| why(row).is_some());
@@ -22,6 +27,9 @@ pub(crate) fn lines(usage: &Usage) -> Vec<String> {
 }
 
 fn shared(usage: &Usage) -> String {
+    if *usage == Usage::default() {
+        return format!("nothing was shared, because no request reached the node. {UNREACHED}");
+    }
     if usage.shared == 0 {
         return "nothing was shared".to_owned();
     }
@@ -47,14 +55,13 @@ fn shared(usage: &Usage) -> String {
 fn why(row: &Passed) -> Option<&str> {
     let unknown = match &*row.reason {
         "no-registry" => {
-            "the node does not intercept this host; see --store, --packages and --registry"
+            "the node does not intercept this host; name it with --store if it is an S3 store, and otherwise with --registry"
         }
-        "no-content" => {
-            "these are indexes, or files that the node does not know; see --store, --packages and --proxy-rule"
-        }
+        "no-content" => "these are indexes, listings, or files that match no --proxy-rule",
+        "distrust" => return Some(DISTRUST),
         _ => return row.why.as_deref(),
     };
-    (row.bytes >= NOTABLE_BYTES).then_some(unknown)
+    (row.bytes >= NOTABLE_BYTES).then_some(row.why.as_deref().unwrap_or(unknown))
 }
 
 #[cfg(test)]
@@ -79,5 +86,19 @@ mod tests {
         );
         assert!(lines[1].starts_with("2.00 MiB from h:1 went past the cluster: the node does not"));
         assert_eq!(lines[2..], ["5 B from h:1 went past the cluster: no key"]);
+    }
+
+    #[test]
+    fn the_advice_follows_the_reason() {
+        assert!(lines(&Usage::default())[0].contains("no request reached the node"));
+        for (reason, bytes, advice) in [
+            ("no-registry", 2 << 20, ": its own"),
+            ("distrust", 0, "ca install"),
+        ] {
+            let row = json!({"host": "h:1", "reason": reason, "why": "its own", "count": 1, "bytes": bytes});
+            let lines = lines(&from_value(json!({"passed": [row]})).unwrap());
+            assert_eq!(lines[0], "nothing was shared");
+            assert!(lines[1].contains(advice), "{lines:?}");
+        }
     }
 }

@@ -49,6 +49,7 @@ const NEUTRAL: &[&str] = &[
     // A GET has no body that this could describe.
     "content-type",
     // What package managers and hubs' clients say about themselves.
+    "anaconda-tos-accept",
     "cache-store",
     "cargo-protocol",
     "expires",
@@ -93,6 +94,7 @@ const TRACE_CONTEXT: &[&str] = &["traceparent", "tracestate"];
 
 /// Prefixes of further neutral headers.
 const NEUTRAL_PREFIXES: &[&str] = &[
+    "anaconda-telemetry-",
     "ot-baggage-",
     "ot-tracer-",
     "pacote-",

@@ -9,6 +9,7 @@ use dfnode_http::Body;
 use dfnode_node::outbound::{HttpError, Stream, Via};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
+use tokio::time::Instant;
 use tracing::debug;
 
 use crate::accept::blocks;
@@ -22,6 +23,7 @@ use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::test_image::TEST_REGISTRY;
 use crate::serve::tunnel;
 use crate::shared::ProxyContext;
+use crate::tools::packages;
 use crate::usage::Account;
 
 /// How to handle a connection.
@@ -38,6 +40,7 @@ pub(crate) async fn serve(
     socket: Option<ClientSocket>,
     mut request: Request<Incoming>,
 ) -> Response<Body> {
+    let opened = Instant::now();
     let Some(target) = target(&request) else {
         return error_response::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
     };
@@ -71,6 +74,7 @@ pub(crate) async fn serve(
                 leaves,
                 socket,
                 account,
+                opened,
                 headers: std::mem::take(request.headers_mut()),
             };
             shared.spawn(async move {
@@ -118,6 +122,13 @@ async fn choose(
             Some(why) => why,
             None => return Ok(Route::Intercept(leaves)),
         },
+    };
+    let lacks_flag =
+        why == Bypass::NoRegistry && !shared.servers().packages && packages::is_server(target);
+    let why = if lacks_flag {
+        Bypass::PackageServer
+    } else {
+        why
     };
     let stream = shared.client.connections.tunnel(target, headers).await?;
     Ok(Route::Tunnel(stream, why))

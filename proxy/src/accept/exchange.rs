@@ -8,10 +8,10 @@ use dfnode_content::upstream::{body, head, strip, trace_parent};
 use dfnode_http::{Body, Http2Link};
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Body as _;
-use hyper::header::{CONTENT_LENGTH, HOST};
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
 use hyper::{Method, Request, Response, Version};
 
-use crate::accept::blocks;
+use crate::accept::{blocks, package};
 use crate::bypass::Bypass;
 use crate::origin::Origin;
 use crate::serve::{blob, checked_blob, file, lookup, manifest, relay, test_image, token};
@@ -149,21 +149,34 @@ async fn share(
 ) -> Result<Response<Body>, Bypass> {
     let has_rule = || file::is_shared(shared, origin, request);
     let path = ContentPath::of(request.uri().path());
-    if path.is_none()
-        && is_theirs
-        && shared.servers().packages
-        && let Some(request) = packages::shared_request(request)
-    {
-        return file::serve(shared, origin, &request).await;
+    let package = path.is_none().then(|| packages::shared_request(request));
+    let package = package.flatten().filter(|_| is_theirs);
+    if let Some(request) = package.as_ref().filter(|_| shared.servers().packages) {
+        return package::serve(shared, origin, request).await;
     }
     // A file can have a path like that of a tag.
     match path.filter(|path| path.digest().is_some() || !has_rule()) {
-        None if !has_rule() => Err(Bypass::NoContent),
+        None if !has_rule() => Err(if is_for_unlisted_store(shared, origin, request) {
+            Bypass::UnlistedStore
+        } else if package.is_some() {
+            Bypass::Package
+        } else {
+            Bypass::NoContent
+        }),
         _ if !is_theirs => Err(Bypass::OtherTarget),
         None => file::serve(shared, origin, request).await,
         Some(path) if path.is_manifest => manifest::serve(shared, origin, request, path).await,
         Some(path) => blob::serve(shared, origin, request, path).await,
     }
+}
+
+/// Whether a request is signed for S3, and goes to a host that the operator has not named.
+fn is_for_unlisted_store(shared: &ProxyContext, origin: &Origin, request: &Request<()>) -> bool {
+    let login = request.headers().get(AUTHORIZATION);
+    let login = login.and_then(|login| login.to_str().ok());
+    let servers = shared.servers();
+    login.is_some_and(|login| login.contains("/s3/aws4_request"))
+        && !servers.hosts.iter().any(|it| it.matches(&origin.authority))
 }
 
 /// The head of a request, without the headers that are addressed to a proxy.

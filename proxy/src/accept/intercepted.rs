@@ -45,6 +45,8 @@ pub(super) struct Interception {
     pub(super) leaves: Arc<LeafCache>,
     pub(super) socket: Option<ClientSocket>,
     pub(super) account: Account,
+    /// When the CONNECT came.
+    pub(super) opened: Instant,
     /// The headers of the CONNECT.
     pub(super) headers: HeaderMap,
 }
@@ -76,7 +78,7 @@ impl Interception {
         match timeout(HANDSHAKE_TIMEOUT, handshake).await? {
             Ok(stream) => self.serve_requests(kind, stream).await,
             Err(error) => {
-                self.note(kind, Sign::of_failed_handshake(&error));
+                self.note(kind, Sign::of_failed_handshake(&error, self.opened));
                 Err(error.into())
             }
         }
@@ -123,7 +125,7 @@ impl Interception {
         let served = server::serve(&self.shared, stream, service).await;
         // Node.js checks the certificate only after the handshake.
         if !has_asked.load(Ordering::Relaxed) && began.elapsed() < REJECTION_TIME {
-            self.note(kind, Sign::Silence);
+            self.note(kind, Sign::Silence(self.opened));
         }
         served
     }
@@ -135,6 +137,8 @@ impl Interception {
             && !shared.drain.has_begun()
             && shared.distrust.note_rejection(host, kind, sign)
         {
+            // A program that does not try again has failed, and its user must learn why.
+            self.account.count_loss(host, Bypass::Distrust);
             warn!(%host, "a client does not trust this proxy's certificate; tunnelling its connections for a while");
         }
     }

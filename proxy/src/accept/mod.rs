@@ -10,4 +10,5 @@ mod intercepted;
 pub(crate) mod mirror;
 pub(crate) mod mirror_chain;
 mod mirror_links;
+mod package;
 pub(crate) mod server;

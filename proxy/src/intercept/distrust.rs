@@ -22,25 +22,29 @@ const TUNNEL_TIMES: Backoff = Backoff::new(TUNNEL_TIME, Duration::from_hours(24)
 const CONVINCING_WEIGHT: u32 = 4;
 /// Engines open several connections at once, and close the spare ones within this time of using the first.
 const SPARE_TIME: Duration = Duration::from_secs(15);
+/// A client that leaves this many connections in a row is repeating a failed request, if it opened the last one after
+/// a pause. Programs on libcurl reject a certificate like that, and some give up after the fourth try.
+const CONVINCING_TRIES: u32 = 3;
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A sign that a client has rejected a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sign {
     /// It said so.
     Alert,
-    /// It left without a request, as clients also do with a spare connection.
-    Silence,
+    /// It left a connection that it had opened at this time without a request, as clients also do with a spare one.
+    Silence(Instant),
 }
 
 impl Sign {
-    pub(crate) fn of_failed_handshake(error: &io::Error) -> Self {
+    pub(crate) fn of_failed_handshake(error: &io::Error, opened: Instant) -> Self {
         match error.get_ref().and_then(|error| error.downcast_ref()) {
             Some(rustls::Error::AlertReceived(alert))
                 if *alert != AlertDescription::CloseNotify =>
             {
                 Self::Alert
             }
-            Some(_) | None => Self::Silence,
+            Some(_) | None => Self::Silence(opened),
         }
     }
 }
@@ -58,6 +62,8 @@ struct Record {
     has_trusted: bool,
     /// The weight of the signs since its last request or tunnelling.
     weight: u32,
+    /// How many connections it has opened and left since `noted`, and when it left the first of them.
+    tries: Option<(u32, Instant)>,
     /// How long it is tunnelled from `noted` on.
     tunnel_time: Duration,
     earlier_tunnellings: u32,
@@ -69,9 +75,20 @@ impl Record {
             noted: Instant::now(),
             has_trusted,
             weight: 0,
+            tries: None,
             tunnel_time: Duration::ZERO,
             earlier_tunnellings: 0,
         }
+    }
+
+    /// Counts a connection that was left without a request. Returns whether the client is trying again and again.
+    fn count_try(&mut self, opened: Instant) -> bool {
+        if opened <= self.noted {
+            return false;
+        }
+        let (count, left) = self.tries.get_or_insert_with(|| (0, Instant::now()));
+        *count += 1;
+        *count >= CONVINCING_TRIES && opened >= *left + RETRY_PAUSE
     }
 
     fn is_tunnelled(&self) -> bool {
@@ -96,16 +113,19 @@ impl Distrust {
     pub(crate) fn note_rejection(&self, host: &Authority, client: ClientKind, sign: Sign) -> bool {
         let mut records = self.0.lock();
         let record = record_of(&mut records, host, client);
-        let is_spare =
-            sign == Sign::Silence && record.has_trusted && record.noted.elapsed() < SPARE_TIME;
-        if is_spare || record.is_tunnelled() {
+        if record.is_tunnelled() {
             return false;
         }
-        record.weight += if sign == Sign::Alert { 2 } else { 1 };
+        record.weight += match sign {
+            Sign::Alert => 2,
+            Sign::Silence(opened) if record.count_try(opened) => CONVINCING_WEIGHT,
+            Sign::Silence(_) if record.has_trusted && record.noted.elapsed() < SPARE_TIME => 0,
+            Sign::Silence(_) => 1,
+        };
         if record.has_trusted && record.weight < CONVINCING_WEIGHT {
             return false;
         }
-        (record.noted, record.weight) = (Instant::now(), 0);
+        (record.noted, record.weight, record.tries) = (Instant::now(), 0, None);
         record.tunnel_time = TUNNEL_TIMES.delay(record.earlier_tunnellings);
         record.earlier_tunnellings += u32::from(!record.has_trusted);
         true
@@ -155,8 +175,8 @@ mod tests {
     async fn a_distrusting_client_is_tunnelled_ever_longer() {
         let (distrust, host) = (Distrust::default(), host());
         for times in [1, 2, 4] {
-            assert!(distrust.note_rejection(&host, NPM, Sign::Silence));
-            assert!(!distrust.note_rejection(&host, NPM, Sign::Silence));
+            assert!(distrust.note_rejection(&host, NPM, Sign::Silence(Instant::now())));
+            assert!(!distrust.note_rejection(&host, NPM, Sign::Silence(Instant::now())));
             advance((TUNNEL_TIME * times).saturating_sub(Duration::from_secs(1))).await;
             assert!(distrust.is_known(&host, NPM) && !distrust.is_known(&host, ENGINE));
             advance(Duration::from_secs(1)).await;
@@ -168,10 +188,22 @@ mod tests {
     async fn spare_connections_are_no_rejections() {
         let (distrust, host) = (Distrust::default(), host());
         distrust.note_request(&host, ENGINE);
-        let leaves = |_| distrust.note_rejection(&host, ENGINE, Sign::Silence);
+        let leaves = |_| distrust.note_rejection(&host, ENGINE, Sign::Silence(Instant::now()));
         assert!(!(0..20).any(leaves));
         advance(SPARE_TIME).await;
         assert!((0..CONVINCING_WEIGHT).any(leaves));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fourth_try_succeeds_beside_a_trusting_twin() {
+        let (distrust, host) = (Distrust::default(), host());
+        distrust.note_request(&host, NPM);
+        for pause in [1, 0, 100] {
+            assert!(!distrust.is_known(&host, NPM));
+            advance(Duration::from_millis(pause)).await;
+            distrust.note_rejection(&host, NPM, Sign::Silence(Instant::now()));
+        }
+        assert!(distrust.is_known(&host, NPM));
     }
 
     #[test]

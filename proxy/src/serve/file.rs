@@ -21,6 +21,7 @@ use hyper::header::{
 };
 use hyper::{Request, Response, StatusCode};
 use tracing::{debug, warn};
+use url::Url;
 
 use crate::bypass::{Bypass, check_for_content};
 use crate::error_response;
@@ -57,6 +58,19 @@ pub(crate) async fn serve(
     origin: &Origin,
     request: &Request<()>,
 ) -> Result<Response<Body>, Bypass> {
+    let answer = serve_or_redirect(shared, origin, request).await?;
+    if answer.status().is_redirection() {
+        return Err(Bypass::Redirect);
+    }
+    Ok(answer)
+}
+
+/// Like [`serve`], but returns the upstream's redirect. That answers the proxy's own request, so it is not for the client.
+pub(crate) async fn serve_or_redirect(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: &Request<()>,
+) -> Result<Response<Body>, Bypass> {
     let wanted = RequestedRange::of(request.headers());
     let wanted = wanted.filter(|wanted| !matches!(wanted, RequestedRange::Last(_)));
     let wanted = wanted.ok_or(Bypass::Range)?;
@@ -67,7 +81,7 @@ pub(crate) async fn serve(
     let url = url_of(origin, request).ok_or(Bypass::OtherTarget)?;
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
-    let is_private = is_credentialed(&get.url, &get.headers) || Signature::of(&get.url).is_there();
+    let is_private = has_login(&get.url, request.headers());
     let FirstRequest {
         asked,
         answer,
@@ -104,6 +118,7 @@ pub(crate) async fn serve(
             return Ok(answer);
         }
         Ok(answer) if answer.status().is_client_error() => return Err(Bypass::Refused),
+        Ok(answer) if answer.status().is_redirection() => return Ok(answer),
         // A slow upstream may still answer the original request. The client would wait without a proxy too.
         Ok(_) | Err(UpstreamError::Silent(_)) => return Err(Bypass::Response),
         Err(error) => {
@@ -157,6 +172,11 @@ pub(crate) async fn serve(
     };
     let answer = part(shared, origin, head(request), get, started, wanted, whole);
     answer.await.ok_or(Bypass::NodeFailed)
+}
+
+/// Whether a request has a credential or a signed URL, which makes its file and that file's name private.
+pub(crate) fn has_login(url: &Url, headers: &HeaderMap) -> bool {
+    is_credentialed(url, &for_source(headers)) || Signature::of(url).is_there()
 }
 
 fn content_headers(about: &HeaderMap) -> HeaderMap {

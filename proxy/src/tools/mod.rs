@@ -133,6 +133,7 @@ mod tests {
     #[test]
     fn only_named_hubs_are_intercepted_for_pods() {
         let mut tools = Tools::default();
+        let of_packages = packages::hosts().last().unwrap();
         let is_intercepted = |tools: &Tools, is_for_pods, host| {
             let host = Authority::parse(host, Some(443)).unwrap();
             let hosts = Servers::of(tools, is_for_pods).hosts;
@@ -140,10 +141,10 @@ mod tests {
         };
         assert!(is_intercepted(&tools, false, "huggingface.co"));
         assert!(!is_intercepted(&tools, true, "huggingface.co"));
-        assert!(!is_intercepted(&tools, false, "registry.npmjs.org"));
+        assert!(!is_intercepted(&tools, false, of_packages));
         tools.hub = "https://huggingface.co".parse().ok();
         tools.packages = true;
         assert!(is_intercepted(&tools, true, "huggingface.co"));
-        assert!(is_intercepted(&tools, false, "registry.npmjs.org"));
+        assert!(is_intercepted(&tools, false, of_packages));
     }
 }

@@ -3,8 +3,11 @@
 use std::sync::LazyLock;
 
 use dfnode_content::upstream::head;
+use dfnode_node::outbound::HostPattern;
 use hyper::{Request, Uri};
 use regex::RegexSet;
+
+use crate::origin::Authority;
 
 const TABLE: &str = include_str!("packages.txt");
 
@@ -17,6 +20,11 @@ fn rows(kind: &'static str) -> impl Iterator<Item = &'static str> {
 
 pub(super) fn hosts() -> impl Iterator<Item = &'static str> {
     rows("host ")
+}
+
+/// Whether `host` is a public server of packages.
+pub(crate) fn is_server(host: &Authority) -> bool {
+    hosts().any(|name| name.parse::<HostPattern>().is_ok_and(|it| it.matches(host)))
 }
 
 /// The request to share, if `request` is for a package. apt writes `/./` for a flat repository, which no URL can hold.
@@ -35,8 +43,6 @@ pub(crate) fn shared_request(request: &Request<()>) -> Option<Request<()>> {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_node::outbound::HostPattern;
-
     use super::*;
 
     fn shared(path: &str) -> Option<String> {
@@ -64,7 +70,7 @@ mod tests {
             "/conda-forge/noarch/six-1.16.0-py_0.tar.bz2",
             "/@types/node/-/node-22.0.0.tgz",
             "/maven2/junit/junit/4.13.2/junit-4.13.2.jar",
-            "/golang.org/x/text/@v/v0.14.0.zip",
+            "/modules.test/x/text/@v/v0.14.0.zip",
             "/crates/serde/1.0.0/download",
             &format!("/a/b.git/info/lfs/objects/{}?token=1", "c".repeat(64)),
         ] {
@@ -84,7 +90,7 @@ mod tests {
             "/conda-forge/noarch/repodata.json.bz2",
             "/left-pad",
             "/maven2/junit/junit/maven-metadata.xml",
-            "/golang.org/x/text/@v/list",
+            "/modules.test/x/text/@v/list",
             "/se/rd/serde",
         ] {
             assert_eq!(shared(path), None, "{path}");

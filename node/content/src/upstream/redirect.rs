@@ -61,7 +61,8 @@ pub async fn send(
     Ok(last)
 }
 
-fn target(url: &Url) -> Option<(Origin, Uri)> {
+/// Where a request for `url` goes.
+pub fn target(url: &Url) -> Option<(Origin, Uri)> {
     let origin = Origin::of_url(url)?;
     let uri = origin.uri(&url[Position::BeforePath..])?;
     Some((origin, uri))
