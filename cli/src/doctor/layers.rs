@@ -34,7 +34,12 @@ pub(super) fn check(layers: &Layers, engines: &[EngineReport]) -> Option<Check> 
             "it sees none there",
             "if containerd has images, name its root with --containerd-root (in the chart: containerd.root) and restart the node",
         ),
-        None => return None,
+        None => {
+            let what = format!(
+                "the node has found no layer to offer in {root}; containerd keeps none if it has `discard_unpacked_layers = true`, as on EKS"
+            );
+            return Some(Check::ok(TOPIC, what));
+        }
     };
     let what = format!(
         "the node cannot read containerd's layers in {root} ({why}), so the cluster does not get them"
