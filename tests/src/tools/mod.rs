@@ -28,18 +28,22 @@ pub const HUB: &str = "https://hub.test";
 pub const PACKAGES: &str = "https://packages.test";
 pub const S3: &str = "https://source.test:9000";
 
-/// The further names of the source host.
-const ALIASES: [&str; 10] = [
+/// The further names of the source host, besides those of the public package servers.
+const ALIASES: [&str; 5] = [
     "hub.test",
     "huggingface.co",
     "modelscope.cn",
     "cdn.test",
     "packages.test",
-    "pypi.org",
-    "files.pythonhosted.org",
-    "registry.npmjs.org",
-    "conda.anaconda.org",
-    "deb.debian.org",
+];
+/// The formats of `publish.py` that have a public server, each with its heading in the proxy's list.
+const HEADINGS: [(&str, &str); 6] = [
+    ("wheel", "pip and uv"),
+    ("npm", "npm"),
+    ("conda", "conda"),
+    ("jar", "Maven"),
+    ("module", "Go"),
+    ("crate", "cargo"),
 ];
 /// How long a script may take.
 const TIME_LIMIT: Duration = Duration::from_mins(5);
@@ -58,6 +62,16 @@ const QUIET: [&str; 11] = [
     "npm_config_globalconfig=/dev/null",
     "npm_config_update_notifier=false",
 ];
+
+/// The first host under the format's heading in the proxy's list.
+fn public_server(format: &str) -> Option<&'static str> {
+    let list = include_str!("../../../proxy/src/tools/packages.txt");
+    let (_, heading) = HEADINGS.iter().find(|(name, _)| *name == format)?;
+    list.split_once(&format!("# {heading}\nhost "))?
+        .1
+        .lines()
+        .next()
+}
 
 /// A lab whose hosts have private roots, and know and trust the servers.
 pub struct Site {
@@ -79,8 +93,10 @@ impl Site {
         let signer = Authority::create(&lab.dir().join("certificates"));
         let authority = lab.dir().join("authority.pem");
         fs::write(&authority, signer.pem()).unwrap();
-        lab.add_private_root(&signer.pem(), &ALIASES);
-        let names = [&ALIASES[..], &[SOURCE_NAME]].concat();
+        let mut names = ALIASES.to_vec();
+        names.extend(HEADINGS.map(|(format, _)| public_server(format).unwrap()));
+        lab.add_private_root(&signer.pem(), &names);
+        names.push(SOURCE_NAME);
         let identity = signer.identify("servers", &names, &[Ipv4Addr::LOCALHOST]);
         Self {
             lab,
@@ -116,9 +132,9 @@ impl Site {
         fs::write(&file, payload).unwrap();
         let mut publish = self.lab.source().command("python3");
         publish.args(["-c", include_str!("publish.py"), format]);
-        let list = include_str!("../../../proxy/src/tools/packages.txt");
-        publish.env("PACKAGE_LIST", list);
-        publish.arg(file).arg(self.www()).args(origin);
+        let public = public_server(format).map(|host| format!("https://{host}"));
+        publish.arg(file).arg(self.www());
+        publish.arg(origin.or(public.as_deref()).unwrap_or(PACKAGES));
         Job::new(publish).run().expect_success("publish.py");
     }
 

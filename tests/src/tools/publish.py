@@ -1,4 +1,4 @@
-"""Makes a repository with one package, `sample`, for nginx to serve: `publish.py FORMAT PAYLOAD_FILE FOLDER [ORIGIN]`.
+"""Makes a repository with one package, `sample`, for nginx to serve: `publish.py FORMAT PAYLOAD_FILE FOLDER ORIGIN`.
 
 Paths are laid out as on each format's public server. `*.conf` has the answers that are not files.
 """
@@ -16,11 +16,7 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-FORMAT, PAYLOAD, FOLDER = sys.argv[1], Path(sys.argv[2]).read_bytes(), Path(sys.argv[3])
-# The first host under the format's heading in the proxy's list is its public server.
-HEADING = "# npm" if FORMAT == "npm" else "# pip and uv"
-PUBLIC_HOST = os.environ["PACKAGE_LIST"].split(f"{HEADING}\nhost ")[1].split()[0]
-ORIGIN = sys.argv[4] if sys.argv[4:] else f"https://{PUBLIC_HOST}"
+FORMAT, PAYLOAD, FOLDER, ORIGIN = sys.argv[1], Path(sys.argv[2]).read_bytes(), Path(sys.argv[3]), sys.argv[4]
 CDN = "https://cdn.test"
 # nginx gives every request another id, so no two clients get the same signed URL.
 SIGNATURE = "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Expires=3600&X-Amz-Signature=$request_id"
@@ -123,6 +119,46 @@ def conda() -> None:
     write("samples/noarch/repodata.json", json.dumps(index))
 
 
+def crate() -> None:
+    manifest = b'[package]\nname = "sample"\nversion = "1.0.0"\n'
+    files = {"Cargo.toml": manifest, "src/lib.rs": b"", "payload": PAYLOAD}
+    package = gzip.compress(tar({f"sample-1.0.0/{name}": content for name, content in files.items()}), 1)
+    write("crates/sample/1.0.0/download", package)
+    write("index/config.json", json.dumps({"dl": f"{ORIGIN}/crates"}))
+    listed = {"name": "sample", "vers": "1.0.0", "deps": [], "features": {}, "cksum": sha256(package)}
+    write("index/sa/mp/sample", json.dumps(listed))
+
+
+def module() -> None:
+    """A module of Go. Its public server redirects to a signed URL for a large one."""
+    name, manifest = "packages.test/sample", b"module packages.test/sample\n"
+    write(f"{name}/@v/v1.0.0.info", '{"Version": "v1.0.0"}')
+    write(f"{name}/@v/v1.0.0.mod", manifest)
+    write("stored", zipped({f"{name}@v1.0.0/go.mod": manifest, f"{name}@v1.0.0/payload": PAYLOAD}))
+    write("go.conf", f"location = /{name}/@v/v1.0.0.zip {{ return 302 {CDN}/stored?{SIGNATURE}; }}")
+
+
+def jar() -> None:
+    """Maven 3.8 adds the second artifact to every extension."""
+    artifacts = [("test", "sample", "1", PAYLOAD), ("org.codehaus.plexus", "plexus-utils", "1.1", b"")]
+    for group, name, version, payload in artifacts:
+        about = f"<groupId>{group}</groupId><artifactId>{name}</artifactId><version>{version}</version>"
+        pom = f"<project><modelVersion>4.0.0</modelVersion>{about}</project>".encode()
+        for ending, content in {"pom": pom, "jar": zipped({"payload": payload})}.items():
+            path = f"maven2/{group.replace('.', '/')}/{name}/{version}/{name}-{version}.{ending}"
+            write(path, content)
+            write(f"{path}.sha1", hashlib.sha1(content).hexdigest())
+
+
+def rpm() -> None:
+    about = "Name: sample\nVersion: 1\nRelease: 1\nSummary: sample\nLicense: none\nBuildArch: noarch\n%description\n"
+    with tempfile.TemporaryDirectory() as top:
+        Path(top, "spec").write_text(f"{about}%install\ncp {sys.argv[2]} %buildroot/payload\n%files\n/payload\n")
+        subprocess.run(["rpmbuild", "-D", f"_topdir {top}", "-bb", "spec"], cwd=top, check=True)
+        write("rpm/sample-1-1.noarch.rpm", Path(top, "RPMS/noarch/sample-1-1.noarch.rpm").read_bytes())
+    subprocess.run(["createrepo_c", FOLDER / "rpm"], check=True)
+
+
 def git_lfs() -> None:
     """A repository for git's dumb protocol, whose object is at a signed URL."""
     digest, repository = sha256(PAYLOAD), FOLDER / "sample.git"
@@ -165,4 +201,5 @@ def ollama() -> None:
     write("ollama.conf", locations)
 
 
-{"wheel": wheel, "npm": npm, "deb": deb, "conda": conda, "git-lfs": git_lfs, "ollama": ollama}[FORMAT]()
+MAKERS = [wheel, npm, deb, conda, crate, module, jar, rpm, git_lfs, ollama]
+{make.__name__.replace("_", "-"): make for make in MAKERS}[FORMAT]()

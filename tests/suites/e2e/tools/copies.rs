@@ -1,13 +1,14 @@
 //! Each tool runs on three hosts at once under `dfnode exec`. It gets the files that it gets without dfnode, and the
 //! source sends one copy.
 
+use std::fs;
 use std::time::Duration;
 
 use dfnode_testkit::skip::{skip, skip_unless_ci};
 use dfnode_tests::checks::as_float;
 use dfnode_tests::cluster::{Cluster, Node};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Shape, run_all, take_turn};
+use dfnode_tests::lab::{Job, Shape, run_all, take_turn};
 use dfnode_tests::sizes::full;
 use dfnode_tests::stores::{self, KEY_ID, Kind, SECRET, Store};
 use dfnode_tests::tools::{HUB, PACKAGES, S3, Site, exec, expect_success, home, shell};
@@ -15,7 +16,7 @@ use dfnode_tests::tools::{HUB, PACKAGES, S3, Site, exec, expect_success, home, s
 use self::Form::{Long, Short};
 use self::Source::{
     Bucket, BucketWithNodeKey, HuggingFace, ModelScope, OwnModelScope, OwnPackages, Packages,
-    Registry,
+    Registry, TableInBucket, TableOnHub,
 };
 use super::{Digests, digests, options};
 
@@ -69,14 +70,54 @@ tools! {
         ollama pull packages.test/library/sample 2> pull.log || { tail -n 5 pull.log serve.log; exit 1; }"#;
     git_lfs: Long, OwnPackages("git-lfs"), format!("git lfs install --skip-repo; git clone -q {PACKAGES}/sample.git out");
 
-    apt: Short, Packages("deb"), apt_install("http://deb.debian.org");
+    apt: Short, Packages("deb"), apt_install("http://packages.test");
     apt_with_tls: Long, OwnPackages("deb"), apt_install(PACKAGES);
-    pip: Short, Packages("wheel"), "$TOOLS/boto3/bin/pip install --quiet --target out sample";
+    pip: Short, Packages("wheel"), format!("$TOOLS/boto3/bin/pip install -q -i {PACKAGES}/simple --target out sample");
     uv: Long, OwnPackages("wheel"),
         format!("uv pip install --quiet --default-index {PACKAGES}/simple --target site sample; mv site/sample out");
     npm: Short, Packages("npm"), "npm install --no-audit --no-fund --prefix out sample";
     micromamba: Long, Packages("conda"),
         "micromamba create -y --no-rc -r $PWD/root -p $PWD/env --override-channels -c samples sample; mv env/sample out";
+    conda: Long, Packages("conda"), "export CONDA_PKGS_DIRS=$PWD/packages
+        $TOOLS/managers/bin/conda create -qy -p $PWD/env --override-channels -c samples sample; mv env/sample out";
+    cargo: Long, Packages("crate"), format!(r#"PATH=$(dirname '{}'):$PATH; cargo init -q --vcs none --name user
+        echo 'sample = {{ version = "1", registry = "own" }}' >> Cargo.toml
+        CARGO_REGISTRIES_OWN_INDEX=sparse+{PACKAGES}/index/ cargo fetch; cp .cargo/registry/src/*/*/payload out"#, env!("CARGO"));
+    go: Long, Packages("module"),
+        "GOSUMDB=off go mod download packages.test/sample@v1.0.0; cp go/pkg/mod/packages.test/*/payload out";
+    maven: Long, Packages("jar"), include_str!("maven.sh");
+    dnf: Long, OwnPackages("rpm"), format!("dnf -qy --installroot $PWD/root --releasever 1 --nogpgcheck \
+        --repofrompath own,{PACKAGES}/rpm --setopt sslcacert=$SSL_CERT_FILE install sample; cp root/payload out");
+
+    transformers: Long, HuggingFace, data_tool("transformers");
+    datasets: Long, TableOnHub, data_tool("datasets");
+    pandas: Long, TableInBucket, data_tool("pandas");
+    duckdb: Long, TableInBucket, duckdb_copy("s3://bucket/table.parquet");
+    duckdb_from_a_hub: Long, TableOnHub, duckdb_copy("hf://datasets/owner/xet/table.parquet");
+}
+
+const DATA_TOOLS: &str = include_str!("data_tools.py");
+
+fn data_tool(name: &str) -> String {
+    format!("$TOOLS/data/bin/python - {name} out/payload <<'END'\n{DATA_TOOLS}END")
+}
+
+/// conda-forge builds the extension for HTTP itself, so that has no signature.
+fn duckdb_copy(url: &str) -> String {
+    format!(
+        r#"$TOOLS/managers/bin/duckdb -unsigned -c "LOAD httpfs; SET ca_cert_file = getenv('SSL_CERT_FILE');
+        SET s3_endpoint = 'source.test:9000'; SET s3_url_style = 'path'; COPY (FROM '{url}') TO 'out/payload' (FORMAT blob)""#
+    )
+}
+
+/// A Parquet file whose rows are the parts of `payload`.
+fn table_of(site: &Site, payload: &[u8]) -> Vec<u8> {
+    let file = site.lab().dir().join("table");
+    fs::write(&file, payload).unwrap();
+    let mut python = site.lab().source().command(stores::tool("data/bin/python"));
+    python.args(["-c", DATA_TOOLS, "to_table"]).arg(&file);
+    Job::new(python).run().expect_success("data_tools.py");
+    fs::read(file).unwrap()
 }
 
 const AWS_CLI: &str = "aws s3 cp --quiet --recursive s3://bucket out";
@@ -111,7 +152,7 @@ impl Form {
         match self {
             Short => return true,
             Long if !full() => skip("needs DFNODE_FULL=1"),
-            Long if stores::tool("runai.done").exists() => return true,
+            Long if stores::tool("managers.done").exists() => return true,
             Long => skip_unless_ci("needs the clients that DFNODE_FULL=1 .ci/store-tools installs"),
         }
         false
@@ -129,6 +170,9 @@ enum Source {
     Bucket,
     /// MinIO, for which the nodes have a key.
     BucketWithNodeKey,
+    /// The same with a Parquet file.
+    TableInBucket,
+    TableOnHub,
     /// The public server of this format of `publish.py`.
     Packages(&'static str),
     /// Such a server under another name.
@@ -147,6 +191,9 @@ impl Source {
             "deb" => &["apt-get", "dpkg-deb"],
             "git-lfs" => &["git"],
             "npm" => &["npm"],
+            "module" => &["go"],
+            "jar" => &["mvn", "keytool"],
+            "rpm" => &["dnf", "rpmbuild", "createrepo_c"],
             _ => &[],
         }
     }
@@ -154,6 +201,7 @@ impl Source {
     fn payload_bytes(self) -> usize {
         match self {
             Packages(_) | OwnPackages(_) => 20 * MIB,
+            TableInBucket | TableOnHub => 60 * MIB,
             // ollama reads a blob of this length in three ranges.
             Registry => 250 * MIB,
             HuggingFace | ModelScope | OwnModelScope | Bucket | BucketWithNodeKey => 100 * MIB,
@@ -162,7 +210,11 @@ impl Source {
 
     fn serve<'lab>(self, site: &'lab Site, payload: &[u8]) -> Option<Store<'lab>> {
         let filled = |store: Store<'lab>| {
-            store.put(&[("payload", payload), ("config.json", b"{}")]);
+            if matches!(self, TableInBucket | TableOnHub) {
+                store.put(&[("table.parquet", &table_of(site, payload)[..])]);
+            } else {
+                store.put(&[("payload", payload), ("config.json", b"{}")]);
+            }
             Some(store)
         };
         let published = |format, origin| {
@@ -170,11 +222,11 @@ impl Source {
             None
         };
         match self {
-            HuggingFace => filled(Store::start(site.lab(), Kind::StandIn("hf"))),
+            HuggingFace | TableOnHub => filled(Store::start(site.lab(), Kind::StandIn("hf"))),
             ModelScope | OwnModelScope => {
                 filled(Store::start(site.lab(), Kind::StandIn("modelscope")))
             }
-            Bucket | BucketWithNodeKey => filled(site.minio(Kind::Minio)),
+            Bucket | BucketWithNodeKey | TableInBucket => filled(site.minio(Kind::Minio)),
             Packages(format) => published(format, None),
             OwnPackages(format) => published(format, Some(PACKAGES)),
             Registry => published("ollama", Some(PACKAGES)),
@@ -184,14 +236,15 @@ impl Source {
     /// Prepares nodes with all that the operator has to tell them.
     fn cluster(self, site: &Site) -> Cluster<'_> {
         let flags = match self {
-            HuggingFace | ModelScope => String::new(),
+            HuggingFace | ModelScope | TableOnHub => String::new(),
             OwnModelScope => format!("--modelscope-upstream {HUB}"),
-            Bucket | BucketWithNodeKey => format!("--store {S3}"),
+            Bucket | BucketWithNodeKey | TableInBucket => format!("--store {S3}"),
             Packages(_) => "--packages".into(),
             OwnPackages(_) => "--packages --registry packages.test --registry cdn.test".into(),
             Registry => "--registry packages.test".into(),
         };
-        let key = matches!(self, BucketWithNodeKey).then(|| site.node_key("s3://bucket", S3));
+        let key = matches!(self, BucketWithNodeKey | TableInBucket)
+            .then(|| site.node_key("s3://bucket", S3));
         Cluster::prepare(site.lab(), &options(&flags, key.unwrap_or_default()))
     }
 }
@@ -246,7 +299,7 @@ fn costs_one_copy(tool: &str, source: Source, script: &str) {
 fn files_without_dfnode(site: &Site, outsider: &Node<'_>, script: &str) -> Digests {
     // The tools that bring their own roots lack the lab's authority, and the stand-in does not serve Xet.
     let script = format!(
-        "export {{SSL_CERT_FILE,{{AWS,REQUESTS}}_CA_BUNDLE,PIP_CERT,NODE_EXTRA_CA_CERTS,MAMBA_SSL_VERIFY}}={}
+        "export {{SSL_CERT_FILE,{{AWS,REQUESTS}}_CA_BUNDLE,PIP_CERT,NODE_EXTRA_CA_CERTS,MAMBA_SSL_VERIFY,CARGO_HTTP_CAINFO}}={}
         export HF_HUB_DISABLE_XET=1\n{script}",
         site.authority().display()
     );
