@@ -26,6 +26,8 @@ use crate::upstream::{head, redirect};
 
 /// How many questions one registry gets at once.
 const MAX_QUESTIONS: usize = 4;
+/// How many responses are noted together. Each takes a few KiB meanwhile.
+const MAX_BATCH: usize = 256;
 /// In a large cluster a host waits at random, so that one asks the registry and the others find its notes.
 const SPREAD_MS_PER_PEER: u64 = 10;
 const MAX_SPREAD_MS: u64 = 3000;
@@ -41,7 +43,7 @@ pub fn saw(
     let Some(place) = path.and_then(|path| Place::of(request, path)) else {
         return;
     };
-    let mut request = head(request);
+    let mut request = detached(request);
     let had_login = remove_login(request.headers_mut());
     let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
     let agent = HeaderValue::from_static(agent);
@@ -60,6 +62,20 @@ pub fn saw(
     }
 }
 
+/// A copy that does not keep the read buffer of the client's connection alive while it waits.
+fn detached(request: &Request<()>) -> Request<()> {
+    let mut own = head(request);
+    if let Ok(uri) = request.uri().to_string().parse() {
+        *own.uri_mut() = uri;
+    }
+    for value in own.headers_mut().values_mut() {
+        if let Ok(copied) = HeaderValue::from_bytes(value.as_bytes()) {
+            *value = copied;
+        }
+    }
+    own
+}
+
 /// The same request for the manifest with this digest.
 pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<()>> {
     let (folder, _) = request.uri().path().rsplit_once('/')?;
@@ -76,7 +92,15 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
     let spread = (peers * SPREAD_MS_PER_PEER).min(MAX_SPREAD_MS);
     sleep(Duration::from_millis(ambient::seed() % (spread + 1))).await;
     while let Some(sightings) = registries.images.take(&origin) {
-        note(&registries, &origin, sightings).await;
+        let mut rest = sightings.into_iter();
+        while !rest.as_slice().is_empty() {
+            note(
+                &registries,
+                &origin,
+                rest.by_ref().take(MAX_BATCH).collect(),
+            )
+            .await;
+        }
     }
 }
 
@@ -238,5 +262,20 @@ async fn ask(
         StatusCode::NOT_FOUND => Access::Missing,
         _ if question::granted(&answer, path).as_ref() == Some(content) => Access::Given,
         _ => Access::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sighting_frees_the_clients_buffer() {
+        let buffer = bytes::Bytes::from(b"/v2/a/manifests/1".to_vec());
+        let uri = hyper::Uri::from_maybe_shared(buffer.clone()).unwrap();
+        let value = HeaderValue::from_maybe_shared(buffer.clone()).unwrap();
+        let own = detached(&Request::get(uri).header(ACCEPT, value).body(()).unwrap());
+        assert!(buffer.is_unique());
+        assert_eq!(own.headers()[ACCEPT], own.uri().path());
     }
 }

@@ -1,14 +1,16 @@
 //! The notes on this host, in memory and in a file.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::metrics::Metrics;
-use dfnode_base::private_file;
+use dfnode_base::{private_file, simulated};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -26,6 +28,8 @@ const MAX_NOTES: usize = 16 * 1024;
 const MAX_ADOPTED: usize = 2048;
 /// JSON takes at most six bytes for one.
 const MAX_FILE_BYTES: u64 = (2 * MAX_NOTES * (12 * MAX_NOTE_BYTES + 256)) as u64;
+/// How many notes are written to the file at a time.
+const NOTES_PER_STEP: usize = 128;
 /// The least time between two writes of the file.
 const SAVE_PAUSE: Duration = Duration::from_secs(10);
 
@@ -92,7 +96,8 @@ impl Entry {
         (note.text.len().max(note.label.len()) <= MAX_NOTE_BYTES).then(|| Self {
             name: to_hex(name),
             own,
-            text: note.text,
+            // A copy has no spare capacity.
+            text: note.text.as_str().into(),
             label: note.label,
             unix_ms: unix_millis().saturating_sub(age),
             travels: note.travels,
@@ -237,16 +242,46 @@ impl Book {
         }
         let book = Arc::clone(self);
         let saved = spawn_blocking(move || {
-            let pages = book.lock();
-            let entries: Vec<_> = pages.own.values().chain(pages.kept.values()).collect();
-            let bytes = serde_json::to_vec(&entries)?;
-            drop(pages);
-            private_file::replace(&book.file, &bytes)
+            let draft = book.file.with_extension("draft");
+            let _ = fs::remove_file(&draft);
+            let written = book
+                .write_to(&draft)
+                .and_then(|()| fs::rename(&draft, &book.file));
+            written.inspect_err(|_| drop(fs::remove_file(&draft)))?;
+            File::open(book.file.with_file_name("."))?.sync_all()
         });
         if let Ok(Err(error)) = saved.await {
             debug!(%error, "cannot save the notes");
             self.change(|_| {});
         }
+    }
+
+    /// Writes in steps. A buffer for all notes has megabytes, which the allocator would keep for each thread that saves.
+    fn write_to(&self, path: &Path) -> io::Result<()> {
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path)?;
+        let (mut bytes, mut comma) = (vec![b'['], None);
+        for is_own in [true, false] {
+            let mut next = Some(Id::default());
+            while let Some(first) = next {
+                let pages = self.lock();
+                let mut rest = if is_own { &pages.own } else { &pages.kept }.range(first..);
+                for (_, entry) in rest.by_ref().take(NOTES_PER_STEP) {
+                    bytes.extend(comma.replace(b','));
+                    serde_json::to_writer(&mut bytes, entry)?;
+                }
+                next = rest.next().map(|(id, _)| *id);
+                drop(pages);
+                simulated::check_write(bytes.len())?;
+                file.write_all(&bytes)?;
+                bytes.clear();
+            }
+        }
+        file.write_all(b"]")?;
+        file.sync_all()
     }
 
     fn change(&self, change: impl FnOnce(&mut Pages)) {
@@ -387,6 +422,20 @@ mod tests {
         );
     }
 
+    #[tokio::test]
+    async fn saving_in_steps_loses_no_note() {
+        let data = tempfile::tempdir().unwrap();
+        let book = Arc::new(Book::new(data.path(), vec![[1; 32]], Metrics::new()));
+        for number in 0..=NOTES_PER_STEP {
+            let name: Name = blake3::hash(&number.to_le_bytes()).into();
+            book.write(&name, note("own", 0, true));
+            book.keep(name, note("kept", 0, true));
+        }
+        book.save().await;
+        let pages = book.load().unwrap();
+        assert_eq!([pages.own.len(), pages.kept.len()], [NOTES_PER_STEP + 1; 2]);
+    }
+
     #[test]
     fn the_file_keeps_its_format() {
         let data = tempfile::tempdir().unwrap();
@@ -395,7 +444,7 @@ mod tests {
             "07".repeat(32)
         );
         for (file, expected) in [(file.as_str(), "a"), ("[{", "")] {
-            std::fs::write(data.path().join(FILE), file).unwrap();
+            fs::write(data.path().join(FILE), file).unwrap();
             let found = Book::new(data.path(), vec![[1; 32]], Metrics::new()).find(&NAME);
             assert_eq!(text(found.own), expected);
         }
