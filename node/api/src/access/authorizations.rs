@@ -102,7 +102,7 @@ impl Authorizations {
     /// Records a local user whose credentials the source accepted.
     pub(super) fn add_user(&mut self, uid: u32) {
         if let Some(users) = &mut self.users {
-            if users.len() >= MAX_OWNERS {
+            if users.len() >= MAX_OWNERS && !users.contains(&uid) {
                 users.pop_first();
             }
             users.insert(uid);

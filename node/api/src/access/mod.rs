@@ -253,7 +253,7 @@ impl Access {
         has_matched: bool,
         is_read: impl Fn(CallerId) -> bool,
     ) {
-        let Some(known) = self.tasks.get(&task) else {
+        let Some(known) = self.tasks.get_mut(&task) else {
             return;
         };
         for (&caller, applicant) in self.callers.range_mut(CallerId::all_of(task)) {
@@ -287,6 +287,10 @@ impl Access {
             let output = if is_authorized {
                 if !has_matched && must_await_digest(request, meta) {
                     continue;
+                }
+                // The source may have accepted this credential from another user.
+                if credential.is_secret() {
+                    known.add_user(applicant.uid);
                 }
                 Output::Decided(caller, Decision::Granted(meta.version))
             } else if applicant.asked == Some(meta.version) {

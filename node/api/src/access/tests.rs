@@ -384,3 +384,17 @@ fn reads_prefer_anonymous_then_newest_callers() {
     }
     assert_eq!(readers, [(2, true), (3, false), (1, false)]);
 }
+
+#[test]
+fn each_user_of_a_credential_sees_the_task() {
+    let mut scene = Scene::new(PRIVATE);
+    scene.come(request(ALICE));
+    scene
+        .access
+        .authorize(scene.now, scene.last, scene.meta.version);
+    assert_eq!(scene.review(), Is::Granted);
+    assert_eq!(scene.come(request(ALICE)), Is::Granted);
+    assert_eq!(scene.come(request(BOB)), Is::Asked);
+    let users = scene.access.private_users(scene.last.task, None);
+    assert_eq!(users, Some(&[1, 2].into()));
+}
