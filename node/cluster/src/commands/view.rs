@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::view::{Asker, View, members};
 
 const DEFAULT_ROWS: usize = 50;
-/// The limit on the downloads that match a name.
+/// The limit on the downloads that are named beside the one that is explained.
 const MAX_MATCHES: usize = 16;
 
 /// Shows the cluster's health, savings, traffic and first downloads.
@@ -342,7 +342,7 @@ pub(crate) async fn explain(
                 let question = Question::Downloads {
                     search: name.clone(),
                     state: None,
-                    limit: MAX_MATCHES,
+                    limit: dfnode_view::downloads::MAX_ROWS,
                 };
                 matches = explained(asker.ask(question, only, time).await.summary.downloads);
             }
@@ -358,13 +358,18 @@ pub(crate) async fn explain(
             (
                 it.subject.name != name,
                 it.state != State::Running,
-                (it.subject.part.is_some() || it.subject.kind == Kind::Model)
-                    .then(|| std::cmp::Reverse((waited(it), it.subject.length))),
+                (it.subject.part.is_some() || it.subject.kind == Kind::Model).then(|| {
+                    std::cmp::Reverse((
+                        waited(it),
+                        it.subject.length.unwrap_or(it.progress.wanted_bytes),
+                    ))
+                }),
             )
         });
         id = matches.first().ok_or_else(unknown)?.subject.id.clone();
     }
-    let question = Question::Download { id };
+    let alias = matches.first().map(|it| it.subject.alias());
+    let question = Question::Download { id, alias };
     let (gathered, own) = tokio::join!(
         Box::pin(asker.ask(question.clone(), None, time)),
         Box::pin(asker.ask(question, Some(first), time))
@@ -380,12 +385,16 @@ pub(crate) async fn explain(
             .into_iter()
             .filter(|run| !firsts.contains(&run.name)),
     );
-    let others = matches.into_iter().skip(1).map(|it| Other {
-        id: it.subject.id,
-        name: it.subject.name,
-        part: it.subject.part,
-        state: it.state,
-    });
+    let others = matches
+        .into_iter()
+        .take(MAX_MATCHES)
+        .skip(1)
+        .map(|it| Other {
+            id: it.subject.id,
+            name: it.subject.name,
+            part: it.subject.part,
+            state: it.state,
+        });
     Ok(Explained {
         asked: gathered.asked,
         download: explained(gathered.summary.downloads)

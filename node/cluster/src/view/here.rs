@@ -67,7 +67,7 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
         Question::Content(query) => summary.content = content(view, query.clone(), sight).await,
         Question::Downloads { search, state, .. } => {
             let has_state = |its: State| state.is_none_or(|state| state == its);
-            let runs = Runs::of(view, sight).await;
+            let runs = Runs::of(view, sight).await.preferring_name(search);
             let named = runs.also_named(search);
             runs.list(&mut summary, |it| {
                 // Of a download without its name, the asker has already checked that.
@@ -77,8 +77,11 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
                         || named.contains(&&it.subject.id))
             });
         }
-        Question::Download { id } => {
-            Runs::of(view, sight).await.explain(view, id, &mut summary);
+        Question::Download { id, alias } => {
+            Runs::of(view, sight)
+                .await
+                .preferring_alias(alias.as_ref())
+                .explain(view, id, &mut summary);
         }
     }
     summary.cut_for(question);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
+use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
 use dfnode_view::content::{File, Kind};
@@ -105,8 +106,12 @@ impl<'a> List<'a> {
             .flat_map(|it| self.views(it));
         let used = manifests.map(|it| it.last_used_unix_ms).max().unwrap_or(0);
         self.listed.extend(group.tasks());
-        for layer in group.members.iter().filter(|it| !it.is_manifest) {
-            self.add(file_in(group, layer, used), audience.clone());
+        let has_bytes = group.tasks().any(|task| self.tasks.contains_key(&task));
+        if !has_bytes || group.members.iter().all(|it| it.is_manifest) {
+            return;
+        }
+        for part in &group.members {
+            self.add(file_in(group, part, used), audience.clone());
         }
     }
 
@@ -130,6 +135,10 @@ impl<'a> List<'a> {
             let mut file = file_in(group, member, task.last_used_unix_ms);
             (file.bytes, file.is_group_partial) =
                 (task.length.unwrap_or(task.done), !group.is_whole);
+            // A web server lists each folder by itself and a job lists all together, but all hosts must have the same rows.
+            if group.target.url().is_some_and(is_web) {
+                file.group = member.name.trim_end_matches(|it| it != '/').into();
+            }
             if is_model || is_own {
                 self.listed.extend(&member.tasks);
                 self.add(file, audience);

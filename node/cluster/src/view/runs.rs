@@ -1,6 +1,6 @@
 //! Turns the node's journal of downloads into rows, maps and problems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_api::get::Outcome;
@@ -75,13 +75,29 @@ impl Runs {
             Arc::default()
         };
         let mut files = BTreeMap::<_, Vec<_>>::new();
+        let groups_of = |it: &Record, address: Option<&Address>| {
+            let known = it.task.zip(address);
+            known
+                .map(|(task, it)| index.groups_of(task, it))
+                .unwrap_or_default()
+        };
+        let mut pulls = Pulls::new();
+        for record in &records {
+            let manifest = address(record).filter(|it| matches!(it.part, Some((_, true))));
+            let images = groups_of(record, manifest.as_ref());
+            pulls.extend(
+                images
+                    .into_iter()
+                    .map(|it| (&*it.exact_name, record.began_unix_ms)),
+            );
+        }
         for mut record in records {
             let address = address(&record);
-            let groups = record
-                .task
-                .zip(address.as_ref())
-                .map(|(task, it)| index.groups_of(task, it));
-            let groups = groups.unwrap_or_default();
+            let groups = last_pulled(
+                groups_of(&record, address.as_ref()),
+                &pulls,
+                record.began_unix_ms,
+            );
             if groups.iter().copied().any(is_public_image) {
                 record.request.url.set_audience(Audience::Everybody);
             }
@@ -110,6 +126,28 @@ impl Runs {
             settings: view.cx.node.settings(),
             files: files.into_values().collect(),
         }
+    }
+
+    /// Lets each file stand for its download under a name with `search`, if it has several.
+    pub(super) fn preferring_name(mut self, search: &str) -> Self {
+        for entries in self.files.iter_mut().filter(|_| !search.is_empty()) {
+            entries.sort_by_cached_key(|it| {
+                let names = || it.aliases.iter().chain([&it.subject.name]);
+                (
+                    names().all(|name| **name != *search),
+                    !names().any(|name| name.matches(search)),
+                )
+            });
+        }
+        self
+    }
+
+    /// The same for the name with this [alias](Subject::alias).
+    pub(super) fn preferring_alias(mut self, alias: Option<&Text>) -> Self {
+        for entries in &mut self.files {
+            entries.sort_by_cached_key(|it| Some(&it.subject.alias()) != alias);
+        }
+        self
     }
 
     /// The files for which callers wait.
@@ -293,6 +331,23 @@ fn source_rate(record: &Record, limit: Option<u64>) -> Option<u64> {
         .then(|| record.bytes[1] / seconds)?;
     let is_reading = record.waiting_for.is_some_and(is_on_source);
     Some(if is_reading { record.rates[1] } else { average })
+}
+
+/// Each image with the times at which its manifest was asked for.
+type Pulls<'a> = BTreeSet<(&'a str, u64)>;
+
+/// Those of a layer's images whose pull began last before `unix_ms`.
+fn last_pulled<'a>(mut groups: Vec<&'a Group>, pulls: &Pulls<'a>, unix_ms: u64) -> Vec<&'a Group> {
+    let began = |group: &'a Group| {
+        let name = &*group.exact_name;
+        pulls
+            .range((name, 0)..=(name, unix_ms))
+            .next_back()
+            .map(|it| it.1)
+    };
+    let last = groups.iter().copied().filter_map(began).max();
+    groups.retain(|it| began(it) == last);
+    groups
 }
 
 fn without_name(subject: &Subject) -> Subject {

@@ -2,7 +2,7 @@
 //!
 //! Each host lists the first rows after a cursor. A merged page ends where the shortest page does, so its counts are exact.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -292,9 +292,17 @@ impl Page {
             page.rows
                 .push(row_of(name, &files.into_values().collect::<Vec<_>>()));
         }
+        // A file may be in several folders, one inside the other.
+        let mut shown = BTreeSet::new();
+        for files in page.rows.iter_mut().filter_map(|row| row.files.as_mut()) {
+            files.retain(|it| shown.insert((it.name.clone(), it.is_private)));
+        }
+        let mut counted = BTreeSet::new();
         for ((name, _), files) in unseen {
-            let files: Vec<_> = files.into_values().collect();
-            page.hide(host, row_of(name, &files).item, &files, known);
+            let mut files: Vec<_> = files.into_values().collect();
+            let whole = row_of(name, &files).item;
+            files.retain(|&it| counted.insert(&it.name));
+            page.hide(host, whole, &files, known);
         }
         page.cut(limit);
         page
@@ -352,6 +360,8 @@ impl Page {
     /// The rows to show, the cursor of the next page, and what is hidden.
     pub fn finish(self) -> (Vec<Item>, Option<Text>, Hidden) {
         let mut items: Vec<_> = self.rows.iter().flat_map(Row::items).cloned().collect();
+        // Hosts may have one file in different folders.
+        merge_items(&mut items, Vec::new());
         for item in items.iter_mut().filter(|item| item.is_private) {
             let alias = item.alias();
             if let Some(other) = self.aliased.iter().find(|other| other.name == alias) {

@@ -227,6 +227,11 @@ impl Subject {
         search.len() >= MIN_DIGITS && self.id.starts_with(search)
             || Text::from(self.title()).matches(search)
     }
+
+    /// Stands for the name in a question to members that may not be told it.
+    pub fn alias(&self) -> Text {
+        blake3::hash(format!("{} {}", self.id, self.name).as_bytes()).to_hex()[..32].into()
+    }
 }
 
 /// The downloads of one file on all hosts.

@@ -47,6 +47,9 @@ pub enum Question {
     Download {
         /// Its id.
         id: Text,
+        /// Its [alias](downloads::Subject::alias), because a layer may have come with several images.
+        #[serde(default)]
+        alias: Option<Text>,
     },
 }
 

@@ -46,9 +46,31 @@ impl From<&str> for Text {
 impl Text {
     /// Whether it contains `search`, in any case of ASCII letters.
     pub fn matches(&self, search: &str) -> bool {
-        let is_it = |part: &[u8]| part.eq_ignore_ascii_case(search.as_bytes());
-        search.is_empty() || self.0.as_bytes().windows(search.len()).any(is_it)
+        let has = |text: &[u8], search: &[u8]| {
+            text.windows(search.len())
+                .any(|it| it.eq_ignore_ascii_case(search))
+        };
+        let has_escapes = self.0.contains('%') || search.contains('%');
+        search.is_empty()
+            || has(self.0.as_bytes(), search.as_bytes())
+            || has_escapes && has(&unescaped(&self.0), &unescaped(search))
     }
+}
+
+/// Undoes the escapes of a URL.
+fn unescaped(text: &str) -> Vec<u8> {
+    let mut parts = text.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        let decode = |(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest));
+        let (byte, rest) = part
+            .split_at_checked(2)
+            .and_then(decode)
+            .unwrap_or((b'%', part));
+        bytes.push(byte);
+        bytes.extend(rest.as_bytes());
+    }
+    bytes
 }
 
 impl Deref for Text {
