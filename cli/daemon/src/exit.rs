@@ -27,7 +27,7 @@ pub enum Exit {
     SourceFailed = 8,
     /// A block, a missing role, or a problem with the cluster or its key.
     Cluster = 9,
-    /// `--no-source` was given and no peer has the file.
+    /// No peer has the file, and `--no-source` was given, its hub is down, or it is a share.
     NoSource = 10,
     /// Ctrl-C.
     Interrupted = 130,
@@ -46,7 +46,7 @@ Exit codes:
     7  the timeout expired
     8  the source cannot be reached, or fails
     9  blocked by an operator, or a problem with the cluster or its key
-   10  --no-source, and no peer has it
+   10  no peer has it: with --no-source, for a share, or while its hub is down
   130  interrupted; verified data is kept, and the same command resumes";
 
 impl Exit {

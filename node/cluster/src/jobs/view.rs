@@ -63,8 +63,7 @@ pub struct JobView {
     /// Only in the reply to its start: up to 20 files that it leaves out, each with the reason, and the number of others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
-    /// Only in the reply to its start, for the command line: the ids of the pins that it has ended.
-    #[schemars(skip)]
+    /// Only in the reply to its start: the ids of the pins that it replaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<u32>,
 }
