@@ -108,6 +108,13 @@ async fn route(
         if let Some(object) = servers.stores.iter().find_map(|it| it.object(origin, uri)) {
             return Box::pin(s3::serve(shared, origin, &object, request)).await;
         }
+        if let Some(listing) = servers
+            .stores
+            .iter()
+            .find_map(|it| s3::Listing::of(it, origin, &request))
+        {
+            return Box::pin(listing.serve(shared, origin, request)).await;
+        }
     }
     let why = match is_simple.then(|| for_sharing(&request)) {
         Some(question) if is_theirs_alone && lookup::takes(&question) => {

@@ -3,10 +3,12 @@
 //! `request` says which object a request reads, or why it must be relayed. `authorize` sends the client's own signed
 //! request to the store, at the cost of few bytes. The node then reads that version with its own key, or else with the
 //! client's request, unless the signature covers a range. `ahead` fetches the ranges that a client will ask for next.
+//! `listing` tells the catalogue what a client has listed.
 
 mod ahead;
 mod authorize;
 mod grants;
+mod listing;
 mod readers;
 mod request;
 
@@ -23,6 +25,7 @@ use tracing::{debug, warn};
 
 use self::authorize::Verdict;
 pub(crate) use self::grants::Grants;
+pub(crate) use self::listing::Listing;
 pub(crate) use self::readers::Readers;
 use self::request::Read;
 pub(crate) use self::request::{Object, Store, is_signed};

@@ -7,6 +7,7 @@ mod gcs;
 mod hdfs;
 mod object;
 mod s3;
+mod s3_relayed;
 pub(crate) mod web;
 
 use dfnode_tracker::SourceFailure;
