@@ -78,17 +78,26 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
             let task = find_task(&ids(&all_tasks(&args.data_dir).await?), id)?;
             Box::pin(removal::remove_task(&args, TaskName::Id(task))).await?
         }
-        Some(RemoveTarget::Named(target)) => Box::pin(remove_named(&args, target)).await?,
+        Some(RemoveTarget::Named(target)) => {
+            let mut removal = Box::pin(remove_named(&args, target)).await?;
+            for other in &target.spellings()[1..] {
+                if !removal.has_matched() {
+                    removal = Box::pin(remove_named(&args, other)).await?;
+                }
+            }
+            removal
+        }
     };
     if args.json {
-        return print::json(&removal.json());
+        return print::json(&removal.json()).and_then(|_| removal.exit());
     }
     if let Some(RemoveTarget::Named(target)) = &args.what
         && let Some(meaning) = removal.meaning(target)
     {
         print::note(meaning);
     }
-    print::line(removal.text())
+    print::line(removal.text())?;
+    removal.exit()
 }
 
 async fn remove_named(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {

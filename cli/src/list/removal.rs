@@ -234,6 +234,20 @@ impl Removal {
         self.report.iter().any(|it| it.in_use > 0)
     }
 
+    pub(super) fn has_matched(&self) -> bool {
+        self.has_pinned() || self.report.iter().any(|it| it.files > 0 || it.needed > 0)
+    }
+
+    /// Fails unless every host has confirmed. For a single file, scripts rely on success regardless.
+    pub(super) fn exit(&self) -> Result<Exit, Failure> {
+        let open = self.report.iter().filter(|it| it.problem.is_some()).count();
+        if open == 0 || self.outcome.task != NO_TASK {
+            return Ok(Exit::Ok);
+        }
+        let all = self.report.len();
+        Err(anyhow!("{open} of {all} hosts did not confirm the removal; a host that is back within a day still obeys it, unless it is too old").into())
+    }
+
     /// Fails if pins and downloads have kept all files.
     fn unless_pinned(self) -> Result<Self, Failure> {
         if self.has_pinned() && self.report.iter().all(|it| it.files == 0) {
@@ -245,7 +259,6 @@ impl Removal {
     /// Says how a name with two meanings was read.
     pub(super) fn meaning(&self, target: &Target) -> Option<String> {
         let is_web_folder = matches!(target, Target::File(url) if url.as_str().ends_with('/'));
-        let has_matched = self.report.iter().any(|it| it.files > 0 || it.needed > 0);
         if is_web_folder && self.outcome.task == NO_TASK {
             Some(format!(
                 "the page {target} is not cached, so that name means all files below it"
@@ -255,7 +268,7 @@ impl Removal {
                 "{target} means that page; without a cached page it means all files below it"
             ))
         } else {
-            (target.url().is_none() && !has_matched)
+            (target.url().is_none() && !self.has_matched())
                 .then(|| format!("the name means the image {target}; a URL begins with its scheme"))
                 .or_else(|| folder_hint(target, &self.report))
         }

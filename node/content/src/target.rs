@@ -77,6 +77,41 @@ impl Target {
         }
     }
 
+    /// Its key, without the path if it is in a model.
+    pub(crate) fn top(&self) -> String {
+        self.place()
+            .map_or_else(|| self.key(), |it| key_of_place(&it.at(&it.revision, "")))
+    }
+
+    /// Itself, and for a web URL the other ways in which servers' index pages escape its path.
+    pub fn spellings(&self) -> Vec<Self> {
+        let mut all = vec![self.clone()];
+        let Some(url) = self.url().filter(|it| is_web(it)) else {
+            return all;
+        };
+        let (mut escaped, mut bare) = (url.path().to_owned(), url.path().to_owned());
+        for sign in "!$&'()*+,;=:@[]".chars() {
+            let escape = format!("%{:02X}", u32::from(sign));
+            escaped = escaped.replace(sign, &escape);
+            bare = bare.replace(&escape, &sign.to_string());
+        }
+        let mut lower = bare.clone();
+        for (at, _) in bare.match_indices('%') {
+            if let Some(digits) = lower.get_mut(at..at + 3) {
+                digits.make_ascii_lowercase();
+            }
+        }
+        for path in [escaped, bare, lower] {
+            let mut url = url.clone();
+            url.set_path(&path);
+            let other = Self::of_url(&url, self.is_folder());
+            if !all.contains(&other) {
+                all.push(other);
+            }
+        }
+        all
+    }
+
     /// Its repository, bucket or server: the key without version and path.
     pub fn family(&self) -> String {
         match (self, self.place()) {

@@ -7,6 +7,8 @@ use super::url_filter::without_query;
 
 /// A search takes this many tasks at a time.
 const TASKS_PER_STEP: usize = 256;
+/// A task that is further than this from the one before it is looked up.
+const MAX_GAP: usize = 32;
 
 impl Store {
     /// Whether the task is stored, whole or in part.
@@ -20,6 +22,31 @@ impl Store {
     pub fn has_all(&self, task: TaskId) -> bool {
         let is_packed = self.inner().catalog().is_packed(task);
         is_packed.is_some_and(|it| it || self.summary(task).is_some_and(|it| it.is_whole()))
+    }
+
+    /// Those of `tasks` of which something is missing. It sorts them, so that one walk finds most. Blocking.
+    #[doc(hidden)]
+    pub fn lacking(&self, tasks: &mut [TaskId]) -> Vec<TaskId> {
+        tasks.sort_unstable_by_key(|it| {
+            it.as_bytes().first_chunk().copied().map(u64::from_be_bytes)
+        });
+        let mut unpacked = Vec::new();
+        for step in tasks.chunks(TASKS_PER_STEP) {
+            let catalog = self.inner().catalog();
+            let mut rest = catalog.after(None);
+            for &task in step {
+                let near = rest.by_ref().take(MAX_GAP).find(|it| it.0 == task);
+                let is_packed = if let Some((_, is_open)) = near {
+                    !is_open
+                } else {
+                    rest = catalog.after(Some(task));
+                    catalog.is_packed(task) == Some(true)
+                };
+                unpacked.extend((!is_packed).then_some(task));
+            }
+        }
+        unpacked.retain(|task| !self.has_all(*task));
+        unpacked
     }
 
     /// The tasks with the URL `name`, or below it if it ends in `/`, each with its URL. Queries are ignored. Blocking.

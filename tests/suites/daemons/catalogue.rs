@@ -151,7 +151,7 @@ fn an_image_answers_to_tag_and_digest() {
         assert_eq!(rows(node, &[]), names);
         assert_eq!(rows(node, &[&one.by_digest]), [&*one.by_tag]);
         let layers = rows(node, &["--within", &two.by_digest]);
-        assert_eq!(layers.len(), 3);
+        assert_eq!(layers.len(), 4);
         for name in names.into_iter().chain([&*one.by_digest, &layers[0]]) {
             assert!(node.has(name), "{name}");
             pulling.ok(&["why", name]);
@@ -196,4 +196,149 @@ fn has_waits_for_daemon_and_content() {
     node.ok(&["get", MODEL, "-o", "model"]);
     wait_until("its end", || !waiting.is_running());
     assert!(waiting.wait().success());
+}
+
+#[test]
+fn an_ended_job_yields_after_a_restart_too() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let [kept, removed] =
+        ["team/app:kept", "team/app:removed"].map(|it| registry.push(it, &[b"same"]).by_tag);
+    let moved = registry.push("team/moved:1", &[b"old"]).by_tag;
+    for model in ["team/model", "team/fork"] {
+        cluster
+            .source
+            .hub
+            .commit(model, &[("weights", &noise(1, 50_000))]);
+    }
+    node.pull(&kept, &[]).unwrap();
+    node.ok(&["get", MODEL]);
+    for name in [&removed, &moved, "hf://team/fork"] {
+        node.ok(&["pin", name, "--hosts", "1", "--wait"]);
+        node.wait_for_line(&["ls"], &[name]);
+        node.ok(&["unpin", name]);
+        node.wait_until_idle();
+        wait_until("the removal", || {
+            node.run(&["rm", name]);
+            rows(node, &[name]).is_empty()
+        });
+    }
+    registry.push("team/moved:1", &[b"new"]);
+    node.pull(&moved, &[]).unwrap();
+    wait_for(node, &moved);
+    node.stop();
+    node.start();
+    assert_eq!(rows(node, &[]), [MODEL, &kept, &moved]);
+    assert!(node.has(&moved));
+}
+
+#[test]
+fn a_file_has_one_row_and_several_spellings() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([node, other], source) = (cluster.each(), &cluster.source);
+    let web = source.publish("set/a%2Bb/%C3%A9%2Bx", b"content");
+    for (path, link) in [("set/", "a%2Bb/"), ("set/a%2Bb/", "%C3%A9%2Bx")] {
+        let mut page = Resource::file(format!(r#"<a href="{link}"></a>"#).as_bytes());
+        page.headers.push(("content-type", "text/html".to_owned()));
+        source.put(path, &page);
+    }
+    let object = source.store.put("bucket/set/deep/c", b"c");
+    node.ok(&["get", "s3://bucket/set/deep/"]);
+    node.ok(&[
+        "pin",
+        "-r",
+        &url("set/"),
+        "s3://bucket/set/",
+        "--hosts",
+        "all",
+        "--wait",
+    ]);
+    assert_eq!(rows(node, &[]), [&*web, &object]);
+    let all = &node.json(&["ls", "--all"])["content"];
+    assert!(
+        all[0]["holders"]["count"] == 2 && all[1]["holders"]["count"] == 2 && all[2].is_null(),
+        "{all:#}"
+    );
+    let typed = url("set/a+b/é+x");
+    for name in [&typed, &url("set/a+b/")] {
+        assert!(node.has(name) && other.has(name), "{name}");
+        assert_eq!(rows(node, &[name]), [&*web]);
+    }
+    node.ok(&["unpin", "s3://bucket/set/"]);
+    wait_until("the removal", || {
+        node.run(&["rm", "--cluster", &typed]);
+        !other.has(&web)
+    });
+}
+
+#[test]
+fn why_explains_the_named_pull_and_the_weights() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], base) = (cluster.each(), noise(1, 50_000));
+    let images = ["team/app:1", "team/app:10", "team/other:1"].map(|name| {
+        let image = cluster
+            .source
+            .registry
+            .push(name, &[&base, name.as_bytes()])
+            .by_tag;
+        node.pull(&image, &[]).unwrap();
+        wait_for(node, &image);
+        node.wait_until_idle();
+        image
+    });
+    // On a slow machine, any file may be the one that was waited for.
+    let largest = |name: &str| {
+        let download = node.json(&["why", name])["download"].take();
+        assert!(
+            download["name"].as_str().unwrap().starts_with(name),
+            "{download:#}"
+        );
+        let has_waited = download["waited_seconds"] != serde_json::json!({});
+        assert!(has_waited || download["length"] == 50_000, "{download:#}");
+        (!has_waited).then_some(download)
+    };
+    for (image, origin) in images
+        .iter()
+        .zip(["from_source", "from_cache", "from_cache"])
+    {
+        assert!(
+            largest(image).is_none_or(|it| it["bytes"][origin] == 50_000),
+            "{image}"
+        );
+    }
+    let (paths, weights) = (
+        ('b'..'t').map(String::from).collect::<Vec<_>>(),
+        noise(2, 50_000),
+    );
+    let small = paths.iter().map(|it| (&**it, it.as_bytes()));
+    let files: Vec<_> = [("a", &weights[..])].into_iter().chain(small).collect();
+    cluster.source.hub.commit("team/model", &files);
+    node.load_model("team/model", &[]).unwrap();
+    node.wait_until_idle();
+    largest(MODEL);
+}
+
+#[test]
+fn an_s3_clients_listing_defines_its_folder() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    store.put("bucket/set/a", b"a");
+    store.put("bucket/set/deep/b", b"b");
+    let fetch = |rest| {
+        node.fetch(&format!("http://store.test/bucket{rest}"), &[])
+            .unwrap()
+    };
+    let names = ["s3://bucket/set/", "http://store.test/bucket/set/"];
+    fetch("?list-type=2&prefix=set%2F");
+    fetch("/set/a");
+    // Neither a part of a listing nor a later change of the store counts.
+    store.put("bucket/set/later", b"c");
+    fetch("?list-type=2&prefix=set%2F&start-after=set%2Fa");
+    for name in names {
+        assert_eq!(node.run(&["has", name]).code, Some(4));
+    }
+    fetch("/set/deep/b");
+    for name in names {
+        wait_for(node, name);
+    }
 }

@@ -278,6 +278,35 @@ fn a_pin_answers_once_the_later_image_is_removed() {
 }
 
 #[test]
+fn a_pin_answers_once_a_later_part_is_lost() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    let image = source.registry.push("team/app:1", &[b"old"]).by_tag;
+    let (_, old) = commit(&cluster, "team/model", 1);
+    node.ok(&["pin", &image, "hf://team/model", "--hosts", "all", "--wait"]);
+    let pinned = node.json(&["tasks"]).to_string();
+    source.registry.push("team/app:1", &[b"new"]);
+    let (_, new) = commit(&cluster, "team/model", 2);
+    let loads = |layer: &[u8], model| {
+        node.pull(&image, &[]).is_ok_and(|it| it == [layer])
+            && node.load_model("team/model", &[]).as_ref() == Ok(model)
+    };
+    assert!(loads(b"new", &new));
+    source.registry.fail_with(429);
+    source.hub.fail_with(503);
+    wait_until("the later versions", || loads(b"new", &new));
+    for task in node.json(&["tasks"]).as_array().unwrap() {
+        let [id, url] = ["task", "url"].map(|it| task[it].as_str().unwrap());
+        if !pinned.contains(id) && (url.contains("weights") || url.contains(&sha256(b"new"))) {
+            wait_until("the removal", || node.run(&["rm", id]).code == Some(0));
+        }
+    }
+    assert!(loads(b"old", &old));
+    node.ok(&["get", "hf://team/model"]);
+    expect_files(node, "model", &old);
+}
+
+#[test]
 fn a_file_outside_the_pin_blames_the_hub() {
     let cluster = Cluster::start(&[""]);
     let ([node], name) = (cluster.each(), "hf://team/model");

@@ -40,7 +40,9 @@ fn a_removal_counts_files_and_names_hosts() {
     }
     second.wait_until_idle();
     absent.stop();
-    let said = first.ok(&["rm", "--cluster", "s3://bucket/data/"]);
+    let done = first.run(&["rm", "--cluster", "s3://bucket/data/"]);
+    assert_eq!(done.code, Some(1), "{done:#?}");
+    let said = done.stdout;
     let line = |name: &str| {
         said.lines()
             .find(|it| it.contains(name))
@@ -53,11 +55,10 @@ fn a_removal_counts_files_and_names_hosts() {
     absent.start();
     wait_until("the late removal", || absent.tasks() == 1);
     assert!(absent.has("s3://bucket/database"));
-    assert!(
-        first
-            .ok(&["rm", "--cluster", "s3://bucket/other/"])
-            .starts_with("nothing matched")
-    );
+    wait_until("the answers of all hosts", || {
+        let done = first.run(&["rm", "--cluster", "s3://bucket/other/"]);
+        done.code == Some(0) && done.stdout.starts_with("nothing matched")
+    });
 }
 
 #[test]
@@ -151,4 +152,18 @@ fn a_folder_without_its_slash_gets_a_hint() {
         assert!(said.contains("write s3://bucket/data/"), "{said}");
     }
     assert_eq!(node.tasks(), 1);
+}
+
+#[test]
+fn a_question_gives_a_model_no_name() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], branch) = (cluster.each(), "hf://team/model");
+    let commit = cluster.source.hub.commit("team/model", &[("a", b"a")]);
+    let exact = format!("{branch}@{commit}");
+    let listed = || node.json(&["ls"])["content"][0]["name"].take();
+    node.ok(&["get", &exact, "-o", "exact"]);
+    node.wait_for_line(&["has", branch], &["yes"]);
+    assert_eq!(listed(), exact);
+    node.ok(&["get", branch, "-o", "branch"]);
+    assert_eq!(listed(), branch);
 }

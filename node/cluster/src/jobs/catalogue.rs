@@ -70,7 +70,7 @@ pub(crate) async fn enter_jobs(jobs: &Jobs) {
                 .map(|it| (it.url.clone(), it.task, it.length))
                 .collect();
             Catalogue::of(&jobs.cx.node)
-                .saw_job(names_of(job), files, job.spec.created)
+                .saw_job(names_of(job), files, job.spec.created, !job.is_active())
                 .await;
             entered.insert(job.id, is_whole);
         }

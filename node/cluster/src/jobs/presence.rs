@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_content::catalogue::{Presence, look_for};
+use dfnode_content::catalogue::{Catalogue, Presence, look_for};
 use dfnode_content::image::RegistryLogin;
 use dfnode_content::registry::tasks_at;
 use dfnode_content::{Selection, Target, resolve};
@@ -57,27 +57,38 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
         found.extend(named(jobs, full.as_str()));
         target = Target::of_url(&full, false);
     }
-    let mut found = found.into_iter();
-    if let Some(job) = found.find(|job| job.is_listed || job.is_active())
-        && node
-            .hooks()
-            .may_see(who, job.files.iter().map(|file| file.task).collect())
-            .await
-    {
+    let asker = (who, actor.caller().uid);
+    found.retain(|job| job.is_listed || job.is_active());
+    for job in found {
+        let tasks = job.files.iter().map(|file| file.task).collect();
+        if !node.hooks().may_see(who, tasks).await {
+            break;
+        }
         let is_ready = survey::here(jobs, &job).is_ready;
-        if !is_ready && !is_id && Box::pin(has_later(jobs, actor, &job, &target)).await {
+        if !is_id && is_for_other_platform(jobs, &job, &target).await {
+            continue;
+        }
+        if is_ready || is_id {
+            return Ok(is_ready);
+        }
+        // This host may have another version by now. A listing does not show which files a running job has yet to renew.
+        let is_version = matches!(target, Target::Image(_) | Target::Model(_));
+        if (is_version || !job.is_active() && job.spec.share.is_none())
+            && Box::pin(look_for(node, asker, &target, job.spec.created)).await == Presence::Whole
+        {
             return Ok(true);
         }
-        match one_of_several(&job, &target).filter(|_| !is_ready && !is_id) {
-            Some(version) => target = version,
-            None => return Ok(is_ready),
-        }
+        let Some(version) = one_of_several(&job, &target) else {
+            return Ok(false);
+        };
+        target = version;
+        break;
     }
     if is_id {
         return Ok(false);
     }
     enter_jobs(jobs).await;
-    let look = || Box::pin(look_for(node, who, actor.caller().uid, &target));
+    let look = || Box::pin(look_for(node, asker, &target, 0));
     let known = look().await;
     if known != Presence::Unknown {
         return Ok(known == Presence::Whole);
@@ -112,7 +123,9 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
     if !target.is_folder() {
         folder.set_path(url.path().trim_end_matches(|it| it != '/'));
     }
-    match Box::pin(resolve(&Target::Folder(folder), &all, &mut access)).await {
+    let (catalogue, folder) = (Catalogue::of(node), Target::Folder(folder));
+    let listing = Box::pin(resolve(&folder, &all, &mut access));
+    match catalogue.only_looking(&target, listing).await {
         Ok(_) => Ok(look().await == Presence::Whole),
         Err(Error::Source(_, GetError::NotFound)) if target.place().is_some() => Ok(false),
         Err(error) => Err(Error::Failed(format!(
@@ -122,15 +135,23 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
     }
 }
 
-/// Whether this host has all of the version that an image or model has had here since an ended job.
-async fn has_later(jobs: &Jobs, actor: &Actor, job: &Job, target: &Target) -> bool {
-    // A catalogue that lacks the job may name an earlier version.
-    let is_entered = jobs.catalogued.lock().await.contains_key(&job.id);
-    let (who, user) = (actor.sight(&jobs.record), actor.caller().uid);
-    is_entered
-        && !job.is_active()
-        && matches!(target, Target::Image(_) | Target::Model(_))
-        && look_for(&jobs.cx.node, who, user, target).await == Presence::Whole
+/// Whether `target` is an image of which `job` has only what this host cannot run.
+async fn is_for_other_platform(jobs: &Jobs, job: &Job, target: &Target) -> bool {
+    let (Target::Image(name), true) = (target, job.is_listed) else {
+        return false;
+    };
+    enter_jobs(jobs).await;
+    let resolved = job.feed.resolved.iter().find(|it| it.name == target.key());
+    let digest = resolved.and_then(|it| it.version.as_deref());
+    // The job of an older release names no digest, and its first file is the named manifest.
+    let first = job.files.first().filter(|_| job.spec.names.len() == 1);
+    let Some(digest) = digest.or_else(|| first?.url.split('#').next()?.rsplit('/').next()) else {
+        return false;
+    };
+    let name = name.at(digest);
+    let own = Catalogue::of(&jobs.cx.node).own_manifests(name).await;
+    let is_in_job = |digest: &String| job.files.iter().any(|it| it.url.contains(digest));
+    own.is_some_and(|own| !own.iter().any(is_in_job))
 }
 
 /// The version of an image or model that a job has beside other names, which the asker does not wait for.

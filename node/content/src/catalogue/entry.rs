@@ -218,3 +218,9 @@ fn array<const N: usize>(reader: &mut impl Read) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     reader.read_exact(&mut bytes).ok().map(|()| bytes)
 }
+
+/// The rest of `key`, if that is in `folder`.
+pub(super) fn below<'a>(folder: &str, key: &'a str) -> Option<&'a str> {
+    key.strip_prefix(folder.strip_suffix('/').unwrap_or(folder))?
+        .strip_prefix('/')
+}

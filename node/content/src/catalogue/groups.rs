@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_node::store::Store;
-use dfnode_source::hubs::is_hash;
+use dfnode_source::hubs::{Place, is_hash};
 use dfnode_tracker::TaskId;
 
-use super::entry::{Entry, Form, Item};
-use super::listings::below;
-use super::presence::holder;
+use super::entry::{Entry, Form, Item, Witness, below};
+use super::search::holder;
 use super::shelf::Shelf;
 use super::{Catalogue, images, marks};
 use crate::Target;
@@ -91,6 +90,13 @@ fn is_within(key: &str, name: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with(['@', '/']))
 }
 
+/// Any user can run a hub, so a user's entry counts only for the endpoint that an operator has `meant`.
+pub(super) fn counts_for_operators(witness: &Witness, meant: Option<&str>) -> bool {
+    let operators = [0, rustix::process::getuid().as_raw()];
+    witness.user.is_none_or(|user| operators.contains(&user))
+        || meant.is_some() && witness.source.as_deref() == meant
+}
+
 fn covers(key: &str, name: &str) -> bool {
     name == key || key.ends_with('/') && name.starts_with(key)
 }
@@ -121,8 +127,23 @@ impl Catalogue {
                 tasks.retain(|task| store.has_any(*task));
                 return tasks;
             }
+            // No group has the name of a branch that was only asked about.
+            let (branch, mut keys) = (shelf.named(&target.top()), vec![key]);
+            if let Some(place) = target.place().filter(|_| branch.iter().any(marks::is_mark)) {
+                let own = branch
+                    .iter()
+                    .filter(|it| counts_for_operators(&it.head.witness, Some(&place.endpoint)));
+                keys.extend(
+                    own.filter_map(Entry::version)
+                        .map(|it| key_of_place(&place.at(it, &place.path))),
+                );
+            }
             for group in groups(shelf, store, true) {
-                tasks.extend(group.named(&key).flat_map(|it| &it.tasks));
+                tasks.extend(
+                    keys.iter()
+                        .flat_map(|key| group.named(key))
+                        .flat_map(|it| &it.tasks),
+                );
             }
             if target
                 .place()
@@ -178,8 +199,12 @@ impl Catalogue {
             } else {
                 shelf.named(&key)
             } {
-                if is_within(&key, &entry.head.name) && (is_model || entry.version().is_some()) {
+                if is_within(&key, &entry.head.name)
+                    && !marks::is_mark(&entry)
+                    && (is_model || entry.version().is_some())
+                {
                     shelf.remove(&entry);
+                    let _ = marks::mark(shelf, entry.head.name, Form::Removed);
                 }
             }
         })
@@ -188,22 +213,37 @@ impl Catalogue {
 
     /// The digests or commits that a tag or branch stood for, the newest first. A hub that a user chose does not count.
     pub async fn versions_of(&self, target: &Target) -> Vec<String> {
-        let top = target
-            .place()
-            .map(|it| key_of_place(&it.at(&it.revision, "")));
-        let name = top.unwrap_or_else(|| target.key());
+        let name = target.top();
         let mut entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;
         let meant = target.place().map(|it| it.endpoint);
-        let operators = [0, rustix::process::getuid().as_raw()];
-        entries.retain(|it| {
-            let witness = &it.head.witness;
-            witness.user.is_none_or(|user| operators.contains(&user)) || witness.source == meant
-        });
+        entries.retain(|it| counts_for_operators(&it.head.witness, meant.as_deref()));
         entries
             .iter()
             .filter_map(Entry::version)
             .map(str::to_owned)
             .collect()
+    }
+
+    /// The paths of the files of a commit that callers have asked for, and that the cache lacks.
+    pub(super) async fn lacking_files(&self, top: Place) -> BTreeSet<String> {
+        self.with_disk(move |shelf, store| {
+            let mut held = BTreeMap::<_, bool>::new();
+            for entry in shelf.named(&key_of_place(&top)) {
+                if entry.head.form == Form::Asked
+                    && entry.head.witness.source.as_ref() == Some(&top.endpoint)
+                {
+                    for item in entry.items() {
+                        *held.entry(entry.key_of(&item.path)).or_default() |=
+                            holder(store, &entry, &item).is_some();
+                    }
+                }
+            }
+            let lacking = held.into_iter().filter(|(_, is_held)| !is_held);
+            lacking
+                .filter_map(|(key, _)| Some(key.parse::<Target>().ok()?.place()?.path))
+                .collect()
+        })
+        .await
     }
 
     /// The commit that the branch of `target` last stood for at the endpoint `source`.
@@ -220,7 +260,7 @@ impl Catalogue {
 fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
     // The entries of each version and source, the newest first, and the tags and branches of each.
     let (mut versions, mut tags) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
-    let mut newest = BTreeMap::new();
+    let (mut newest, mut asked) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
     let (marked, entries): (Vec<_>, Vec<_>) = shelf.all().into_iter().partition(marks::is_mark);
     let marked: BTreeSet<_> = marked.into_iter().map(|it| it.head.name).collect();
     for entry in entries {
@@ -240,6 +280,8 @@ fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
         };
         if entry.version().is_none() {
             versions.entry((exact, source)).or_default().push(entry);
+        } else if marked.contains(&name) && target.place().is_some() {
+            asked.entry((exact, source)).or_default().push(entry);
         } else if !marked.contains(&name)
             && *newest
                 .entry((name, source.clone()))
@@ -258,15 +300,20 @@ fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
             if is_model && is_fetched {
                 fetched.extend(group.tasks());
             }
-            cached.push((version, is_model && !is_fetched && !group.is_whole, group));
+            cached.push((version, is_model && !is_fetched, group));
         }
     }
     for (version, is_only_listed, group) in cached {
         // A revision is not partly here just because it has files in common with another.
-        if is_only_listed && group.tasks().all(|task| fetched.contains(&task)) {
+        let is_unwanted = !group.is_whole || !tags.contains_key(version);
+        if is_only_listed && is_unwanted && group.tasks().all(|task| fetched.contains(&task)) {
             continue;
         }
-        match tags.get(version) {
+        // A branch that was only asked about names files that have no other name, such as those of an older release.
+        match tags
+            .get(version)
+            .or_else(|| asked.get(version).filter(|_| is_only_listed))
+        {
             Some(tags) => found.extend(tagged(&group, tags)),
             None if marked.contains(&version.0) => {}
             None if group.target.url().is_none()

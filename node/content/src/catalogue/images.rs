@@ -72,7 +72,8 @@ impl Catalogue {
             .url(request.uri().path())
             .as_ref()
             .and_then(ImageName::of_url);
-        if let Some(name) = name {
+        if let Some(name) = name.filter(|it| !self.public.has(&it.repository())) {
+            self.public.insert(name.repository(), ());
             self.write(move |shelf| put_public(shelf, &name)).await;
         }
     }
@@ -83,6 +84,7 @@ impl Catalogue {
         let Some(name) = origin.url(request.uri().path()).and_then(of) else {
             return;
         };
+        self.public.remove(&name.repository());
         self.write(move |shelf| {
             for entry in shelf.named(&name.repository()) {
                 shelf.remove(&entry);
@@ -97,6 +99,41 @@ impl Catalogue {
         let name = name.clone();
         self.with_disk(move |shelf, _| is_public(shelf, &name))
             .await
+    }
+
+    /// The digests of the manifests for this host's platform, if `name` is known to be an index.
+    pub async fn own_manifests(&self, name: ImageName) -> Option<Vec<String>> {
+        self.with_disk(move |shelf, _| {
+            let mut items = listing(shelf, &by_digest(shelf, &name)?)?;
+            items.retain(|it| it.tasks.is_empty());
+            let own = items.iter().filter(|it| !it.is_optional);
+            (!items.is_empty()).then(|| own.map(|it| it.path.clone()).collect())
+        })
+        .await
+    }
+
+    /// The known parts of the manifest at `url` that the cache lacks, as `manifests/DIGEST` or `blobs/DIGEST`.
+    pub(crate) async fn lacking_parts(&self, url: Url) -> Vec<String> {
+        let Some((name, _)) = ImageName::of_part(&url) else {
+            return Vec::new();
+        };
+        self.with_disk(move |shelf, store| {
+            let all = manifests(shelf, &name.repository(), name.reference()).into_iter();
+            all.filter(|(_, is_own)| *is_own)
+                .flat_map(|(items, _)| items.into_iter().enumerate())
+                .filter(|(_, it)| {
+                    !it.tasks.is_empty() && !it.tasks.iter().any(|task| store.has_all(*task))
+                })
+                .map(|(at, it)| {
+                    format!(
+                        "{}/{}",
+                        if at == 0 { "manifests" } else { "blobs" },
+                        it.path
+                    )
+                })
+                .collect()
+        })
+        .await
     }
 
     /// Enters the cached manifests that have no entry, such as those of an older release. `notes` know their tags.

@@ -7,15 +7,15 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::{ContentName, Fetch, SourcePolicy};
 use dfnode_node::hooks::Observer;
 use dfnode_source::hubs::{self, Place};
-use dfnode_source::{Entry as Listed, Page, is_web, normalize};
+use dfnode_source::{Entry as Listed, Page, is_web, normalize, served_at};
 use dfnode_tracker::TaskId;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::entry::{Form, Head, Item, Witness};
+use super::entry::{Entry, Form, Head, Item, Witness, below};
 use super::shelf::Shelf;
-use super::{Catalogue, images};
+use super::{Catalogue, images, marks};
 use crate::target::{key_of_place, key_of_url};
 use crate::{Target, moved};
 
@@ -67,7 +67,9 @@ impl Observer for Catalogue {
             };
             self.write(move |shelf| {
                 let branch = key_of_place(&place.at(&revision, ""));
-                if request.source != SourcePolicy::Never || shelf.named(&branch).is_empty() {
+                if request.source != SourcePolicy::Never
+                    || shelf.named(&branch).iter().all(marks::is_mark)
+                {
                     put_branch(shelf, &place, &revision, &head.witness, unix_millis())?;
                 }
                 shelf.add(&head, item)
@@ -81,6 +83,28 @@ impl Catalogue {
     /// Remembers the paths of all files that a hub has named to a client of the proxy.
     pub async fn saw_paths(&self, request: Fetch, page: &Page) {
         self.saw_page(Form::Paths, None, request, None, page).await;
+    }
+
+    /// Runs a `listing` of `target` that only answers a question, so that its branch does not count as cached content.
+    pub async fn only_looking<T>(&self, target: &Target, listing: impl Future<Output = T>) -> T {
+        if target.place().is_none() {
+            return listing.await;
+        }
+        let (name, own) = (target.top(), target.top());
+        let before = self.with_disk(move |shelf, _| shelf.named(&own)).await;
+        let listed = listing.await;
+        let mark = before.iter().find(|it| marks::is_mark(it));
+        if before.is_empty() || mark.is_some() {
+            let form = mark.map_or(Form::LookedUp, |it| it.head.form.clone());
+            self.write(
+                move |shelf| match shelf.named(&name).iter().find_map(Entry::version) {
+                    Some(_) => marks::mark(shelf, name, form),
+                    None => Ok(()),
+                },
+            )
+            .await;
+        }
+        listed
     }
 
     async fn saw_page(
@@ -112,16 +136,17 @@ impl Catalogue {
         let (page, local) = (page.clone(), self.local.clone());
         self.write(move |shelf| {
             // An answer from the notes may be older than what the source has told this host.
-            let is_news = |name: &str| !page.is_unconfirmed() || shelf.named(name).is_empty();
+            let is_news =
+                |name: &str| !page.is_unconfirmed() || shelf.named(name).iter().all(marks::is_mark);
             if !is_news(&head.name) {
                 return Ok(());
             }
             let store = local.store().ok_or(io::ErrorKind::Interrupted)?;
             let item = |listed: &Listed| {
                 let mut item = item_of(&head.name, &request, place.as_ref(), listed);
-                let cached = item.tasks.first().filter(|_| place.is_none());
-                let cached = cached
-                    .and_then(|task| store.summary(*task))
+                let mut tasks = item.tasks.iter().filter(|_| place.is_none());
+                let cached = tasks
+                    .find_map(|task| store.summary(*task))
                     .map(|it| it.meta.version);
                 item.outdated =
                     cached.filter(|it| listed.version().is_some_and(|listed| listed != *it));
@@ -140,11 +165,19 @@ impl Catalogue {
     }
 
     /// Remembers the names of a job that began at `unix_ms`. The files of an image are known once its manifests are here.
-    pub async fn saw_job(&self, names: Vec<Resolved>, files: Vec<JobFile>, unix_ms: u64) {
+    /// A job that `has_ended` brings back nothing that was removed since.
+    pub async fn saw_job(
+        &self,
+        names: Vec<Resolved>,
+        files: Vec<JobFile>,
+        unix_ms: u64,
+        has_ended: bool,
+    ) {
         self.with_disk(move |shelf, store| {
+            let is_removed = |name| has_ended && marks::is_removed_since(shelf, name, unix_ms);
             let mut manifests = Vec::new();
             for (url, task, _) in files.iter().filter(|it| it.0.contains("/manifests/")) {
-                let name = images::manifest_at(url);
+                let name = images::manifest_at(url).filter(|it| !is_removed(it.to_string()));
                 manifests
                     .extend(name.filter(|name| images::adopt(shelf, store, name, *task).is_ok()));
             }
@@ -158,7 +191,8 @@ impl Catalogue {
             };
             let files: Vec<_> = files.into_iter().filter_map(key).collect();
             for resolved in names {
-                let _ = match resolved.name.parse() {
+                let _ = match resolved.name.parse::<Target>() {
+                    Ok(target) if is_removed(target.top()) => Ok(()),
                     Ok(Target::Image(name)) => {
                         // An older release names no digest.
                         let mut own = roots
@@ -168,8 +202,17 @@ impl Catalogue {
                         let digest = resolved
                             .version
                             .as_deref()
-                            .or_else(|| Some(only?.reference()));
+                            .or_else(|| Some(only?.reference()))
+                            .filter(|it| !is_removed(name.at(it).to_string()));
                         digest.map_or(Ok(()), |it| images::put_tag(shelf, &name, it, unix_ms))
+                    }
+                    Ok(target)
+                        if resolved
+                            .version
+                            .as_ref()
+                            .is_some_and(|it| is_removed(format!("{}@{it}", target.family()))) =>
+                    {
+                        Ok(())
                     }
                     Ok(target) => put_job(shelf, &target, &resolved, &files, unix_ms),
                     Err(_) => Ok(()),
@@ -250,6 +293,9 @@ fn put_branch(
     witness: &Witness,
     unix_ms: u64,
 ) -> io::Result<()> {
+    for revision in [branch, &place.revision] {
+        marks::clear_revision(shelf, &key_of_place(&place.at(revision, "")));
+    }
     if branch == place.revision {
         return Ok(());
     }
@@ -291,13 +337,14 @@ fn item_of(folder: &str, request: &Fetch, hub: Option<&Place>, listed: &Listed) 
 
 fn tasks_of(request: &Fetch) -> Vec<TaskId> {
     let own = request.content.as_ref().map(ContentName::own_task);
-    [task_of(request, None)].into_iter().chain(own).collect()
-}
-
-/// The rest of `key`, if that is in `folder`.
-pub(super) fn below<'a>(folder: &str, key: &'a str) -> Option<&'a str> {
-    key.strip_prefix(folder.strip_suffix('/').unwrap_or(folder))?
-        .strip_prefix('/')
+    // Without a key for the bucket, the proxy caches an object under its web URL.
+    let on_web = (request.url.scheme() == "s3")
+        .then(|| task_of(&moved(request, served_at(&request.url)), None));
+    [task_of(request, None)]
+        .into_iter()
+        .chain(own)
+        .chain(on_web)
+        .collect()
 }
 
 fn relative(folder: &str, key: String) -> String {

@@ -1,4 +1,4 @@
-//! Marks the tags and manifests that were removed or only asked about, until a pull or a job wants them.
+//! Marks the names of images and models that were removed or only asked about, until a download or a job wants them.
 //!
 //! A marked name is not listed and needs no file. Its entry stays, so that a block still finds the digest of a tag.
 
@@ -24,7 +24,23 @@ pub(super) fn is_marked(shelf: &Shelf, name: &str) -> bool {
     shelf.named(name).iter().any(is_mark)
 }
 
-fn mark(shelf: &Shelf, name: String, form: Form) -> io::Result<()> {
+/// Whether `name` has been removed after `unix_ms`.
+pub(super) fn is_removed_since(shelf: &Shelf, name: String, unix_ms: u64) -> bool {
+    shelf
+        .get(&head(name, Form::Removed))
+        .is_some_and(|it| it.unix_ms >= unix_ms)
+}
+
+/// Clears the marks of a model's branch or commit.
+pub(super) fn clear_revision(shelf: &Shelf, name: &str) {
+    for form in [Form::Removed, Form::LookedUp] {
+        if let Some(entry) = shelf.get(&head(name.to_owned(), form)) {
+            shelf.remove(&entry);
+        }
+    }
+}
+
+pub(super) fn mark(shelf: &Shelf, name: String, form: Form) -> io::Result<()> {
     shelf.put(&head(name, form), &[], false, unix_millis())
 }
 

@@ -5,8 +5,8 @@
 //!
 //! - `entry` is the format, and `shelf` keeps the entries within their bounds.
 //! - `images` and `listings` write and read the entries of images, and of folders and models.
-//! - `marks` sets apart the images that were removed or only asked about.
-//! - `presence` says whether this host has all of a target.
+//! - `marks` sets apart the images and models that were removed or only asked about.
+//! - `presence` says whether this host has all of a target, and `search` compares entries with the cache for that.
 //! - `groups` lists the cached files by target.
 //! - [`notes`] is the part that members share. Unlike the entries, it answers callers while a source is down.
 
@@ -17,6 +17,7 @@ mod listings;
 mod marks;
 pub mod notes;
 mod presence;
+mod search;
 mod shelf;
 #[cfg(test)]
 mod tests;
@@ -36,19 +37,25 @@ use tracing::debug;
 pub use self::groups::{Group, Member};
 pub use self::listings::{JobFile, Resolved};
 pub(crate) use self::marks::OnlyLooking;
-pub use self::presence::{Presence, look_for};
+pub use self::presence::look_for;
+pub use self::search::Presence;
 use self::shelf::Shelf;
+use crate::upstream::Recent;
 
 /// The catalogue's place in the data folder.
 const FOLDER: &str = "catalogue";
 /// How long a slow disk may delay a caller. A write that has a place in the queue goes on without it.
 const WRITE_PATIENCE: Duration = Duration::from_secs(2);
+/// How often a public repository is entered again.
+const RENEWAL: Duration = Duration::from_mins(1);
 
 /// The catalogue of one node.
 #[derive(Debug)]
 pub struct Catalogue {
     local: Local,
     shelf: Arc<Shelf>,
+    /// The repositories that were lately entered as public.
+    public: Recent<String>,
 }
 
 impl Catalogue {
@@ -56,7 +63,11 @@ impl Catalogue {
     pub fn of(node: &Handle) -> Arc<Self> {
         let observer: Arc<dyn Any + Send + Sync> = node.hooks().observer(|local| {
             let shelf = Arc::new(Shelf::new(local.data().join(FOLDER)));
-            Arc::new(Self { local, shelf })
+            Arc::new(Self {
+                local,
+                shelf,
+                public: Recent::new(RENEWAL),
+            })
         });
         observer.downcast().expect("a node has no other observer")
     }

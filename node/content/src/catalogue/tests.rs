@@ -8,7 +8,8 @@ use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
 use super::entry::{Form, Head, Item, Witness};
-use super::presence::Asker;
+use super::groups::counts_for_operators;
+use super::search::Asker;
 use super::shelf::Shelf;
 
 fn shelf() -> (TempDir, Shelf) {
@@ -139,6 +140,7 @@ fn no_user_defines_a_name_for_another() {
             user: 7,
             source: "hub".to_owned(),
             names_source,
+            since: 0,
         };
         let witness = Witness {
             source: source.map(str::to_owned),
@@ -146,5 +148,28 @@ fn no_user_defines_a_name_for_another() {
             is_public,
         };
         assert_eq!(asker.believes(&witness), counts, "{witness:?}");
+    }
+}
+
+#[test]
+fn a_users_hub_widens_no_block() {
+    let stranger = Some(rustix::process::getuid().as_raw() + 1);
+    for (source, user, counts) in [
+        (Some("own"), stranger, false),
+        (None, stranger, false),
+        (Some("hub"), stranger, true),
+        (Some("own"), Some(0), true),
+        (Some("own"), None, true),
+    ] {
+        let witness = Witness {
+            source: source.map(str::to_owned),
+            user,
+            is_public: true,
+        };
+        assert_eq!(
+            counts_for_operators(&witness, Some("hub")),
+            counts,
+            "{witness:?}"
+        );
     }
 }

@@ -20,6 +20,7 @@ use url::Url;
 use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
 use super::question::{Answered, DIGEST, is_replaced};
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
+use crate::catalogue::Catalogue;
 use crate::catalogue::notes::topic::Topic;
 use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 
@@ -195,8 +196,10 @@ async fn recall(
     let mut content = allowed(&found, mode, path.is_tag())?;
     if path.is_tag()
         && let Some(tag) = origin.url(request.uri().path())
-        && let Some(of_job) = back_to_job(node, &tag, &found, &content)
+        && let Some(of_job) = replaced(&found, &content)
         && accepts(request.headers(), &of_job.media_type)
+        && let Ok(later) = tag.join(&format!("./{}", content.digest))
+        && Box::pin(has_lost(node, &topic, request, later)).await
     {
         content = of_job;
     }
@@ -232,18 +235,32 @@ async fn recall(
     Some(content)
 }
 
-/// The job's public image for `tag`, if this host has resolved the tag to a `later` one that has left its cache.
-fn back_to_job(node: &Handle, tag: &Url, found: &Found, later: &Content) -> Option<Content> {
+/// The job's public image for a tag, if this host has resolved the tag to a `later` one.
+fn replaced(found: &Found, later: &Content) -> Option<Content> {
     let record = Record::of(found.of_job.as_ref()?)?;
     let of_job = record.public_in.and(record.content)?;
-    if of_job.digest == later.digest || Record::of(found.own.as_ref()?)?.content? != *later {
-        return None;
+    let own = Record::of(found.own.as_ref()?)?.content?;
+    (of_job.digest != later.digest && own == *later).then_some(of_job)
+}
+
+/// Whether the cache lacks a `manifest`, or a part of it that this host has asked for and that no job holds.
+/// Other parts prove nothing, because an engine does not ask for the layers that it has.
+async fn has_lost(node: &Handle, topic: &Topic, request: &Request<()>, manifest: Url) -> bool {
+    let is_cached = |task| node.hooks().store().is_some_and(|it| it.has_all(task));
+    if !tasks_at(&manifest).into_iter().flatten().any(is_cached) {
+        return true;
     }
-    let url = tag.join(&format!("./{}", later.digest)).ok()?;
-    let (store, tasks) = (node.hooks().store()?, tasks_at(&url)?);
-    let has_manifest = tasks.into_iter().any(|task| store.has_all(task));
-    // Missing layers prove nothing, because an engine asks only for those that it lacks.
-    (!has_manifest).then_some(of_job)
+    let parts = Catalogue::of(node).lacking_parts(manifest.clone()).await;
+    for part in parts {
+        let url = manifest.join(&format!("../{part}")).ok();
+        if let Some(place) = url.and_then(|it| Place::of(request, ContentPath::of(it.path())?)) {
+            let found = topic.find(&place.name, Reach::Here).await;
+            if found.own.is_some() && found.of_job.is_none() {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// The content that the setting lets a client have.

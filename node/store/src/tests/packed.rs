@@ -40,6 +40,19 @@ async fn a_packed_entry_is_small_and_the_same() {
 }
 
 #[tokio::test]
+async fn one_walk_finds_the_lacking_tasks() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, meta) = (open(folder.path()).store, meta(Some(5), "\"a\""));
+    for number in (1..80).step_by(2) {
+        fill(&store, task(number), &meta, 1).await;
+    }
+    pack(&store).await;
+    let _open = store.progress(task(3));
+    let mut asked = [79, 3, 1, 80, 1, 4, 0, 5].map(task);
+    assert_eq!(store.lacking(&mut asked), [0, 4, 80].map(task));
+}
+
+#[tokio::test]
 async fn a_watched_entry_stays_open() {
     let folder = tempfile::tempdir().unwrap();
     let (store, _) = stored(folder.path()).await;

@@ -97,7 +97,7 @@ fn preheat_six_of_eight(is_disturbed: bool) {
     let listed = &json(&cluster.nodes()[0], &["ls"])["content"][0];
     assert_eq!(listed["name"], format!("{IMAGE}:latest"), "{listed:#}");
     assert!(
-        listed["files"] == blobs && listed["holders"]["count"] == 1,
+        listed["files"] == blobs + 1 && listed["holders"]["count"] == 1,
         "{listed:#}"
     );
     for index in (0..8).filter(|index| Some(*index) != dead) {
@@ -182,7 +182,8 @@ fn a_private_image_stays_private() {
         asking,
         &["preheat", SECRET, "--platform", "linux/riscv64", "--wait"],
     );
-    assert!(has(other, SECRET));
+    let job = json(asking, &["jobs"])[0]["id"].to_string();
+    assert!(has(other, &job) && !has(other, SECRET));
 
     let from_other = |request: &registries::Request| is_at(other, &request.from);
     assert!(

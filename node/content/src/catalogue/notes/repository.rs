@@ -2,6 +2,8 @@
 //!
 //! A response to a caller with a login is noted only after the hub has shown that it needs none.
 
+mod later;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +24,6 @@ pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";
-/// A job with more files always outranks a later commit, because each request would have to look at them all.
-const MAX_COMPARED: usize = 256;
 const AFRESH: Question = Question {
     max_age: Duration::ZERO,
     wants_details: false,
@@ -316,43 +316,6 @@ impl Repository {
             commits.remove(0);
         }
         commits
-    }
-
-    /// Whether this host has asked for each file that a job holds of the commit `pinned`, as far as the `later` one has it.
-    async fn has_replaced(&self, pinned: &str, later: &str, closure: Closure) -> bool {
-        let paths = match self.tree((FILES, pinned), closure, Reach::Here).await {
-            Some((tree, rest)) => {
-                let folder = self.place.path.strip_suffix(rest).unwrap_or_default();
-                let held = tree
-                    .items
-                    .iter()
-                    .filter(|it| it.held)
-                    .take(MAX_COMPARED + 1);
-                held.map(|it| format!("{folder}{}", it.path)).collect()
-            }
-            None => vec![self.place.path.clone()],
-        };
-        if paths.len() > MAX_COMPARED {
-            return false;
-        }
-        let mut file = self.clone();
-        for path in paths {
-            file.place.path = path;
-            let own = self
-                .topic
-                .find(&file.file_name(later), Reach::Here)
-                .await
-                .own;
-            if own.is_none()
-                && !matches!(
-                    file.file_at(later, closure, Reach::Here).await,
-                    Some((None, _))
-                )
-            {
-                return false;
-            }
-        }
-        true
     }
 
     /// Whether a current job has a tree of `commit` around the place.
