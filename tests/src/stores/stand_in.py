@@ -118,7 +118,7 @@ class Handler(BaseHTTPRequestHandler):
     def answer(self) -> None:
         url = urlsplit(self.path)
         self.place, self.query = unquote(url.path), dict(parse_qsl(url.query, keep_blank_values=True))
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        body = self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         if self.place.startswith("/upload/"):
             with lock:
                 objects[self.place.removeprefix("/upload/")] = Blob.of(body)
@@ -230,18 +230,22 @@ class Handler(BaseHTTPRequestHandler):
             if "Authorization" in self.headers:
                 return self.reply(400)
             return self.reply_file(bytes(len(blob.body)) if name.startswith("liar") else blob.body, blob.md5)
+        # A data set has the files of the model with its name.
+        self.place = self.place.removeprefix("/datasets").replace("/api/datasets/", "/api/models/")
         if self.place.startswith("/api/resolve-cache/models/"):
             verb, (owner, name, revision, path) = "resolve-cache", self.place.split("/", 7)[4:]
         else:
             _, owner, name, verb, revision, path = (self.place.removeprefix("/api/models").split("/", 5) + [""] * 4)[:6]
         if name.startswith("private") and not self.has_token():
             return self.refuse(404, "RepoNotFound")
-        commit = head_commit() if revision == "main" else revision
+        commit = head_commit() if revision in ("main", "") else revision
         files = commits[commit]
-        if verb == "revision":
+        if verb in ("revision", ""):
             access = {"private": name.startswith("private"), "gated": name.startswith("gated") and "auto"}
             siblings = [{"rfilename": path} for path in files]
             return self.reply_json({"id": f"{owner}/{name}", "sha": commit, "siblings": siblings, **access})
+        if verb == "paths-info":
+            return self.tree({key: files[key] for _, key in parse_qsl(self.body.decode()) if key in files}, "", False)
         if verb == "tree":
             return self.tree(files, path, "xet" in name)
         if name.startswith("gated") and path != "README.md" and not self.has_token():
