@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_content::Selection;
 use dfnode_content::destination::Destination;
-use dfnode_content::share::{File, List, MAX_LIST_BYTES, OutputFolder};
+use dfnode_content::share::{File, List, MAX_LIST_BYTES, OutputFolder, on_disk};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::share::Address;
@@ -134,8 +134,12 @@ impl Version<'_> {
         if self.args.folder.dry_run {
             for file in &list.files {
                 print::line(
-                    path.join(file.path.replace(char::is_control, "?"))
-                        .display(),
+                    path.join(
+                        on_disk(&file.path)
+                            .to_string_lossy()
+                            .replace(char::is_control, "?"),
+                    )
+                    .display(),
                 )?;
             }
             return Ok(None);
@@ -145,7 +149,7 @@ impl Version<'_> {
             // The user has named this path or made its link.
             None => path.canonicalize().unwrap_or_else(|_| path.clone()),
         };
-        let target = loop {
+        let mut target = loop {
             if let Some(target) = OutputFolder::open(&place).map_err(unwritable)? {
                 break target;
             }
@@ -181,8 +185,9 @@ impl Version<'_> {
             ..Selection::default()
         };
         let url = self.address.url();
-        list.files.retain(|it| selection.takes(&it.path, &url));
-        list.links.retain(|it| selection.takes(&it.path, &url));
+        let takes = |path: &str| selection.takes(&on_disk(path).to_string_lossy(), &url);
+        list.files.retain(|it| takes(&it.path));
+        list.links.retain(|it| takes(&it.path));
         list
     }
 
@@ -259,7 +264,7 @@ async fn write(
 fn warn_of_kept(output: &Path, kept: &[PathBuf]) {
     print::warnings(kept.iter().map(|kept| {
         let (output, kept) = (output.display(), kept.display());
-        format!("files in {output} were written or in use while it was replaced; they are kept in {kept}")
+        format!("files that were changed, added or in use in {output} have no place in its new version; they are kept in {kept}")
     }));
 }
 

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::names::{ESCAPE, fits};
+
 /// The limit on the length of a list.
 pub const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
 /// The limit on the parts of a folder.
@@ -13,11 +15,15 @@ pub(super) const MAX_ENTRIES: usize = 250_000;
 /// The permission bits that travel.
 pub(super) const MODE_BITS: u32 = 0o777;
 pub(super) const FORMAT: u32 = 1;
+/// The format of a list with a name that is not UTF-8.
+const ESCAPED_FORMAT: u32 = 2;
+/// The length of [`File::hash`].
+pub(super) const HASH_DIGITS: usize = 32;
 /// The kernel's limits.
 const MAX_NAME_BYTES: usize = 255;
 const MAX_PATH_BYTES: usize = 4095;
 
-/// What a folder holds. Paths are relative, with `/` between their names.
+/// What a folder holds. Paths are relative, with `/` between their names, and [`on_disk`](super::on_disk) gives their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
     pub(super) format: u32,
@@ -63,7 +69,7 @@ pub struct File {
     pub offset: u64,
     /// Its length.
     pub length: u64,
-    /// For a file in a pack, the beginning of its BLAKE3. Only the sharer reads it, to tell what has changed.
+    /// For a file in a pack, the beginning of its BLAKE3, which tells whether it has changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash: Option<String>,
 }
@@ -93,9 +99,8 @@ impl Link {
             .filter(|it| !matches!(*it, "" | "."))
             .peekable();
         let ups = std::iter::from_fn(|| names.next_if_eq(&"..")).count();
-        (1..=MAX_PATH_BYTES).contains(&target.len())
+        fits(target, MAX_PATH_BYTES)
             && !target.starts_with('/')
-            && !target.contains('\0')
             && ups <= self.path.matches('/').count()
             && names.all(|name| name != "..")
     }
@@ -112,12 +117,12 @@ impl List {
             format: u32,
         }
         let list = serde_json::from_slice::<Self>(bytes);
-        if let Some(list) = list.ok().filter(|list| list.format == FORMAT) {
+        if let Some(list) = list.ok().filter(|list| list.format == list.needed_format()) {
             list.check()?;
             return Ok(list);
         }
         Err(match serde_json::from_slice::<Any>(bytes) {
-            Ok(Any { format }) if format > FORMAT => {
+            Ok(Any { format }) if format > ESCAPED_FORMAT => {
                 "a newer release has shared it; upgrade dfnode"
             }
             Ok(_) | Err(_) => "it is no folder; for a file, leave out the last `/`",
@@ -128,6 +133,18 @@ impl List {
     /// The bytes whose digest names the folder.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// The oldest format that can hold it, so that older releases read as many lists as they can.
+    pub(super) fn needed_format(&self) -> u32 {
+        let mut texts = (self.folders.iter().map(|it| &it.path))
+            .chain(self.files.iter().map(|it| &it.path))
+            .chain(self.links.iter().flat_map(|it| [&it.path, &it.target]));
+        if texts.any(|it| it.contains(ESCAPE)) {
+            ESCAPED_FORMAT
+        } else {
+            FORMAT
+        }
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
@@ -158,9 +175,8 @@ impl List {
                 None => (true, path.as_str()),
             };
             let is_plain = !matches!(name, "" | "." | "..")
-                && !name.contains('\0')
-                && name.len() <= MAX_NAME_BYTES
-                && path.len() <= MAX_PATH_BYTES;
+                && fits(name, MAX_NAME_BYTES)
+                && fits(path, MAX_PATH_BYTES);
             let is_new = is_folder.insert(path.as_str(), folder).is_none();
             if !(is_sound && is_in_folder && is_plain && is_new) {
                 let path = &path[..path.floor_char_boundary(MAX_NAME_BYTES)];

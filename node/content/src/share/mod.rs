@@ -7,6 +7,7 @@
 //! small files while their packs arrive.
 
 mod list;
+mod names;
 mod output;
 mod received;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use std::io;
 use std::path::Path;
 
 pub use self::list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
+pub use self::names::on_disk;
 pub use self::output::OutputFolder;
 pub use self::tree::{Group, Source, Tree, open_file};
 pub use self::unpack::Unpacker;

@@ -1,13 +1,14 @@
 //! The receiver's folder. A version is built beside it, and then takes its place in one step.
 //!
-//! `.NAME.dfnode/` beside the folder holds the draft, and the list of the present version. That list and the files'
-//! [stamps](crate::stamp) show that replacing the folder loses nothing of the user's.
+//! `.NAME.dfnode/` beside the folder holds the draft, and the list of the present version. That list tells the
+//! user's files from the received ones. The user's move into the next version, or beside it if they have no place there.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use dfnode_base::ambient;
 use dfnode_tracker::{TaskId, VersionId};
@@ -15,7 +16,8 @@ use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 use rustix::io::Errno;
 
 use super::list::MODE_BITS;
-use super::received::Received;
+use super::names::on_disk;
+use super::received::{Received, is_intact, stamp_of};
 use super::{File, List, Unpacker, at, invalid};
 use crate::destination::{HeldPath, real};
 use crate::stamp;
@@ -38,6 +40,8 @@ pub struct OutputFolder {
     kept: Vec<PathBuf>,
     lock: fs::File,
     present: Option<List>,
+    /// The draft's links to files of the present version, with their times of modification.
+    linked: Vec<(PathBuf, SystemTime)>,
     /// The permission bits that the user's umask leaves.
     allowed: u32,
 }
@@ -50,29 +54,19 @@ pub(super) struct Place {
     stamp: (TaskId, VersionId),
 }
 
-/// What the stamp of a complete file is made from.
-pub(super) fn stamp_of(list: &List, file: &File) -> (TaskId, VersionId) {
-    let bounds = [file.offset, file.length].map(u64::to_le_bytes);
-    let content = [&list.parts[file.part].digest[..], bounds.as_flattened()].concat();
-    let name = TaskId::from_bytes(blake3::hash(file.path.as_bytes()).into());
-    (name, VersionId::derive("share", &content))
-}
-
 impl Place {
     fn of(folder: &Path, list: &List, file: &File) -> Self {
         Self {
-            path: folder.join(&file.path),
+            path: folder.join(on_disk(&file.path)),
             mode: file.mode,
             stamp: stamp_of(list, file),
         }
     }
 
-    fn is_stamped(&self) -> bool {
-        stamp::has(&self.path, self.stamp.0, self.stamp.1)
-    }
-
-    pub(super) fn stamp(&self) -> io::Result<()> {
-        stamp::set(&self.path, self.stamp.0, self.stamp.1)
+    /// Sets the stamp, a second before the file's time.
+    pub(super) fn stamp(&self) {
+        // Without it the file is recognized by its digest.
+        let _ = stamp::set(&self.path, self.stamp.0, self.stamp.1);
     }
 }
 
@@ -80,7 +74,7 @@ impl OutputFolder {
     /// Takes the folder at `path`, which need not exist and must not be a link. Returns `None` while another process has it.
     ///
     /// # Errors
-    /// If it cannot be replaced, or holds anything that no earlier download wrote.
+    /// If it cannot be replaced, or is neither empty nor from an earlier download.
     pub fn open(path: &Path) -> io::Result<Option<Self>> {
         let (path, side) = locate(path)?;
         let (side, lock) = match lock(&side) {
@@ -91,6 +85,7 @@ impl OutputFolder {
         };
         let mut target = Self {
             present: None,
+            linked: Vec::new(),
             path,
             side,
             lock,
@@ -99,6 +94,7 @@ impl OutputFolder {
         };
         target.kept = target.clear()?;
         target.find_present()?;
+        target.check_replaceable()?;
         fs::create_dir(target.draft()).map_err(at(&target.draft()))?;
         target.allowed = fs::metadata(target.draft())?.mode() & MODE_BITS;
         Ok(Some(target))
@@ -114,52 +110,75 @@ impl OutputFolder {
         &self.kept
     }
 
-    /// Whether the folder is exactly `list`.
+    /// Whether the folder has all of `list`, and besides only what the user has added.
     pub fn holds(&self, list: &List) -> bool {
         let entries = list.folders.len() + list.files.len() + list.links.len();
-        self.present() == Some(list) && self.count_own_entries().ok().flatten() == Some(entries)
+        self.present() == Some(list) && Received::of([list]).count(&self.path) == entries
     }
 
     /// Makes the draft's folders, and links the files that the present version has too. Returns the others.
     ///
     /// # Errors
     /// If a folder cannot be made.
-    pub fn begin<'a>(&self, list: &'a List) -> io::Result<Vec<&'a File>> {
+    pub fn begin<'a>(&mut self, list: &'a List) -> io::Result<Vec<&'a File>> {
         let draft = self.draft();
         for folder in &list.folders {
-            let path = draft.join(&folder.path);
+            let path = draft.join(on_disk(&folder.path));
             let made = DirBuilder::new()
                 .mode(folder.mode | OWNER_BITS)
                 .create(&path);
             made.map_err(at(&path))?;
         }
-        let present = self.present.as_ref().map(List::by_path).unwrap_or_default();
-        let is_linked = |file: &File| {
-            let has_mode = |it: fs::Metadata| it.mode() & MODE_BITS == file.mode & self.allowed;
-            present.contains_key(file.path.as_str()) && {
-                let old = Place::of(&self.path, list, file);
-                old.is_stamped()
-                    && fs::symlink_metadata(&old.path).is_ok_and(has_mode)
-                    && fs::hard_link(&old.path, draft.join(&file.path)).is_ok()
-            }
+        let Some(present) = &self.present else {
+            return Ok(list.files.iter().collect());
         };
-        Ok(list.files.iter().filter(|file| !is_linked(file)).collect())
+        let by_path = present.by_path();
+        let mut link = |file: &File| {
+            let path = on_disk(&file.path);
+            let (old, new) = (self.path.join(&path), draft.join(&path));
+            let (listed, found) = (
+                by_path.get(file.path.as_str())?,
+                fs::symlink_metadata(&old).ok()?,
+            );
+            let time = found.modified().ok()?;
+            let is_linked = stamp_of(present, listed) == stamp_of(list, file)
+                && found.mode() & MODE_BITS == file.mode & self.allowed
+                && is_intact(&old, list, file)
+                && fs::hard_link(&old, new).is_ok();
+            is_linked.then(|| self.linked.push((path, time)))
+        };
+        Ok(list
+            .files
+            .iter()
+            .filter(|file| link(file).is_none())
+            .collect())
     }
 
     /// Where to write a file that is a part of its own.
     pub fn path_of(&self, file: &File) -> PathBuf {
-        self.draft().join(&file.path)
+        self.draft().join(on_disk(&file.path))
     }
 
     /// Completes a file that was written to [its path](Self::path_of).
     ///
     /// # Errors
-    /// If its mode or time cannot be set.
+    /// If its mode cannot be set.
     pub fn complete(&self, list: &List, file: &File) -> io::Result<()> {
         let place = Place::of(&self.draft(), list, file);
         let mode = Permissions::from_mode(file.mode & self.allowed);
-        let done = fs::set_permissions(&place.path, mode).and_then(|()| place.stamp());
-        done.map_err(at(&place.path))
+        place.stamp();
+        match fs::set_permissions(&place.path, mode) {
+            // The file system has no modes.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::PermissionDenied | ErrorKind::Unsupported
+                ) =>
+            {
+                Ok(())
+            }
+            done => done.map_err(at(&place.path)),
+        }
     }
 
     /// The writer of `files`, which lie in one pack.
@@ -174,34 +193,71 @@ impl OutputFolder {
         Unpacker::new(files.iter().map(place).collect())
     }
 
-    /// Puts the complete draft in the folder's place. Returns where the files are that the user wrote at that moment.
+    /// Puts the complete draft in the folder's place. Returns where the user's files are that have no place in it.
     ///
     /// # Errors
-    /// If the user has written to the folder before, which is then unchanged, or if the disk fails.
+    /// If the user has meanwhile written into a file that both versions have, or if the disk fails.
     pub fn switch(self, list: &List) -> io::Result<Vec<PathBuf>> {
         let (draft, next) = (self.draft(), self.side.join(NEXT));
+        self.separate_times(list);
         // Links come last, so that nothing is written through one.
         for link in &list.links {
-            let path = draft.join(&link.path);
-            symlink(&link.target, &path).map_err(at(&path))?;
+            let path = draft.join(on_disk(&link.path));
+            symlink(on_disk(&link.target), &path).map_err(at(&path))?;
         }
-        fs::write(&next, list.encode()).map_err(at(&next))?;
         // After a failure the draft has never been the user's folder.
-        self.put_in_place(&draft)
+        fs::write(&next, list.encode())
+            .map_err(at(&next))
+            .and_then(|()| self.put_in_place(&draft))
             .inspect_err(|_| drop(fs::remove_file(&next)))?;
         let kept = self.clear()?;
         fs::rename(next, self.side.join(LIST))?;
         Ok(kept)
     }
 
+    /// Gives each new file another second than the one that it replaces. Python would otherwise take what it has
+    /// compiled from the old file for current.
+    fn separate_times(&self, list: &List) {
+        let draft = self.draft();
+        for file in &list.files {
+            if let Ok(old) = fs::symlink_metadata(self.path.join(on_disk(&file.path)))
+                && let place = Place::of(&draft, list, file)
+                && let Ok(new) = fs::symlink_metadata(&place.path)
+                && new.nlink() == 1
+                && new.mtime() == old.mtime()
+            {
+                place.stamp();
+            }
+        }
+    }
+
+    fn has_entries(&self) -> bool {
+        fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_some())
+    }
+
+    /// Fails for a folder that is all the user's, and for a draft whose files the user has written through their links.
+    fn check_replaceable(&self) -> io::Result<()> {
+        if self.present.is_none() && self.has_entries() {
+            let what = "is not empty, and is not from an earlier download of a share; move it, or name another folder with -o";
+            return Err(invalid(&self.path, what));
+        }
+        for (path, time) in &self.linked {
+            if fs::symlink_metadata(self.draft().join(path))?.modified()? != *time {
+                let what = "it was changed during the download; run the same command again";
+                return Err(at(&self.path.join(path))(io::Error::other(what)));
+            }
+        }
+        Ok(())
+    }
+
     fn put_in_place(&self, draft: &Path) -> io::Result<()> {
-        if !fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_some()) {
+        if !self.has_entries() {
             // This fails if the folder has got an entry meanwhile.
             return fs::rename(draft, &self.path).map_err(at(&self.path));
         }
         // Otherwise a power failure could replace a complete version with truncated files.
         syncfs(&self.lock)?;
-        self.count_own_entries()?;
+        self.check_replaceable()?;
         self.exchange(draft).map_err(at(&self.path))
     }
 
@@ -213,15 +269,14 @@ impl OutputFolder {
     fn find_present(&mut self) -> io::Result<()> {
         let next = self.side.join(NEXT);
         self.present = self.read_list(LIST);
-        let Err(refusal) = self.count_own_entries() else {
-            return if next.exists() {
-                fs::remove_file(next)
-            } else {
-                Ok(())
-            };
-        };
-        self.present = self.read_list(NEXT);
-        self.count_own_entries().map_err(|_| refusal)?;
+        if !next.exists() {
+            return Ok(());
+        }
+        let later = self.read_list(NEXT);
+        if Received::of(&later).count(&self.path) <= Received::of(&self.present).count(&self.path) {
+            return fs::remove_file(next);
+        }
+        self.present = later;
         fs::rename(next, self.side.join(LIST))
     }
 
@@ -241,11 +296,11 @@ impl OutputFolder {
         self.side.join(DRAFT)
     }
 
-    /// Removes the draft and the replaced version. A program may have written to that version since it was last checked,
-    /// so whatever no download wrote is moved beside the folder. Returns where.
+    /// Removes the draft and the replaced version. Whatever no download wrote there is moved into the folder,
+    /// or else beside it. Returns the places beside it.
     fn clear(&self) -> io::Result<Vec<PathBuf>> {
         let (next, mut kept) = (self.read_list(NEXT), Vec::new());
-        if next.is_none() {
+        if !self.side.join(NEXT).exists() {
             // What is left is moved away below.
             let _ = fs::remove_dir_all(self.draft());
         }
@@ -255,6 +310,10 @@ impl OutputFolder {
             }
             let last = self.read_list(LIST);
             let received = Received::of(last.iter().chain(&next));
+            if next.is_some() {
+                // What is left is moved away below.
+                let _ = received.carry_over(&folder, &self.path, Path::new(""));
+            }
             if received.remove(&folder, Path::new("")).is_err() {
                 let mut beside = self.path.clone().into_os_string();
                 beside.push(format!(".kept-{:08x}", ambient::seed() >> 32));
@@ -264,18 +323,12 @@ impl OutputFolder {
         }
         Ok(kept)
     }
-
-    /// Counts the folder's entries, if it exists. Fails at one that is not of the present version.
-    fn count_own_entries(&self) -> io::Result<Option<usize>> {
-        let count = || Received::of(&self.present).count(&self.path);
-        self.path.try_exists()?.then(count).transpose()
-    }
 }
 
 impl Drop for OutputFolder {
     fn drop(&mut self) {
         // The next download clears what is left.
-        if self.read_list(NEXT).is_none() {
+        if !self.side.join(NEXT).exists() {
             let _ = fs::remove_dir_all(self.draft());
         }
         if !self.side.join(LIST).exists() {

@@ -3,20 +3,26 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::output::stamp_of;
-use super::{File, List, at, invalid};
+use dfnode_tracker::{TaskId, VersionId};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+
+use super::list::{File, HASH_DIGITS, List};
+use super::names::on_disk;
+use super::tree::open_file;
 use crate::destination::HeldPath;
 use crate::stamp;
 
 /// The entries of some versions, by their paths in the folder.
-pub(super) struct Received<'a>(BTreeMap<&'a Path, Vec<Entry<'a>>>);
+pub(super) struct Received<'a>(BTreeMap<PathBuf, Vec<Entry<'a>>>);
 
 enum Entry<'a> {
     Folder,
     File(&'a List, &'a File),
-    Link(&'a Path),
+    Link(PathBuf),
 }
 
 impl<'a> Received<'a> {
@@ -31,10 +37,10 @@ impl<'a> Received<'a> {
             let links = list
                 .links
                 .iter()
-                .map(|it| (&it.path, Entry::Link(Path::new(&it.target))));
+                .map(|it| (&it.path, Entry::Link(on_disk(&it.target))));
             for (path, entry) in folders.chain(files).chain(links) {
                 entries
-                    .entry(Path::new(path))
+                    .entry(on_disk(path))
                     .or_insert_with(|| Vec::with_capacity(1))
                     .push(entry);
             }
@@ -42,23 +48,48 @@ impl<'a> Received<'a> {
         Self(entries)
     }
 
-    /// Counts the entries of the folder `top`. Fails at one that is the user's.
-    pub(super) fn count(&self, top: &Path) -> io::Result<usize> {
+    /// Counts the entries of the folder `top` that are as a download has written them.
+    pub(super) fn count(&self, top: &Path) -> usize {
         let (mut left, mut count) = (vec![PathBuf::new()], 0);
         while let Some(below) = left.pop() {
-            let folder = top.join(&below);
-            for found in fs::read_dir(&folder).map_err(at(&folder))? {
-                let found = found?;
+            for found in fs::read_dir(top.join(&below))
+                .into_iter()
+                .flatten()
+                .flatten()
+            {
                 let path = below.join(found.file_name());
-                if !self.has(&path, &found) {
-                    let what = "has been changed, or is not from an earlier download of a share, and would be lost; move it, or name another folder with -o";
-                    return Err(invalid(&found.path(), what));
+                if self.has(&path, &found) {
+                    left.extend(is_folder(&found).then_some(path));
+                    count += 1;
                 }
-                left.extend(found.file_type()?.is_dir().then_some(path));
-                count += 1;
             }
         }
-        Ok(count)
+        count
+    }
+
+    /// Moves the user's entries of the folder `from` to the same place in `to`, where that is free. Both folders lie at
+    /// `below` in their versions. No link is followed.
+    pub(super) fn carry_over(&self, from: &Path, to: &Path, below: &Path) -> io::Result<()> {
+        let (from, to) = (HeldPath::of_folder(from)?, HeldPath::of_folder(to)?);
+        for found in fs::read_dir(from.path())? {
+            let found = found?;
+            let (path, place) = (below.join(found.file_name()), to.join(found.file_name()));
+            // Whatever cannot be moved stays, and `remove` reports it.
+            let _ = match fs::symlink_metadata(&place) {
+                Ok(_) if is_folder(&found) => self.carry_over(&found.path(), &place, &path),
+                // An unchanged file is in both versions, which spares reading it.
+                Ok(new) if found.metadata().is_ok_and(|old| is_hard_link(&old, &new)) => {
+                    fs::remove_file(found.path())
+                }
+                Err(error)
+                    if error.kind() == io::ErrorKind::NotFound && !self.has(&path, &found) =>
+                {
+                    move_to_free(&found.path(), &place)
+                }
+                Ok(_) | Err(_) => Ok(()),
+            };
+        }
+        Ok(())
     }
 
     /// Deletes all but the user's entries of `folder`, which lies at `below` in a version. Fails if anything is left.
@@ -86,11 +117,53 @@ impl<'a> Received<'a> {
         };
         entries.iter().any(|entry| match entry {
             Entry::Folder => kind.is_dir(),
-            Entry::File(list, file) => {
-                let (name, version) = stamp_of(list, file);
-                kind.is_file() && stamp::has(&found.path(), name, version)
-            }
+            Entry::File(list, file) => is_intact(&found.path(), list, file),
             Entry::Link(target) => fs::read_link(found.path()).is_ok_and(|it| it == *target),
         })
+    }
+}
+
+/// What the stamp of a complete file is made from.
+pub(super) fn stamp_of(list: &List, file: &File) -> (TaskId, VersionId) {
+    let bounds = [file.offset, file.length].map(u64::to_le_bytes);
+    let content = [&list.parts[file.part].digest[..], bounds.as_flattened()].concat();
+    let name = TaskId::from_bytes(blake3::hash(file.path.as_bytes()).into());
+    (name, VersionId::derive("share", &content))
+}
+
+/// Whether the file at `path` has the bytes of `file`. It is read only if it lacks its stamp, which a file system with
+/// coarse times cannot keep, and which `touch` or a restored backup removes.
+pub(super) fn is_intact(path: &Path, list: &List, file: &File) -> bool {
+    let (name, version) = stamp_of(list, file);
+    let has_digest = || -> io::Result<bool> {
+        let mut hasher = blake3::Hasher::new();
+        let digest = hasher.update_reader(open_file(path, false)?)?.finalize();
+        Ok(file.hash.as_ref().map_or_else(
+            || digest == list.parts[file.part].digest,
+            |hash| digest.to_hex()[..HASH_DIGITS] == **hash,
+        ))
+    };
+    fs::symlink_metadata(path).is_ok_and(|it| it.is_file() && it.len() == file.length)
+        && (stamp::has(path, name, version) || has_digest().unwrap_or(false))
+}
+
+fn is_folder(found: &DirEntry) -> bool {
+    found.file_type().is_ok_and(|it| it.is_dir())
+}
+
+fn is_hard_link(one: &fs::Metadata, other: &fs::Metadata) -> bool {
+    one.nlink() > 1 && (one.dev(), one.ino()) == (other.dev(), other.ino())
+}
+
+fn move_to_free(from: &Path, to: &Path) -> io::Result<()> {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        // NFS takes no flag. A link replaces nothing, and a folder only an empty one.
+        Err(Errno::INVAL | Errno::NOSYS) if fs::symlink_metadata(from)?.is_dir() => {
+            fs::rename(from, to)
+        }
+        Err(Errno::INVAL | Errno::NOSYS) => {
+            fs::hard_link(from, to).and_then(|()| fs::remove_file(from))
+        }
+        outcome => Ok(outcome?),
     }
 }

@@ -1,5 +1,7 @@
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,9 +51,16 @@ impl Scene {
         List::parse(&tree.finish()?.1).map_err(io::Error::other)
     }
 
-    /// Returns the paths that had to be written. Each pack arrives backwards, after a false start.
+    /// Returns the paths that had to be written.
     fn receive(&self, list: &List) -> io::Result<Vec<String>> {
-        let target = OutputFolder::open(&self.path("out"))?.ok_or(io::ErrorKind::WouldBlock)?;
+        let (written, kept) = self.replace(list)?;
+        assert!(kept.is_empty());
+        Ok(written)
+    }
+
+    /// Also returns where the user's files are kept. Each pack arrives backwards, after a false start.
+    fn replace(&self, list: &List) -> io::Result<(Vec<String>, Vec<PathBuf>)> {
+        let mut target = OutputFolder::open(&self.path("out"))?.ok_or(io::ErrorKind::WouldBlock)?;
         assert!(OutputFolder::open(&self.path("out"))?.is_none());
         let missing = target.begin(list)?;
         for (index, part) in list.parts.iter().enumerate() {
@@ -68,8 +77,13 @@ impl Scene {
             }
             unpacker.finish(part.length)?;
         }
-        assert!(target.switch(list)?.is_empty());
-        Ok(missing.iter().map(|it| it.path.clone()).collect())
+        let written = missing.iter().map(|it| it.path.clone()).collect();
+        Ok((written, target.switch(list)?))
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
+        fs::write(self.path(path), text).unwrap();
     }
 
     fn read(&self, path: &str) -> String {
@@ -122,18 +136,108 @@ fn a_version_costs_only_its_changed_files() {
 }
 
 #[test]
-fn a_users_files_are_never_replaced() {
-    for own in ["out/mine", "out/sub/b"] {
-        let mut scene = Scene::new();
-        let list = scene.share(None).unwrap();
-        scene.receive(&list).unwrap();
-        fs::write(scene.path(own), "my own").unwrap();
-        let error = scene.receive(&list).unwrap_err().to_string();
-        assert!(
-            error.contains(&format!("{own} has been changed, or is not from")),
-            "{error}"
-        );
-        assert_eq!(scene.read(own), "my own");
+fn a_folder_of_the_user_is_refused() {
+    let mut scene = Scene::new();
+    let list = scene.share(None).unwrap();
+    scene.write("out/a", "my own");
+    let error = scene.receive(&list).unwrap_err().to_string();
+    assert!(error.contains("out is not empty"), "{error}");
+    assert_eq!(scene.read("out/a"), "my own");
+}
+
+#[test]
+fn added_files_move_into_the_next_version() {
+    let mut scene = Scene::new();
+    let first = scene.share(None).unwrap();
+    scene.receive(&first).unwrap();
+    let added = ["out/log", "out/sub/__pycache__/b.pyc", "out/later/mine"];
+    for path in added {
+        scene.write(path, path);
+    }
+    assert!(
+        OutputFolder::open(&scene.path("out"))
+            .unwrap()
+            .unwrap()
+            .holds(&first)
+    );
+    let before = fs::metadata(scene.path("out/sub/b")).unwrap().mtime();
+    scene.write("in/sub/b", "change");
+    scene.write("in/later/theirs", "new");
+    let second = scene.share(Some(&first)).unwrap();
+    scene.receive(&second).unwrap();
+    assert_eq!(added.map(|it| scene.read(it)), added);
+    assert_eq!(scene.read("out/sub/b"), "change");
+    assert_ne!(
+        fs::metadata(scene.path("out/sub/b")).unwrap().mtime(),
+        before
+    );
+}
+
+#[test]
+fn files_without_a_place_are_kept_beside() {
+    let mut scene = Scene::new();
+    let first = scene.share(None).unwrap();
+    scene.receive(&first).unwrap();
+    let own = ["sub/b", "taken", "sub/empty/mine", "link/mine"];
+    for path in own {
+        scene.write(&format!("out/{path}"), "my own");
+    }
+    scene.write("in/taken", "theirs");
+    fs::remove_dir(scene.path("in/sub/empty")).unwrap();
+    symlink("sub", scene.path("in/link")).unwrap();
+    let second = scene.share(Some(&first)).unwrap();
+    let (_, kept) = scene.replace(&second).unwrap();
+    for path in own {
+        assert_eq!(fs::read(kept[0].join(path)).unwrap(), b"my own");
+    }
+    assert_eq!(
+        ["out/sub/b", "out/taken"].map(|it| scene.read(it)),
+        ["second", "theirs"]
+    );
+}
+
+#[test]
+fn without_stamps_the_bytes_decide() {
+    let mut scene = Scene::new();
+    let first = scene.share(None).unwrap();
+    scene.receive(&first).unwrap();
+    scene.write("out/sub/b", "my own");
+    for path in ["out/a", "out/sub/b", "out/z"] {
+        let file = fs::File::open(scene.path(path)).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    scene.write("in/z", "new");
+    let second = scene.share(Some(&first)).unwrap();
+    let (written, kept) = scene.replace(&second).unwrap();
+    assert_eq!(written, ["z", "sub/b"]);
+    assert_eq!(
+        ["a", "z", "sub/b"].map(|it| kept[0].join(it).exists()),
+        [false, false, true]
+    );
+}
+
+#[test]
+fn names_need_not_be_utf_8() {
+    let mut scene = Scene::new();
+    assert_eq!(scene.share(None).unwrap().format, 1);
+    let names: [&[u8]; 4] = [b"\xe9", b"\xe8", "\u{e9}".as_bytes(), &[0xff; 255]];
+    let [from, to] = ["in", "out"].map(|it| scene.path(it).join(OsStr::from_bytes(b"d\xfc")));
+    fs::create_dir(&from).unwrap();
+    for name in names {
+        fs::write(from.join(OsStr::from_bytes(name)), name).unwrap();
+    }
+    symlink(OsStr::from_bytes(names[0]), from.join("link")).unwrap();
+    let list = scene.share(None).unwrap();
+    scene.receive(&list).unwrap();
+    assert!(scene.receive(&list).unwrap().is_empty());
+    for name in names {
+        assert_eq!(fs::read(to.join(OsStr::from_bytes(name))).unwrap(), name);
+    }
+    assert_eq!(fs::read(to.join("link")).unwrap(), names[0]);
+    for other_spelling in ["%2e%2e", "a%2fb", "%c3%a9", "%E9", "a%00", "..%", "a%e"] {
+        let mut list = list.clone();
+        list.files[0].path = other_spelling.replace('%', "\0");
+        assert!(List::parse(&list.encode()).is_err(), "{other_spelling}");
     }
 }
 
@@ -170,7 +274,8 @@ fn files_written_during_the_exchange_are_kept() {
         assert!(target.holds(&second));
         let is_kept =
             ["sub/b", "mine", "a", "sub/empty"].map(|it| target.kept()[0].join(it).exists());
-        assert_eq!(is_kept, [true, true, false, false]);
+        assert_eq!(is_kept, [true, false, false, false]);
+        assert_eq!(scene.read("out/mine"), "my own");
     }
 }
 
@@ -179,7 +284,7 @@ fn a_file_written_during_the_download_stays() {
     let mut scene = Scene::new();
     let list = scene.share(None).unwrap();
     scene.receive(&list).unwrap();
-    let target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
+    let mut target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
     assert!(target.begin(&list).unwrap().is_empty());
     fs::write(scene.path("out/a"), "my own").unwrap();
     assert!(target.switch(&list).is_err());
@@ -191,7 +296,7 @@ fn a_file_written_during_the_download_stays() {
 fn a_replaced_hidden_folder_is_not_followed() {
     let mut scene = Scene::new();
     let list = scene.share(None).unwrap();
-    let target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
+    let mut target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
     fs::create_dir_all(scene.path("other/draft")).unwrap();
     fs::rename(scene.path(".out.dfnode"), scene.path("moved")).unwrap();
     symlink("other", scene.path(".out.dfnode")).unwrap();

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 
-use super::list::{FORMAT, MAX_ENTRIES, MODE_BITS};
+use super::list::{FORMAT, HASH_DIGITS, MAX_ENTRIES, MODE_BITS};
+use super::names::{in_list, on_disk};
 use super::{File, Folder, Link, List, MAX_LIST_BYTES, Part, at, invalid};
 
 /// A file of this length is a part of its own, if it is among so many of the largest.
@@ -19,7 +20,6 @@ const MAX_OWN_PARTS: usize = 768;
 const PACK_BYTES: u64 = 512 * 1024 * 1024;
 /// The limit on the packs that a version takes over from the one before.
 const MAX_KEPT_PACKS: usize = 32;
-const HASH_DIGITS: usize = 32;
 const BUFFER_BYTES: usize = 1024 * 1024;
 
 /// A folder that is being shared.
@@ -85,7 +85,7 @@ impl Tree {
         };
         let (mut prefixes, mut entries) = (vec![String::new()], 0);
         while let Some(prefix) = prefixes.pop() {
-            let folder = root.join(&prefix);
+            let folder = root.join(on_disk(&prefix));
             let names = fs::read_dir(&folder).map_err(at(&folder))?;
             let names = names.take(MAX_ENTRIES + 1).map(|it| Ok(it?.file_name()));
             let mut names = names.collect::<io::Result<Vec<_>>>().map_err(at(&folder))?;
@@ -96,8 +96,7 @@ impl Tree {
             }
             names.sort_unstable();
             for name in names {
-                let unnamed = || invalid(&folder.join(&name), "has a name that is not UTF-8");
-                let path = format!("{prefix}{}", name.to_str().ok_or_else(unnamed)?);
+                let path = format!("{prefix}{}", in_list(&name));
                 prefixes.extend(tree.add(path)?);
             }
         }
@@ -106,15 +105,15 @@ impl Tree {
 
     /// Adds an entry. For a folder, returns the prefix of its entries.
     fn add(&mut self, path: String) -> io::Result<Option<String>> {
-        let full = self.root.join(&path);
+        let full = self.root.join(on_disk(&path));
         let mut found = fs::symlink_metadata(&full).map_err(at(&full))?;
         if found.is_symlink() {
             let target = fs::read_link(&full).map_err(at(&full))?;
-            let link = target.to_str().map(|target| Link {
+            let link = Link {
                 path: path.clone(),
-                target: target.to_owned(),
-            });
-            if let Some(link) = link.filter(Link::is_safe) {
+                target: in_list(target.as_os_str()),
+            };
+            if link.is_safe() {
                 self.list.links.push(link);
                 return Ok(None);
             }
@@ -165,7 +164,7 @@ impl Tree {
         let large = small.partition_point(|index| files[*index].length >= OWN_PART_BYTES);
         let own = |index: usize| Group {
             files: vec![index],
-            source: Source::File(self.root.join(&files[index].path)),
+            source: Source::File(self.root.join(on_disk(&files[index].path))),
         };
         let mut groups: Vec<_> = small.drain(..large.min(MAX_OWN_PARTS)).map(own).collect();
         small.sort_unstable();
@@ -240,7 +239,7 @@ impl Tree {
 
     /// Copies a file, and returns its hash.
     fn read(&self, file: &File, to: &mut impl Write) -> io::Result<String> {
-        let path = self.root.join(&file.path);
+        let path = self.root.join(on_disk(&file.path));
         let (mut from, mut hasher) = (open_file(&path, self.follows_links)?, blake3::Hasher::new());
         let size = usize::try_from(file.length).map_or(BUFFER_BYTES, |it| it.min(BUFFER_BYTES));
         let mut buffer = vec![0; size + 1];
@@ -280,7 +279,8 @@ impl Tree {
     ///
     /// # Errors
     /// If no receiver would accept it.
-    pub fn finish(self) -> io::Result<(List, Vec<u8>)> {
+    pub fn finish(mut self) -> io::Result<(List, Vec<u8>)> {
+        self.list.format = self.list.needed_format();
         let unfit = |why: &str| invalid(&self.root, &format!("cannot be shared: {why}"));
         self.list.check().map_err(|why| unfit(&why))?;
         let bytes = self.list.encode();

@@ -105,6 +105,7 @@ impl Unpacker {
             from += count;
         }
         drop(file);
-        place.stamp()
+        place.stamp();
+        Ok(())
     }
 }
