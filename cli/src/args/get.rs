@@ -133,6 +133,10 @@ pub(crate) struct WatchArgs {
     /// Run this shell command after each version, with `DFNODE_OUTPUT` and `DFNODE_ADDRESS` set
     #[arg(long, value_name = "COMMAND", requires = "watch")]
     pub(crate) exec: Option<String>,
+
+    /// With --exec, go on following the name when another user has taken it over
+    #[arg(long, requires = "exec")]
+    pub(crate) any_owner: bool,
 }
 
 /// The options that override a vendor's usual variables and files.

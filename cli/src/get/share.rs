@@ -1,21 +1,17 @@
-//! `dfnode get` of a share: finds the version that a name means, and follows the name with `--watch`.
+//! `dfnode get` of a share: finds the version that a name means, and downloads it.
 
 mod folder;
+mod watch;
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_base::backoff::Backoff;
 use dfnode_cluster::shares::{FindShare, ShareVersion};
 use dfnode_content::Target;
 use dfnode_content::destination::Destination;
 use dfnode_content::share::List;
 use dfnode_node::get::Fetch;
-use dfnode_source::share::{Address, Name, Target as ShareTarget};
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::time::sleep;
+use dfnode_source::share::{Address, Target as ShareTarget};
 use url::Url;
 
 use super::file::one_file;
@@ -25,10 +21,7 @@ use super::shared::Shared;
 use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::client::Steer;
 use crate::exit::{Exit, Failure};
-use crate::{print, signals};
-
-/// The pauses after failures while a name is watched.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+use crate::print;
 
 /// Whether `args` ask for one share, or for what only a share can do.
 pub(super) fn is_asked(args: &GetArgs) -> bool {
@@ -53,7 +46,7 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
         ShareTarget::Name(name)
             if args.share.watch && !is_stdout(&output) && !args.folder.dry_run =>
         {
-            Box::pin(watch(args, &name, &output)).await
+            Box::pin(watch::run(args, &name, &output)).await
         }
         _ if args.share.watch => Err(needs_name()),
         name @ ShareTarget::Name(_) => {
@@ -124,82 +117,6 @@ async fn download(
         ));
     }
     Box::pin(one_file(args, &address.url(), &destination, previous)).await
-}
-
-/// Brings each new version of `name` to `output`, until a signal comes.
-async fn watch(args: &GetArgs, name: &Name, output: &Path) -> Result<Exit, Failure> {
-    let (mut known, mut failures, mut has_asked) = (None, 0, false);
-    let mut stop = Box::pin(signals::shutdown_requested());
-    loop {
-        let asking = async {
-            let request = if std::mem::replace(&mut has_asked, true) {
-                FindShare::Watch(name.clone(), known)
-            } else {
-                FindShare::Get(ShareTarget::Name(name.clone()))
-            };
-            find(args, request).await
-        };
-        let found = tokio::select! {
-            () = &mut stop => return Ok(Exit::Ok),
-            found = asking => found,
-        };
-        let outcome = async {
-            let versions = found?;
-            if let Some(address) = versions
-                .first()
-                .map(|it| it.address)
-                .filter(|it| known != Some(*it))
-            {
-                Box::pin(download(args, address, &versions, output.to_owned())).await?;
-                known = Some(address);
-                run_command(args, address, output).await;
-            }
-            Ok::<_, Failure>(())
-        };
-        match outcome.await {
-            Ok(()) => failures = 0,
-            Err(failure) if failure.exit == Exit::Interrupted => return Ok(Exit::Ok),
-            Err(failure) if failure.exit == Exit::Usage && known.is_none() => return Err(failure),
-            Err(failure) => {
-                print::warnings([format!("{:#}; still watching", failure.error)]);
-                tokio::select! {
-                    () = &mut stop => return Ok(Exit::Ok),
-                    () = sleep(BACKOFF.delay(failures)) => failures += 1,
-                }
-            }
-        }
-    }
-}
-
-/// Runs the user's command until it ends or a signal comes. The version and its path reach it only as variables.
-async fn run_command(args: &GetArgs, address: Address, output: &Path) {
-    let Some(script) = &args.share.exec else {
-        return;
-    };
-    let mut shell = tokio::process::Command::new("/bin/sh");
-    shell
-        .arg("-c")
-        .arg(script)
-        .stdin(Stdio::null())
-        .process_group(0);
-    shell.env("DFNODE_ADDRESS", address.to_string());
-    shell.env("DFNODE_OUTPUT", output);
-    let run = async {
-        let mut child = shell.spawn()?;
-        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        tokio::select! {
-            status = child.wait() => status.map(Some),
-            () = signals::shutdown_requested() => {
-                group.map(|group| kill_process_group(group, Signal::TERM)).transpose()?;
-                Ok(None)
-            }
-        }
-    };
-    match run.await.map(|status| status.filter(|it| !it.success())) {
-        Ok(None) => {}
-        Ok(Some(status)) => print::warnings([format!("the command has failed, with {status}")]),
-        Err(error) => print::warnings([format!("cannot run the command: {error}")]),
-    }
 }
 
 /// The list of a folder that the node in `data` has, if it can be read.

@@ -20,3 +20,4 @@ mod settings;
 mod shares;
 mod table;
 mod view;
+mod watching;

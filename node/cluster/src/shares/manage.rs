@@ -45,6 +45,18 @@ pub struct ShareVersion {
     pub is_here: bool,
     /// Whether the next version may keep its packs: the asking user has shared it here, and all its parts are here.
     pub is_reusable: bool,
+    /// The owner of its name. Release 2059bc71 does not say.
+    #[serde(default)]
+    pub owner: Option<ShareOwner>,
+}
+
+/// A user on a host.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ShareOwner {
+    /// The user's id and the host's key, which no other owner has.
+    pub id: String,
+    /// The same for people.
+    pub name: String,
 }
 
 /// Lists the shares, the newest first. Only its owner and viewers see a secret one, and nobody its key.
@@ -132,6 +144,10 @@ pub(crate) async fn find(
     };
     let version = |(job, share): (Arc<Job>, Share)| ShareVersion {
         address: share.address,
+        owner: share.name.is_some().then(|| ShareOwner {
+            id: format!("{}@{}", share.owner.uid, share.owner.host),
+            name: share.owner.describe(),
+        }),
         is_here: has(share.address.task()),
         is_reusable: (job.asking_host, share.uid) == (jobs.cx.node.peer(), actor.caller().uid)
             && job.files.iter().all(|file| has(file.task)),

@@ -14,7 +14,7 @@ mod upkeep;
 
 use std::sync::Arc;
 
-pub use self::manage::{FindShare, ListShares, ShareVersion, ShareView};
+pub use self::manage::{FindShare, ListShares, ShareOwner, ShareVersion, ShareView};
 pub(crate) use self::manage::{find, list};
 pub use self::offer::{OfferFile, OfferedFile};
 pub(crate) use self::offer::{Shares, offer_file};

@@ -1,0 +1,161 @@
+//! `dfnode get --watch`: brings each new version of a name to the output, and runs the user's command.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use dfnode_base::backoff::Backoff;
+use dfnode_cluster::shares::{FindShare, ShareOwner, ShareVersion};
+use dfnode_source::share::{Address, Name, Target};
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::time::sleep;
+
+use super::{download, find};
+use crate::args::GetArgs;
+use crate::exit::{Exit, Failure};
+use crate::{print, signals};
+
+/// The pauses after failures. A new version ends them.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+struct Watcher<'a> {
+    args: &'a GetArgs,
+    name: &'a Name,
+    output: &'a Path,
+    /// The version that the name meant last.
+    seen: Option<Address>,
+    /// The version in the output.
+    delivered: Option<Address>,
+    /// The owner of the first version that was seen.
+    owner: Option<ShareOwner>,
+}
+
+/// Follows `name` until a signal comes.
+pub(super) async fn run(args: &GetArgs, name: &Name, output: &Path) -> Result<Exit, Failure> {
+    let mut watcher = Watcher {
+        args,
+        name,
+        output,
+        seen: None,
+        delivered: None,
+        owner: None,
+    };
+    let mut stop = Box::pin(signals::shutdown_requested());
+    let (mut failures, mut is_settled, mut has_delivered) = (0, false, false);
+    loop {
+        let request = if is_settled {
+            FindShare::Watch(name.clone(), watcher.seen)
+        } else {
+            FindShare::Get(Target::Name(name.clone()))
+        };
+        let found = tokio::select! {
+            biased;
+            () = &mut stop => return Ok(Exit::Ok),
+            found = find(args, request) => found,
+        };
+        let outcome = async { watcher.take(&found?).await }.await;
+        is_settled = outcome.is_ok();
+        has_delivered |= watcher.delivered.is_some();
+        match outcome {
+            Ok(()) => failures = 0,
+            Err(failure) if failure.exit == Exit::Interrupted => return Ok(Exit::Ok),
+            Err(failure) if failure.exit == Exit::Usage && !has_delivered => {
+                return Err(failure);
+            }
+            Err(failure) => {
+                print::warnings([format!("{:#}; still watching", failure.error)]);
+                tokio::select! {
+                    () = &mut stop => return Ok(Exit::Ok),
+                    () = sleep(BACKOFF.delay(failures)) => failures += 1,
+                    () = watcher.next_version() => failures = 0,
+                }
+            }
+        }
+    }
+}
+
+impl Watcher<'_> {
+    /// Brings the first of `versions` to the output, unless it is there or has another owner.
+    async fn take(&mut self, versions: &[ShareVersion]) -> Result<(), Failure> {
+        let Some(ShareVersion { address, owner, .. }) = versions.first() else {
+            return Ok(());
+        };
+        let was_seen = self.seen.replace(*address) == Some(*address);
+        let refusal = owner.as_ref().and_then(|owner| self.refusal(owner));
+        if refusal.is_some() || self.delivered == self.seen {
+            print::warnings(refusal.filter(|_| !was_seen));
+            return Ok(());
+        }
+        let downloading = download(self.args, *address, versions, self.output.to_owned());
+        // A first attempt runs to its end. Otherwise no version would arrive of a name that moves faster than that.
+        tokio::select! {
+            outcome = Box::pin(downloading) => _ = outcome?,
+            () = self.next_version(), if was_seen => {
+                // The output may have been replaced at the last moment.
+                self.delivered = None;
+                return Ok(());
+            }
+        }
+        self.delivered = self.seen;
+        run_command(self.args, *address, self.output).await;
+        Ok(())
+    }
+
+    /// Why a version of this owner must not reach the user's command, if it must not.
+    fn refusal(&mut self, owner: &ShareOwner) -> Option<String> {
+        let first = self.owner.get_or_insert_with(|| owner.clone());
+        let is_guarded = self.args.share.exec.is_some() && !self.args.share.any_owner;
+        (is_guarded && first.id != owner.id).then(|| {
+            format!(
+                "the owner of {} has changed from {} to {}, so the output stays and the command does not run; if you trust the new owner, start this command again, or add --any-owner",
+                self.name.url(), first.name, owner.name
+            )
+        })
+    }
+
+    /// Waits until the name means another version than the one that was seen last.
+    async fn next_version(&self) {
+        loop {
+            let request = FindShare::Watch(self.name.clone(), self.seen);
+            let versions = Box::pin(find(self.args, request)).await.unwrap_or_default();
+            if versions
+                .first()
+                .is_some_and(|it| Some(it.address) != self.seen)
+            {
+                return;
+            }
+            sleep(BACKOFF.delay(0)).await;
+        }
+    }
+}
+
+/// Runs the user's command until it ends or a signal comes. The version and its path reach it only as variables.
+async fn run_command(args: &GetArgs, address: Address, output: &Path) {
+    let Some(script) = &args.share.exec else {
+        return;
+    };
+    let mut shell = tokio::process::Command::new("/bin/sh");
+    shell
+        .arg("-c")
+        .arg(script)
+        .stdin(Stdio::null())
+        .process_group(0);
+    shell.env("DFNODE_ADDRESS", address.to_string());
+    shell.env("DFNODE_OUTPUT", output);
+    let run = async {
+        let mut child = shell.spawn()?;
+        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        tokio::select! {
+            status = child.wait() => status.map(Some),
+            () = signals::shutdown_requested() => {
+                group.map(|group| kill_process_group(group, Signal::TERM)).transpose()?;
+                Ok(None)
+            }
+        }
+    };
+    match run.await.map(|status| status.filter(|it| !it.success())) {
+        Ok(None) => {}
+        Ok(Some(status)) => print::warnings([format!("the command has failed, with {status}")]),
+        Err(error) => print::warnings([format!("cannot run the command: {error}")]),
+    }
+}
