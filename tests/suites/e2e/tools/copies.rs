@@ -80,9 +80,9 @@ tools! {
         "micromamba create -y --no-rc -r $PWD/root -p $PWD/env --override-channels -c samples sample; mv env/sample out";
     conda: Long, Packages("conda"), "export CONDA_PKGS_DIRS=$PWD/packages
         $TOOLS/managers/bin/conda create -qy -p $PWD/env --override-channels -c samples sample; mv env/sample out";
-    cargo: Long, Packages("crate"), format!(r#"PATH=$(dirname '{}'):$PATH; cargo init -q --vcs none --name user
+    cargo: Long, Packages("crate"), format!(r#"PATH=$(dirname '{}'):$PATH; cargo new -q --vcs none app; cd app
         echo 'sample = {{ version = "1", registry = "own" }}' >> Cargo.toml
-        CARGO_REGISTRIES_OWN_INDEX=sparse+{PACKAGES}/index/ cargo fetch; cp .cargo/registry/src/*/*/payload out"#, env!("CARGO"));
+        CARGO_REGISTRIES_OWN_INDEX=sparse+{PACKAGES}/index/ cargo fetch; cp ~/.cargo/registry/src/*/*/payload ~/out"#, env!("CARGO"));
     go: Long, Packages("module"),
         "GOSUMDB=off go mod download packages.test/sample@v1.0.0; cp go/pkg/mod/packages.test/*/payload out";
     maven: Long, Packages("jar"), include_str!("maven.sh");
