@@ -2,6 +2,7 @@
 //!
 //! This module is internal to dfnode and has no stable interface.
 
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
 use dfnode_source::share::Key;
 use dfnode_store::Store;
+pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use dfnode_store::notes::Note;
 use dfnode_store::notes::book::Book;
 pub use dfnode_store::notes::book::JobNote;
@@ -51,6 +53,40 @@ impl<'a> Hooks<'a> {
     /// The cache, until the node has stopped.
     pub fn store(self) -> Option<Store> {
         self.0.store.upgrade().map(|store| Store::clone(&store))
+    }
+
+    /// What this host has promised to keep.
+    pub fn holds(self) -> Vec<Hold> {
+        self.store().map(|store| store.holds()).unwrap_or_default()
+    }
+
+    /// Makes or replaces a hold, and returns when it is on the disk. It checks no quota.
+    ///
+    /// # Errors
+    /// If it cannot be written. This process still does not evict its tasks, until the id is put again or ended.
+    pub async fn put_hold(self, hold: Hold) -> Result<(), HoldError> {
+        self.running_store()?.put_hold(hold).await
+    }
+
+    /// Ends a hold, if it exists. Its content stays as ordinary cached files.
+    ///
+    /// # Errors
+    /// If the disk fails. A full disk is no obstacle.
+    pub async fn end_hold(self, id: &str) -> Result<(), HoldError> {
+        self.running_store()?.end_hold(id).await
+    }
+
+    /// Returns when held tasks are verified and synced, and lie where `how` allows. Only then may they be acknowledged.
+    ///
+    /// # Errors
+    /// If one is incomplete, or the disk is full or fails.
+    pub async fn secure(self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
+        Box::pin(self.running_store()?.secure(tasks, how)).await
+    }
+
+    fn running_store(self) -> io::Result<Store> {
+        self.store()
+            .ok_or_else(|| io::Error::other("the node is stopping"))
     }
 
     /// The node's only observer, which the first call makes.

@@ -34,7 +34,7 @@ use crate::checkup::Checker;
 use crate::config::{CACHE_FOLDER, Config, FOLDER_MODE};
 use crate::driver::{
     Activity, COMMANDS_AHEAD, Driver, DriverContext, GENERATION_FILE, Inputs, Joining, Limits,
-    NodeInfo, Stats, next_generation,
+    NodeInfo, Stats, next_generation, previous_id,
 };
 use crate::faults::Faults;
 use crate::full_disk;
@@ -144,7 +144,7 @@ impl Node {
                 // Some file systems need free space even to open a file, so evict from the cache and retry.
                 Err(error)
                     if full_disk::can_cache_make_room(&error, &cache)
-                        && remove_oldest_file(&cache) => {}
+                        && remove_oldest_file(&cache, has_record(&config.data)) => {}
                 outcome => return outcome,
             }
         }
@@ -186,6 +186,7 @@ impl Node {
         let (found, layers) = watch::channel(ops::Layers::default());
         let ops = Arc::new(Operations {
             layers,
+            offering: tokio::sync::Mutex::default(),
             table: ops::Table::default(),
             commands,
             checker: Checker::new(&config, settings.subscribe()),
@@ -337,8 +338,10 @@ impl Resources {
         // The store's lock comes first: two nodes must not share a folder, a key or a generation.
         let cache = config.data.join(CACHE_FOLDER);
         let (Opened { store, events, .. }, stored) =
-            Store::open_lazily(&cache, config.store.clone())?;
+            Store::open_lazily(&cache, config.store.clone(), has_record(&config.data))?;
         let identity = Identity::load_or_create(&config.data)?;
+        let me = identity.peer();
+        store.begin_evicting(|task| previous_id(me, task));
         let path = config.data.join(GENERATION_FILE);
         let generation = next_generation(&path).map_err(unusable(path))?;
         let source = Source::with_routes(&config.source, &options.routes)?;
@@ -414,6 +417,12 @@ impl Resources {
             stop: CancellationToken::new(),
         }
     }
+}
+
+/// Whether a daemon has saved a cluster's record in `data`, which may name pins and shares.
+fn has_record(data: &Path) -> bool {
+    let mut files = data.read_dir().into_iter().flatten().flatten();
+    files.any(|it| it.file_name().as_encoded_bytes().starts_with(b"record-"))
 }
 
 /// Opens the port for peers; an embedded node takes any if the usual one is busy.

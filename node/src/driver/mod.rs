@@ -56,6 +56,7 @@ pub(crate) use self::mesh::generation::{GENERATION_FILE, next as next_generation
 use self::reads::Reads;
 pub(crate) use self::stats::Stats;
 use self::tasks::Tasks;
+pub(crate) use self::tasks::previous_id;
 
 /// Capacity of the channel for callers' commands.
 pub(crate) const COMMANDS_AHEAD: usize = 256;

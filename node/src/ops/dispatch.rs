@@ -29,6 +29,8 @@ type Warnings = Box<dyn Fn(Principal) -> Vec<Warning> + Send + Sync>;
 
 /// A node's handlers, and the parts of the node that they work with.
 pub(crate) struct Operations {
+    /// Held while a shared file becomes a task, so that an equal file joins it and does not replace it.
+    pub(crate) offering: tokio::sync::Mutex<()>,
     pub(crate) table: Table,
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) checker: Checker,

@@ -11,6 +11,7 @@ use dfnode_api::policy::plain;
 use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
 use dfnode_base::limits::Limiter;
 use dfnode_source::share::{Address, Key};
+use dfnode_store::holds::Keeping;
 use dfnode_store::outside::{HashedFile, ShareName};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{Pin, Store};
@@ -76,7 +77,7 @@ pub(crate) async fn offer(
         url: plain(&url),
         is_public: key.is_none(),
     });
-    let pin = store.pin(task);
+    let pin = store.shield(task);
     let must_copy = must_copy || !store.has_spare_references();
     let is_copied = Box::pin(keep(node, store, hashed, must_copy)).await?;
     Ok(Offered {
@@ -105,23 +106,45 @@ async fn keep(
     file: HashedFile,
     must_copy: bool,
 ) -> Result<bool, OpError> {
-    let (task, own) = (file.task(), store.clone());
-    let not_taken = spawn_blocking(move || own.renew_reference(file)).await;
-    if let Some(file) = not_taken.map_err(|_| OpError::stopping())? {
-        // The store may have the content already, perhaps in a file that somebody else can change.
-        if store.copy_outside(task).await && is_whole(store, task) {
-            return Ok(true);
-        }
-        let offered = node.ask_driver(|reply| Command::Offer(Box::new(file), reply));
-        let failed = |error| OpError::failed(format!("{error}; try again"));
-        offered.await?.map_err(failed)?;
+    let task = file.task();
+    let no_room =
+        || OpError::failed("the cache cannot take a copy of it; make room, or raise cache-size");
+    let mut left = add_twin(store, file).await?;
+    // The store may have the content already, perhaps in a file that somebody else can change.
+    if left.is_some() && copy(store, task).await {
+        return Ok(true);
     }
-    if must_copy && !(store.copy_outside(task).await && is_whole(store, task)) {
-        return Err(OpError::failed(
-            "the cache cannot take a copy of it; make room, or raise cache-size",
-        ));
+    let turn = node.offering.lock().await;
+    if let Some(file) = left {
+        // Another offer of the same content may have come first.
+        left = add_twin(store, file).await?;
+    }
+    let must_copy = match left {
+        None => must_copy,
+        Some(_) if store.has_whole(task, Keeping::MayRefer) => true,
+        Some(file) => {
+            let offered = node.ask_driver(|reply| Command::Offer(Box::new(file), reply));
+            let failed = |error| OpError::failed(format!("{error}; try again"));
+            offered.await?.map_err(failed)?;
+            must_copy
+        }
+    };
+    drop(turn);
+    if must_copy && !copy(store, task).await {
+        return Err(no_room());
     }
     Ok(must_copy)
+}
+
+/// Returns the file, unless it has joined other referenced files with its content.
+async fn add_twin(store: &Store, file: HashedFile) -> Result<Option<HashedFile>, OpError> {
+    let store = store.clone();
+    let left = spawn_blocking(move || (!store.add_twin(&file)).then_some(file)).await;
+    left.map_err(|_| OpError::stopping())
+}
+
+async fn copy(store: &Store, task: TaskId) -> bool {
+    store.copy_outside(task).await && store.has_whole(task, Keeping::OwnCopy)
 }
 
 fn is_whole(store: &Store, task: TaskId) -> bool {

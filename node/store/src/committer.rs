@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use dfnode_tracker::TaskId;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::entry::{Entry, Snapshot};
+use super::entry::Entry;
 use super::error::ReserveError;
 use super::index::Changes;
 use super::inner::Inner;
@@ -30,9 +31,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Committer {
     work: Mutex<Work>,
     wake: Condvar,
-    /// The number of the last commit request that was completed.
-    served: watch::Sender<u64>,
+    served: watch::Sender<Served>,
 }
+
+/// The number of the last request for which a commit has ended, and how it ended.
+pub(super) type Served = (u64, Result<(), ErrorKind>);
 
 #[derive(Default)]
 struct Work {
@@ -64,7 +67,7 @@ impl Committer {
         Self {
             work: Mutex::new(Work::default()),
             wake: Condvar::new(),
-            served: watch::Sender::new(0),
+            served: watch::Sender::new((0, Ok(()))),
         }
     }
 
@@ -91,8 +94,8 @@ impl Committer {
         self.wake.notify_one();
     }
 
-    /// Requests a commit. It is complete once the returned watch reaches the returned number.
-    pub(super) fn ask(&self) -> (u64, watch::Receiver<u64>) {
+    /// Requests a commit. It has ended once the returned watch reaches the returned number.
+    pub(super) fn ask(&self) -> (u64, watch::Receiver<Served>) {
         let mut work = self.lock();
         work.asked += 1;
         self.wake.notify_one();
@@ -129,8 +132,7 @@ impl Committer {
         )
     }
 
-    /// Requeues the work of a failed commit and waits for the retry. Commit requests stay pending until one succeeds.
-    /// Returns `false` if the store is stopping.
+    /// Requeues the work of a failed commit and waits for the retry. Returns `false` if the store is stopping.
     fn postpone(&self, left: Work) -> bool {
         let mut work = self.lock();
         let newer = std::mem::take(&mut work.removals);
@@ -160,11 +162,22 @@ pub(super) fn run(inner: &Inner) {
             Ok(()) => {
                 drop(work);
                 inner.catalog().pack();
-                inner.committer.served.send_replace(asked);
+                inner
+                    .committer
+                    .served
+                    .send_modify(|it| *it = (asked, Ok(())));
                 inner.enforce_quota();
             }
-            Err(()) if inner.committer.postpone(work) => continue,
-            Err(()) => return,
+            Err(error) => {
+                inner
+                    .committer
+                    .served
+                    .send_modify(|it| *it = (asked, Err(error.kind())));
+                if inner.committer.postpone(work) {
+                    continue;
+                }
+                return;
+            }
         }
         if stop {
             return;
@@ -172,16 +185,29 @@ pub(super) fn run(inner: &Inner) {
     }
 }
 
-fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
-    simulated::check_write(0).map_err(drop)?;
+fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
+    simulated::check_write(0)?;
     let mut taken = Vec::new();
     for entry in work.dirty.values() {
-        let is_pinned = inner.catalog().is_pinned(entry.task);
+        let is_pinned = {
+            let catalog = inner.catalog();
+            catalog.is_pinned(entry.task) || catalog.has_held_previous(entry.task)
+        };
         let Some(snapshot) = entry.snapshot(work.is_requested(), is_pinned) else {
             continue;
         };
-        match sync(&snapshot) {
+        let file = if snapshot.needs_sync {
+            entry.file_to_sync()?
+        } else {
+            None
+        };
+        match file.map_or(Ok(()), |file| file.sync_data()) {
             Ok(()) => taken.push((entry, snapshot)),
+            // The content is still in the referenced file.
+            Err(error) if entry.reference_count() > 0 && inner.catalog().is_held(entry.task) => {
+                entry.distrust();
+                inner.fail(entry, WriteFailure::Io(error.to_string()));
+            }
             // After a failed sync, the file's content on disk is unknown.
             Err(error) => {
                 warn!(task = %entry.task.short(), %error, "the disk of the cache failed to sync; the task is dropped");
@@ -193,7 +219,7 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
     if taken.is_empty() && work.removals.is_empty() {
         return Ok(());
     }
-    let is_new_file = taken.iter().any(|(_, snapshot)| snapshot.file.is_some());
+    let is_new_file = taken.iter().any(|(_, snapshot)| snapshot.needs_sync);
     if is_new_file
         && let Err(error) = File::open(&inner.folder).and_then(|folder| folder.sync_all())
     {
@@ -206,7 +232,7 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
     };
     if let Err(error) = inner.index.apply(&changes) {
         warn!(%error, "cannot write the index of the cache; trying again");
-        return Err(());
+        return Err(error.into());
     }
     for (entry, change) in entries.iter().zip(&changes.tasks) {
         entry.committed(change);
@@ -216,11 +242,4 @@ fn commit(inner: &Inner, work: &Work) -> Result<(), ()> {
     }
     inner.close_unpinned(&entries);
     Ok(())
-}
-
-fn sync(snapshot: &Snapshot) -> std::io::Result<()> {
-    snapshot
-        .file
-        .as_ref()
-        .map_or(Ok(()), |file| file.sync_data())
 }

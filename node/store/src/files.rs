@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -12,8 +13,40 @@ use tracing::warn;
 
 use crate::error::ReadError;
 
+/// Digits of a task's id at the start of its file's name.
+const TASK_DIGITS: usize = 64;
+
 pub(super) fn path_in(folder: &Path, task: TaskId, generation: u64) -> PathBuf {
     folder.join(format!("{task}.{generation:x}"))
+}
+
+/// Visits all files that belong to a task, indexed or not.
+pub(super) fn for_task_files(
+    folder: &Path,
+    mut visit: impl FnMut(TaskId, PathBuf),
+) -> io::Result<()> {
+    let mut task = [0; TASK_DIGITS / 2];
+    for file in fs::read_dir(folder)? {
+        let file = file?;
+        let name = file.file_name();
+        let name = name.as_encoded_bytes();
+        if let Some((digits, [b'.', ..])) = name.split_at_checked(TASK_DIGITS)
+            && hex::decode_to_slice(digits, &mut task).is_ok()
+        {
+            visit(TaskId::from_bytes(task), file.path());
+        }
+    }
+    Ok(())
+}
+
+/// The path that leads to an open file through its descriptor.
+pub(super) fn own_path(file: &File) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+/// The path that an open file has at present. Blocks briefly.
+pub(super) fn current_path(file: &File) -> io::Result<PathBuf> {
+    fs::read_link(own_path(file))
 }
 
 pub(super) fn unlink(path: &Path) {

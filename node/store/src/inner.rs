@@ -21,6 +21,7 @@ use super::committer::Committer;
 use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
 use super::files::{path_in, unlink};
+use super::holds::Ledger;
 use super::index::Index;
 use super::outside::{Registry, record};
 use super::progress::WriteFailure;
@@ -35,6 +36,8 @@ pub(super) struct Inner {
     pub(super) queue: WriteQueue,
     pub(super) committer: Committer,
     pub(super) index: Index,
+    pub(super) spare_index: Index,
+    pub(super) holds: Ledger,
     pub(super) outside: Registry,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
@@ -53,6 +56,8 @@ impl Inner {
     ) -> Self {
         let catalog = Mutex::new(Catalog::new(folder.clone(), config.cache_bytes));
         Self {
+            spare_index: Index::spare(&folder),
+            holds: Ledger::default(),
             folder,
             config: Mutex::new(config),
             queue: WriteQueue::new(),
@@ -150,6 +155,10 @@ impl Inner {
 
     /// Reserves space for the whole task or, failing that, for `part` more bytes. Blocking.
     pub(super) fn admit(&self, entry: &Entry, part: Option<u64>) -> Result<(), ReserveError> {
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let rest = entry.whole_bytes().saturating_sub(entry.charge());
         let all = self.make_room(entry, rest);
         if all.is_ok() {
@@ -166,10 +175,6 @@ impl Inner {
 
     /// Reserves `need` more bytes for a task, evicting others as necessary.
     fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
-        let _one_at_a_time = self
-            .admission
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
         loop {
             let free = self.free_bytes();
             let room = self
@@ -265,6 +270,9 @@ impl Inner {
 
     /// Evicts a task unless it has been pinned meanwhile. Returns the bytes that it was charged.
     pub(super) fn evict(&self, task: TaskId) -> Option<u64> {
+        if self.catalog().is_protected(task) {
+            return None;
+        }
         if let Some(freed_bytes) = self.remove_newer(task) {
             self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
             debug!(%task, freed_bytes, "evicted what a newer release stored");
@@ -440,11 +448,8 @@ impl Inner {
     /// Drops an untrusted block.
     pub(super) fn discard(&self, entry: &Arc<Entry>, block: BlockIndex) {
         self.queue.count_waiting(0, entry.discard(block));
+        self.catalog().set_secured(entry.task, false);
         self.committer.touch(entry, 0);
-    }
-
-    pub(super) fn pin(&self, task: TaskId) {
-        self.catalog().pin(task);
     }
 
     pub(super) fn unpin(&self, task: TaskId) {
@@ -454,7 +459,7 @@ impl Inner {
         }
     }
 
-    /// Closes the files of unpinned entries. Runs after a commit, because a file stays open until it is in the index.
+    /// Closes the files of unpinned entries. Runs after a commit, because a write may have outlasted the last pin.
     pub(super) fn close_unpinned(&self, entries: &[&Arc<Entry>]) {
         let catalog = self.catalog();
         let is_pinned = |entry: &&&Arc<Entry>| catalog.is_pinned(entry.task);

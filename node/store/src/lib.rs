@@ -22,6 +22,7 @@ mod error;
 mod files;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
+pub mod holds;
 mod index;
 mod inner;
 mod lent;
@@ -112,15 +113,20 @@ impl Store {
     /// copied first, which takes as long as the disk needs.
     ///
     /// # Errors
-    /// If another process has it open or the folder cannot be used. If the index is damaged, the store starts empty
-    /// instead of failing.
+    /// If another process has it open or the folder cannot be used. If the index is damaged, the store starts with
+    /// only the pinned and shared files instead of failing.
     pub fn open(folder: &Path, config: StoreConfig) -> Result<Opened, OpenError> {
-        let (mut opened, tasks) = Self::open_lazily(folder, config)?;
+        let (mut opened, tasks) = Self::open_lazily(folder, config, false)?;
+        opened.store.inner().enforce_quota();
         opened.tasks.extend(tasks);
         Ok(opened)
     }
 
-    /// Like [`Self::open`], but leaves [`Opened::tasks`] empty and returns the tasks in a fraction of the memory.
+    /// Like [`Self::open`], but leaves [`Opened::tasks`] empty and returns the tasks in a fraction of the memory. Call
+    /// [`Self::begin_evicting`] next.
+    ///
+    /// `has_record` says that the node has a cluster's record, from which a release without [`holds`] may have made
+    /// promises.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -128,9 +134,10 @@ impl Store {
     pub fn open_lazily(
         folder: &Path,
         config: StoreConfig,
+        has_record: bool,
     ) -> Result<(Opened, StoredTasks), OpenError> {
         let (events, received) = mpsc::unbounded_channel();
-        let (inner, lock, tasks) = reopen::reopen(folder, config, events)?;
+        let (inner, lock, tasks) = reopen::reopen(folder, config, has_record, events)?;
         let inner = Arc::new(inner);
         let failed = |source| OpenError::Folder {
             path: folder.to_owned(),
@@ -141,7 +148,6 @@ impl Store {
             .collect::<io::Result<Vec<_>>>()
             .map_err(failed)?;
         let committer = spawn(&inner, "store-commit".to_owned(), committer::run).map_err(failed)?;
-        inner.enforce_quota();
         let threads = Threads {
             inner,
             writers: Mutex::new(writers),
@@ -154,6 +160,13 @@ impl Store {
             events: received,
         };
         Ok((opened, tasks))
+    }
+
+    /// Evicts what exceeds the quota, except for held tasks and their previous versions.
+    #[doc(hidden)]
+    pub fn begin_evicting(&self, previous_of: impl Fn(TaskId) -> TaskId) {
+        self.inner().catalog().hold_all_previous(previous_of);
+        self.inner().enforce_quota();
     }
 
     fn inner(&self) -> &Arc<Inner> {
@@ -214,7 +227,7 @@ fn summary(catalog: &Catalog, entry: &Entry) -> TaskSummary {
         blocks: held.written.len(),
         bytes: held.written_bytes(),
         complete: entry.is_complete(),
-        pinned: catalog.is_pinned(entry.task),
+        pinned: catalog.is_pinned(entry.task) || catalog.is_protected(entry.task),
         used_at_ms: entry.used_at_ms(),
     }
 }
@@ -247,5 +260,6 @@ impl Drop for Threads {
         }
         // A pin can keep `Inner` alive, but the next `open` needs the index closed.
         self.inner.index.close();
+        self.inner.spare_index.close();
     }
 }

@@ -15,11 +15,15 @@ use super::error::OpenError;
 pub(super) const LOCK_FILE: &str = "lock";
 /// Uniquely identifies the running kernel.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// Ends the file if every promise about the cache is a hold. A release without holds erases it when it takes the lock.
+const HOLDS_MARK: &str = "\nholds";
 
 /// An exclusive lock on a folder. The kernel releases it even if the process crashes.
 #[derive(Debug)]
 pub(super) struct FolderLock {
     file: File,
+    /// Whether the last process left the [`HOLDS_MARK`].
+    pub(super) had_holds: bool,
 }
 
 impl Drop for FolderLock {
@@ -48,20 +52,31 @@ impl FolderLock {
             }
             Err(errno) => return Err(failed(errno.into())),
         }
-        match record_holder(&path) {
+        let mut last = String::new();
+        let had_holds = file.read_to_string(&mut last).is_ok() && last.ends_with(HOLDS_MARK);
+        match record_holder(&path, had_holds) {
             // The lock works without the holder's name.
             Err(error) if is_full(error.kind()) => {}
             written => written.map_err(failed)?,
         }
-        Ok(Self { file })
+        Ok(Self { file, had_holds })
+    }
+
+    /// Leaves the [`HOLDS_MARK`].
+    pub(super) fn mark_holds(&self, folder: &Path) {
+        if !self.had_holds {
+            // Without the mark, the next start only keeps more than it must.
+            let _ = record_holder(&folder.join(LOCK_FILE), true);
+        }
     }
 }
 
 /// Records the holder's process id, host name and boot id.
-fn record_holder(path: &Path) -> io::Result<()> {
+fn record_holder(path: &Path, has_holds: bool) -> io::Result<()> {
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();
-    let text = format!("{} on {host}\n{}", std::process::id(), boot_id());
+    let mark = if has_holds { HOLDS_MARK } else { "" };
+    let text = format!("{} on {host}\n{}{mark}", std::process::id(), boot_id());
     // Write through a second descriptor, because other hosts see the data only after a close.
     private_file::write_in_place(&private_file::open(path)?, text.as_bytes())
 }

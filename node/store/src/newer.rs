@@ -2,6 +2,8 @@
 //!
 //! The cache survives a downgrade: such a task is left unchanged, counts against the quota and is evicted like any
 //! other. It is replaced only if the same task is requested from this release.
+//!
+//! The files of a held task that cannot be restored are kept in the same way.
 
 use std::collections::BTreeSet;
 use std::fs;

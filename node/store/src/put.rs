@@ -1,5 +1,7 @@
 //! The methods of [`Store`] that change a task's blocks, digests and metadata.
 
+use std::io;
+
 use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, SignedBatch, TaskId, VersionId};
 use tokio::sync::oneshot;
@@ -148,7 +150,18 @@ impl Store {
     }
 
     /// Waits until everything put so far is in the index and, except for small files and large new ones, synced.
+    /// If the index cannot be written, it returns after one attempt, and the store keeps trying.
     pub async fn flush(&self) {
+        // The committer logs its failures.
+        let _ = self.try_flush().await;
+    }
+
+    /// Like [`Self::flush`].
+    ///
+    /// # Errors
+    /// If the index cannot be written.
+    #[doc(hidden)]
+    pub async fn try_flush(&self) -> io::Result<()> {
         let inner = self.inner();
         for mut opened in inner.openings() {
             // An abandoned reservation has nothing to write.
@@ -160,6 +173,7 @@ impl Store {
         // Both senders live as long as the store does.
         let _ = inner.queue.low_water().wait_for(|low| *low >= ticket).await;
         let (asked, mut served) = inner.committer.ask();
-        let _ = served.wait_for(|served| *served >= asked).await;
+        let served = served.wait_for(|served| served.0 >= asked).await;
+        Ok(served.map_err(io::Error::other)?.1?)
     }
 }

@@ -6,14 +6,15 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{BlockSet, TaskId};
 use tokio::sync::mpsc;
 use tracing::warn;
 
 use super::backlog::{Backlog, StoredTasks};
 use super::entry::Entry;
 use super::error::OpenError;
-use super::files::unlink;
+use super::files::{for_task_files, unlink};
+use super::holds::recovery;
 use super::index::{Index, Indexed};
 use super::inner::Inner;
 use super::lent::{self, lent_path};
@@ -26,13 +27,12 @@ use super::{StoreConfig, StoreEvent};
 const FOLDER_MODE: u32 = 0o700;
 /// Read and write bits for group and others. With an ACL, the group bits cover all named entries.
 const FOR_OTHERS: u32 = 0o066;
-/// Digits of a task's id at the start of its file's name.
-const TASK_DIGITS: usize = 64;
 
-/// Locks the folder and loads its valid tasks. Removes task files that the index does not list.
+/// Locks the folder and loads its valid tasks. Removes task files that the index does not list, unless they are held.
 pub(super) fn reopen(
     folder: &Path,
     config: StoreConfig,
+    has_record: bool,
     events: mpsc::UnboundedSender<StoreEvent>,
 ) -> Result<(Inner, FolderLock, StoredTasks), OpenError> {
     let failed = |source: io::Error| OpenError::Folder {
@@ -54,12 +54,25 @@ pub(super) fn reopen(
         },
     })?;
     let inner = Inner::new(folder.to_owned(), config, index, events);
+    if recovery::load(&inner, has_record && !lock.had_holds).map_err(failed)? {
+        lock.mark_holds(folder);
+    }
     let lent_files = task_files(folder, |_, path| lent::is_lent(path)).map_err(failed)?;
     let mut tasks = Backlog::default();
     for task in loaded.remains {
         inner.committer.schedule_removal(task);
     }
+    let mut unreachable = BTreeSet::new();
     while let Some(mut found) = loaded.tasks.pop() {
+        if !is_signed(&found)
+            && inner
+                .spare_index
+                .get(found.task)
+                .is_some_and(|it| it.record.generation == found.record.generation)
+        {
+            // The index has lost some digests of a held task.
+            continue;
+        }
         let path = inner.path_of(found.task, found.record.generation);
         let files = lent_files.get(&found.task);
         let is_lent = files.is_some_and(|files| files.contains(&lent_path(&path)));
@@ -70,48 +83,111 @@ pub(super) fn reopen(
         if is_lent && found.have.is_empty() {
             inner.committer.schedule_removal(found.task);
         } else if is_long_enough(&path, &found) {
-            let has_outside = record::files_of(&path)[0].exists();
-            let restored = |unwritten| Entry::restored(&found, path, unwritten);
-            inner.catalog().restore(restored);
+            if !restore(&inner, &mut found, &mut tasks) {
+                unreachable.insert(found.task);
+            }
             if is_lent && let Some(entry) = inner.entry(found.task) {
                 inner.committer.touch(&entry, 0);
-            }
-            if has_outside && !record::restore(&inner, &mut found) {
-                inner.remove(found.task);
-            } else {
-                tasks.push(&found);
             }
         } else {
             warn!(task = %found.task.short(), "a task of the cache is dropped: its file is missing or too short");
             inner.committer.schedule_removal(found.task);
         }
     }
+    let mut lost = BTreeSet::new();
+    for_task_files(folder, |task, _| {
+        lost.extend(is_lost(&inner, task).then_some(task))
+    })
+    .map_err(failed)?;
+    for task in lost
+        .difference(&unreachable)
+        .filter(|it| !loaded.newer.contains(it))
+    {
+        restore_from_spare(&inner, *task, &mut tasks);
+    }
+    sort_out_other_files(&inner, &loaded.newer).map_err(failed)?;
+    Ok((inner, lock, StoredTasks(tasks)))
+}
+
+/// Whether the digests of all blocks are there.
+fn is_signed(found: &Indexed) -> bool {
+    let mut unsigned = BlockSet::all(found.record.meta.layout.blocks().unwrap_or(0));
+    for batch in &found.batches {
+        unsigned.remove_run(batch.run());
+    }
+    unsigned.is_empty()
+}
+
+/// Whether a task is held, but not in the catalog.
+fn is_lost(inner: &Inner, task: TaskId) -> bool {
+    let catalog = inner.catalog();
+    catalog.is_held(task) && catalog.is_packed(task).is_none()
+}
+
+/// Enters a task. Returns `false` if it is only a reference to files that cannot be opened.
+fn restore(inner: &Inner, found: &mut Indexed, tasks: &mut Backlog) -> bool {
+    let path = inner.path_of(found.task, found.record.generation);
+    let has_outside = record::exists(&path);
+    let restored = |unwritten| Entry::restored(found, path, unwritten);
+    inner.catalog().restore(restored);
+    if !has_outside || record::restore(inner, found) {
+        tasks.push(found);
+        return true;
+    }
+    if inner.catalog().is_held(found.task) {
+        // Its rows and files stay for the next start, because its disk may not be mounted yet.
+        inner.catalog().take(found.task);
+    } else {
+        inner.remove(found.task);
+    }
+    false
+}
+
+fn restore_from_spare(inner: &Inner, task: TaskId, tasks: &mut Backlog) {
+    let is_here = |it: &Indexed| is_long_enough(&inner.path_of(task, it.record.generation), it);
+    if let Some(mut found) = recovery::spare_row(inner, task).filter(is_here)
+        && restore(inner, &mut found, tasks)
+        && let Some(entry) = inner.entry(task)
+    {
+        entry.commit_again(found.batches);
+        inner.committer.schedule_removal(task);
+        inner.committer.touch(&entry, 0);
+    }
+}
+
+/// Deletes the files that no task in the catalog owns, except those of `newer` and of held tasks.
+fn sort_out_other_files(inner: &Inner, newer: &[TaskId]) -> io::Result<()> {
     let is_other = |task, path: &Path| {
-        let owns = |entry: &Entry| {
-            entry.path == path || record::files_of(&entry.path).iter().any(|it| it == path)
-        };
+        let owns = |entry: &Entry| entry.path == path || record::is_part_of(&entry.path, path);
         inner.catalog().peek(task, owns) != Some(true)
     };
-    let mut files = task_files(folder, is_other).map_err(failed)?;
+    let mut files = task_files(&inner.folder, is_other)?;
     let mut kept_bytes = 0;
-    for task in &loaded.newer {
+    for task in newer {
         let files = files.remove(task).unwrap_or_default();
-        let newer = NewerTask::of(files).map_err(failed)?;
+        let newer = NewerTask::of(files)?;
         kept_bytes += newer.bytes;
         inner.catalog().keep_newer(*task, newer);
     }
-    if !loaded.newer.is_empty() {
-        let tasks = loaded.newer.len();
+    if !newer.is_empty() {
+        let tasks = newer.len();
         warn!(
             tasks,
             bytes = kept_bytes,
             "a newer release of dfnode stored some files in the cache; this one keeps them and cannot read them"
         );
     }
-    for orphan in files.into_values().flatten() {
-        unlink(&orphan);
+    for (task, orphans) in files {
+        if is_lost(inner, task) {
+            let unreadable = NewerTask::of(orphans)?;
+            inner.catalog().keep_newer(task, unreadable);
+        } else {
+            for orphan in &orphans {
+                unlink(orphan);
+            }
+        }
     }
-    Ok((inner, lock, StoredTasks(tasks)))
+    Ok(())
 }
 
 /// Warns if other users can access the folder, because it also holds callers' private downloads.
@@ -126,14 +202,17 @@ fn warn_if_open(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes the least recently modified task file, so that a node can start on a full disk. Returns `false` if there is
-/// none or the folder is locked.
-pub fn remove_oldest_file(folder: &Path) -> bool {
-    let Ok(_lock) = FolderLock::take(folder) else {
+/// Deletes the least recently modified task file that is not held, so that a node can start on a full disk. Returns
+/// `false` if there is none or the folder is locked. See [`crate::Store::open_lazily`] for `has_record`.
+pub fn remove_oldest_file(folder: &Path, has_record: bool) -> bool {
+    let Ok(lock) = FolderLock::take(folder) else {
+        return false;
+    };
+    let Some(held) = recovery::held_tasks(folder).filter(|_| lock.had_holds || !has_record) else {
         return false;
     };
     let written = |path: &PathBuf| fs::symlink_metadata(path).and_then(|file| file.modified());
-    let files = task_files(folder, |_, _| true).unwrap_or_default();
+    let files = task_files(folder, |task, _| !held.contains(&task)).unwrap_or_default();
     let files = files.into_values().flatten();
     let oldest = files.min_by_key(|file| written(file).ok());
     let is_gone = oldest.is_some_and(|file| {
@@ -165,20 +244,11 @@ fn task_files(
     is_wanted: impl Fn(TaskId, &Path) -> bool,
 ) -> io::Result<BTreeMap<TaskId, BTreeSet<PathBuf>>> {
     let mut files: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    let mut task = [0; TASK_DIGITS / 2];
-    for file in fs::read_dir(folder)? {
-        let file = file?;
-        let name = file.file_name();
-        let name = name.as_encoded_bytes();
-        if let Some((digits, [b'.', ..])) = name.split_at_checked(TASK_DIGITS)
-            && hex::decode_to_slice(digits, &mut task).is_ok()
-        {
-            let (task, path) = (TaskId::from_bytes(task), file.path());
-            if is_wanted(task, &path) {
-                files.entry(task).or_default().insert(path);
-            }
+    for_task_files(folder, |task, path| {
+        if is_wanted(task, &path) {
+            files.entry(task).or_default().insert(path);
         }
-    }
+    })?;
     Ok(files)
 }
 

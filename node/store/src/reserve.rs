@@ -83,20 +83,29 @@ impl Store {
     /// store yet.
     pub fn pin(&self, task: TaskId) -> Pin {
         self.touch(task);
-        self.new_pin(task, true)
+        self.new_pin(task, Purpose::Use)
     }
 
     /// Like [`pin`](Self::pin), but does not update the last-use time. Meant for frequent calls.
     pub fn hold(&self, task: TaskId) -> Pin {
-        self.new_pin(task, false)
+        self.new_pin(task, Purpose::Upload)
     }
 
-    fn new_pin(&self, task: TaskId, is_use: bool) -> Pin {
-        self.inner().pin(task);
+    /// Like [`hold`](Self::hold), for many tasks or a long time: the task's file is closed while nobody reads it.
+    #[doc(hidden)]
+    pub fn shield(&self, task: TaskId) -> Pin {
+        self.new_pin(task, Purpose::Shield)
+    }
+
+    fn new_pin(&self, task: TaskId, purpose: Purpose) -> Pin {
+        match purpose {
+            Purpose::Use | Purpose::Upload => self.inner().catalog().pin(task),
+            Purpose::Shield => self.inner().catalog().shield(task),
+        }
         Pin {
             inner: Arc::clone(self.inner()),
             task,
-            is_use,
+            purpose,
         }
     }
 
@@ -133,8 +142,14 @@ impl Store {
 pub struct Pin {
     inner: Arc<Inner>,
     task: TaskId,
-    /// Whether dropping the pin updates the task's last-use time.
-    is_use: bool,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    Use,
+    Upload,
+    Shield,
 }
 
 impl std::fmt::Debug for Pin {
@@ -147,8 +162,10 @@ impl std::fmt::Debug for Pin {
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        if self.is_use {
-            self.inner.touch(self.task);
+        match self.purpose {
+            Purpose::Use => self.inner.touch(self.task),
+            Purpose::Upload => {}
+            Purpose::Shield => return self.inner.catalog().unshield(self.task),
         }
         self.inner.unpin(self.task);
     }

@@ -1,10 +1,12 @@
 //! Keeps a complete version under another task id, so that its successor can take its place.
 
-use std::fs;
+use std::{fs, io};
 
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{SignedBatch, TaskId};
 use tracing::warn;
 
+use super::entry::Entry;
+use super::inner::Inner;
 use super::{ReserveError, Store, StoredTask};
 
 impl Store {
@@ -15,9 +17,7 @@ impl Store {
     pub fn set_aside(&self, task: TaskId, to: TaskId) -> Option<StoredTask> {
         let inner = self.inner();
         let old = inner.entry(task).filter(|entry| entry.is_complete())?;
-        // A commit may move batches to the index meanwhile, so those in memory are taken first.
-        let mut batches = old.uncommitted_batches();
-        batches.extend(inner.index.batches(task).ok()?);
+        let batches = inner.batches(&old).ok()?;
         let have = old.held().written;
         if old.meta().layout.blocks() != Some(have.len()) {
             return None;
@@ -45,6 +45,9 @@ impl Store {
         }
         inner.outside.add(&new);
         inner.committer.touch(&new, 0);
+        if self.is_held(to) {
+            inner.committer.ask();
+        }
         Some(StoredTask {
             task: to,
             meta: new.meta(),
@@ -54,5 +57,15 @@ impl Store {
             complete: true,
             used_at_ms: new.used_at_ms(),
         })
+    }
+}
+
+impl Inner {
+    /// All signed batches of a task, some perhaps twice. Blocks briefly.
+    pub(super) fn batches(&self, entry: &Entry) -> io::Result<Vec<SignedBatch>> {
+        // A commit may move batches to the index meanwhile, so those in memory are taken first.
+        let mut batches = entry.uncommitted_batches();
+        batches.extend(self.index.batches(entry.task)?);
+        Ok(batches)
     }
 }

@@ -85,7 +85,7 @@ impl TargetRemoval {
         // The target itself may be what is pinned, and then must not be forgotten.
         let needed = if tasks
             .iter()
-            .all(|task| node.hooks().policy().is_pinned(task))
+            .all(|task| node.hooks().store().is_some_and(|it| it.is_held(*task)))
         {
             BTreeMap::new()
         } else {

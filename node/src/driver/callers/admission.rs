@@ -145,7 +145,11 @@ impl Callers {
             TaskFailure::NoSource
                 | TaskFailure::Source(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })
         );
-        if !is_down || tasks.meta(tasks.previous_of(task)).is_none() {
+        if !is_down
+            || tasks
+                .meta(tasks.previous_of(task))
+                .is_none_or(|it| !it.public)
+        {
             return;
         }
         let age = machines.tracker.confirmation_age(now, &task);

@@ -82,7 +82,7 @@ impl Callers {
         context.spawn(async move {
             loop {
                 let (task, block) = reports.store.next_lost().await;
-                reports.report(Report::Damaged { task, block }).await;
+                reports.report(Report::Lost { task, block }).await;
             }
         });
         Self {
@@ -175,6 +175,9 @@ impl Callers {
             }
             Report::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
             Report::Ended => self.running -= 1,
+            Report::Lost { task, block } => {
+                tasks.handle_lost(now, &mut machines.tracker, task, block);
+            }
             Report::Damaged { task, block } => {
                 tasks.handle_damaged(now, &mut machines.tracker, task, block);
             }

@@ -15,6 +15,8 @@ pub(super) type Context = crate::driver::context::Context<Report>;
 
 /// A message from a caller's background task.
 pub(in crate::driver) enum Report {
+    /// The store has dropped a block, and has logged why.
+    Lost { task: TaskId, block: BlockIndex },
     /// The caller asks how to go on, perhaps because it was moved out of a task.
     Route {
         job: DownloadJob,

@@ -178,6 +178,17 @@ impl Tasks {
         block: BlockIndex,
     ) {
         warn!(url = %self.url(task), %block, task = %task.short(), "a block was damaged on disk; dropping it");
+        self.handle_lost(now, tracker, task, block);
+    }
+
+    /// Handles a block that has left the store.
+    pub(in crate::driver) fn handle_lost(
+        &mut self,
+        now: Now,
+        tracker: &mut LocalTracker,
+        task: TaskId,
+        block: BlockIndex,
+    ) {
         if let Some(entry) = self.entries.get_mut(&task) {
             self.matched.extend(entry.has_matched().then_some(task));
             entry.completion = Completion::Partial;

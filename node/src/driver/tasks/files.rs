@@ -38,6 +38,11 @@ impl Tasks {
         task: TaskId,
         meta: Meta,
     ) -> News {
+        if self.meta(task).is_some_and(|it| !it.is_same_version(&meta))
+            && self.context.store.is_held(task)
+        {
+            self.set_aside(now, machines, task);
+        }
         let entry = self.entry(task);
         let is_longer_known = match &entry.meta {
             Some(known) if *known == meta => return News::Known,

@@ -32,6 +32,7 @@ use tokio::sync::watch;
 use self::bases::HubFiles;
 use self::entry::{Entry, FileState};
 pub(super) use self::files::News;
+pub(crate) use self::previous::previous_id;
 pub(super) use self::state::{Ready, TaskState};
 use self::superseded::Superseded;
 use super::context::Machines;

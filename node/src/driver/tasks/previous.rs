@@ -1,10 +1,11 @@
 //! Records when a version was confirmed, and keeps a complete version until its successor is here.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dfnode_api::access::is_denial;
 use dfnode_base::ambient::unix_millis;
-use dfnode_gossip::Now;
+use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{LocalTracker, TaskFailure, TaskId, VersionId};
 use tracing::{info, warn};
 
@@ -25,13 +26,7 @@ impl Tasks {
 
     /// The task under which this node keeps the previous version of `task`. No other node asks for it.
     pub(in crate::driver) fn previous_of(&self, task: TaskId) -> TaskId {
-        self.local_id("dfnode 1 previous version", task)
-    }
-
-    /// Derives an id that no other node has.
-    pub(super) fn local_id(&self, purpose: &str, task: TaskId) -> TaskId {
-        let both = [*task.as_bytes(), *self.context.me.as_bytes()];
-        TaskId::from_bytes(blake3::derive_key(purpose, both.as_flattened()))
+        previous_id(self.context.me, task)
     }
 
     /// Prepares the previous version of `task` for callers, and returns its task.
@@ -50,8 +45,8 @@ impl Tasks {
 
     /// The source has a newer version, or a response that cannot be validated has expired.
     ///
-    /// A complete public version is set aside, because its successor may never arrive. A private one is only the base of
-    /// deltas.
+    /// A complete version that is public or held is set aside, because its successor may never arrive. A private one
+    /// is only the base of deltas.
     pub(in crate::driver) fn handle_restarted(
         &mut self,
         now: Now,
@@ -59,20 +54,27 @@ impl Tasks {
         task: TaskId,
     ) {
         let entry = self.entries.get(&task).filter(|entry| !entry.is_content());
-        let (is_public, previous) = (entry.map(Entry::is_public), self.previous_of(task));
-        if is_public == Some(false) {
+        let is_public = entry.map(Entry::is_public);
+        if is_public == Some(true) || self.context.store.is_held(task) {
+            self.set_aside(now, machines, task);
+        } else if is_public.is_some() {
             self.supersede(now, machines, task, task);
-        } else if is_public.is_some()
-            && let Some(stored) = self.context.store.set_aside(task, previous)
-        {
-            self.drop_superseded(now, machines, task);
-            self.forget(now, machines, previous);
-            self.restore(now, machines, stored);
         }
         info!(url = %self.url(task), task = %task.short(), "the cached version is out of date; starting over");
         if let Some(entry) = self.entries.get_mut(&task) {
             entry.restart();
             machines.access.restart(task);
+        }
+    }
+
+    /// Makes the version of `task` its previous one, if it is complete.
+    pub(super) fn set_aside(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+        let previous = self.previous_of(task);
+        self.context.store.hold_previous(task, previous);
+        if let Some(stored) = self.context.store.set_aside(task, previous) {
+            self.drop_superseded(now, machines, task);
+            self.forget(now, machines, previous);
+            self.restore(now, machines, stored);
         }
     }
 
@@ -109,7 +111,8 @@ impl Tasks {
         })
     }
 
-    /// Removes the complete public copies of a file that the source denies to a caller without credentials.
+    /// Removes the complete public copies of a file that the source denies to a caller without credentials. Held
+    /// copies stay, and become private.
     pub(super) fn withdraw_if_denied(
         &mut self,
         now: Now,
@@ -130,6 +133,20 @@ impl Tasks {
         {
             return;
         }
+        if self.context.store.is_held(task) {
+            // A refusal of headers that one user has chosen says nothing about the others.
+            let is_for_all = machines.access.callers_of(task).any(|(_, caller)| {
+                let request = &caller.request;
+                !caller.credential.is_secret()
+                    && (request.headers.is_empty() || request.is_for_proxy())
+            });
+            if is_for_all {
+                self.make_private(now, machines, task);
+                self.make_private(now, machines, self.previous_of(task));
+                self.drop_superseded(now, machines, task);
+            }
+            return;
+        }
         if entry.is_complete() && entry.is_public() {
             warn!(url = %self.url(task), task = %task.short(), "the source refuses a cached file; removing it");
             self.context.store.remove(task);
@@ -138,6 +155,38 @@ impl Tasks {
         }
         self.drop_previous(now, machines, task);
     }
+
+    /// Makes a public version private, and withdraws all grants for it.
+    fn make_private(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+        let Some(entry) = self.entries.get_mut(&task).filter(|it| it.is_public()) else {
+            return;
+        };
+        let Some(stored) = self.context.store.make_private(task) else {
+            return;
+        };
+        entry.meta = Some(stored.meta.clone());
+        entry.close_file();
+        warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for callers that the source authorizes");
+        self.stopped.push_back(task);
+        let Machines { tracker, access } = machines;
+        access.restart(task);
+        access.restore(task, true, &BTreeSet::new());
+        let version = stored.meta.version;
+        tracker.forget(now, &task);
+        tracker.restore(now, task, stored.meta, stored.have, stored.batches);
+        restore_confirmation(now, tracker, task, version, stored.about.validated_at_ms);
+    }
+}
+
+/// The task under which the node `me` keeps the previous version of `task`.
+pub(crate) fn previous_id(me: PeerId, task: TaskId) -> TaskId {
+    local_id("dfnode 1 previous version", me, task)
+}
+
+/// Derives an id that no other node has.
+pub(super) fn local_id(purpose: &str, me: PeerId, task: TaskId) -> TaskId {
+    let both = [*task.as_bytes(), *me.as_bytes()];
+    TaskId::from_bytes(blake3::derive_key(purpose, both.as_flattened()))
 }
 
 /// When the source last confirmed the task's version, for the store; 0 if that is unknown.

@@ -24,13 +24,20 @@ impl Tasks {
             .is_some_and(|entry| !entry.requests.is_empty())
     }
 
-    /// Removes a task and its earlier versions, except what callers are reading. Returns the bytes freed.
+    /// Removes a task and its earlier versions, except what is held or being read. Returns the bytes freed.
     pub(in crate::driver) fn remove(
         &mut self,
         now: Now,
         machines: &mut Machines,
         task: TaskId,
     ) -> u64 {
+        if self.context.store.is_held(task) {
+            return 0;
+        }
+        self.remove_even_if_held(now, machines, task)
+    }
+
+    fn remove_even_if_held(&mut self, now: Now, machines: &mut Machines, task: TaskId) -> u64 {
         let mut freed = self.drop_previous(now, machines, task).unwrap_or(0);
         freed += self.drop_superseded(now, machines, task);
         if !self.has_callers(task) {
@@ -58,7 +65,7 @@ impl Tasks {
             let mut authorities = stored.about.authorities.iter();
             authorities.any(|it| VersionId::of_content(digest, it) == stored.meta.version)
         });
-        if !was_for_supplier && !self.is_complete(task) && !self.context.policy.is_pinned(&task) {
+        if !was_for_supplier && !self.is_complete(task) {
             self.remove(now, machines, task);
         }
     }
@@ -105,11 +112,12 @@ impl Tasks {
         // The event of an eviction may be on its way, and would make the tracker forget the new task.
         let is_evicted = self.contains(task) && context.store.about(task).is_none();
         // A share is offered only if its earlier file has failed.
-        let is_outside = context.store.has_outside(task) && !file.is_share();
-        if self.has_callers(task) || is_evicted || is_outside {
+        let is_needed =
+            (context.store.has_outside(task) || context.store.is_held(task)) && !file.is_share();
+        if self.has_callers(task) || is_evicted || is_needed {
             return Err(OfferError::InUse);
         }
-        self.remove(now, machines, task);
+        self.remove_even_if_held(now, machines, task);
         let sign = |bytes: &[u8]| context.identity.sign(bytes);
         let stored = context.store.add_reference(file, context.me, sign)?;
         self.restore(now, machines, stored);

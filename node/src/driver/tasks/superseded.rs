@@ -9,6 +9,7 @@ use dfnode_tracker::TaskId;
 
 use super::Tasks;
 use super::bases::has_deltas;
+use super::previous::local_id;
 use crate::driver::context::Machines;
 
 /// A superseded version stays for this long after its successor has arrived, or a peer has asked for a delta.
@@ -34,7 +35,7 @@ impl Drop for Superseded {
 impl Tasks {
     /// The id under which the store keeps the superseded version of `task`.
     pub(super) fn superseded_of(&self, task: TaskId) -> TaskId {
-        self.local_id("dfnode 1 superseded version", task)
+        local_id("dfnode 1 superseded version", self.context.me, task)
     }
 
     /// Takes the version that the store has as `stored` for the superseded one of `task`, if that is worth it.

@@ -50,6 +50,18 @@ impl Entry {
         Ok(Arc::clone(state.file.get_or_insert_with(|| Arc::new(file))))
     }
 
+    /// The file for a commit's sync, unless it is deleted. A closed file stays closed, because more files may wait for
+    /// their sync than the process has descriptors. Blocks briefly.
+    pub(crate) fn file_to_sync(&self) -> io::Result<Option<Arc<File>>> {
+        let open = self.lock().file.clone();
+        match open.map_or_else(|| File::open(&self.path).map(Arc::new), Ok) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened
+                .map(Some)
+                .inspect_err(|_| self.lock().unsynced = true),
+        }
+    }
+
     /// Closes the file. The next use reopens it.
     pub(crate) fn close_file(&self) {
         self.lock().file = None;
@@ -85,10 +97,10 @@ impl Entry {
         });
     }
 
-    /// Closes the file if no write or sync is outstanding. The next use reopens it.
+    /// Closes the file if no write is outstanding. The next use reopens it.
     pub(crate) fn close_idle(&self) {
         let mut state = self.lock();
-        if state.pending.is_empty() && state.writing.is_empty() && !state.unsynced {
+        if state.pending.is_empty() && state.writing.is_empty() {
             state.file = None;
             state.verification.drop_digests();
             // An emptied B-tree still holds a node of eleven slots.

@@ -32,7 +32,7 @@ impl Entry {
             });
             (new.complete, new.stage, new.fresh) = (true, Stage::Ready, None);
             new.file = old.file.clone().filter(|_| old.unsynced);
-            new.unsynced = new.file.is_some();
+            new.unsynced = old.unsynced;
             new.digests = batches.iter().map(|batch| count(&batch.digests)).sum();
             new.batches = batches;
             new.outside.clone_from(&old.outside);

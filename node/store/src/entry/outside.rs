@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,9 +12,35 @@ use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet};
 use tracing::debug;
 
 use super::{Entry, Stage, State, Verification};
-use crate::files::read_range;
 use crate::outside::Fallback;
 use crate::progress::Progress;
+
+/// The limit on referenced files with the same content.
+pub(crate) const MAX_TWINS: usize = 16;
+
+/// One of a task's outside files.
+#[derive(Clone)]
+pub(crate) struct OutsideFile {
+    pub(crate) file: Arc<File>,
+    /// Whether one of its blocks has failed verification.
+    pub(crate) is_changed: bool,
+    /// The path in its record, once that and the file are synced.
+    pub(crate) synced_as: Option<PathBuf>,
+}
+
+impl OutsideFile {
+    pub(super) fn new(file: File) -> Self {
+        Self {
+            file: Arc::new(file),
+            is_changed: false,
+            synced_as: None,
+        }
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        self.file.metadata().is_ok_and(|found| found.nlink() == 0)
+    }
+}
 
 /// What the store does with an outside file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,12 +67,13 @@ impl Custody {
 
 #[derive(Clone)]
 pub(super) struct Outside {
-    file: Arc<File>,
-    custody: Custody,
+    /// Never empty. Only a reference has more than one.
+    pub(super) files: Vec<OutsideFile>,
+    pub(super) custody: Custody,
     /// The blocks that are in this file and not in the task's own.
     blocks: BlockSet,
     /// Their digests, and those of the pending blocks that are to join them. A reference has all digests.
-    digests: BTreeMap<BlockIndex, BlockDigest>,
+    pub(super) digests: BTreeMap<BlockIndex, BlockDigest>,
     /// The blocks that a waiting caller has in its draft, recalled ones included.
     placed: BlockSet,
     /// Why the placing ended early.
@@ -57,7 +85,7 @@ pub(super) struct Outside {
 impl Outside {
     fn new(file: File, custody: Custody) -> Self {
         Self {
-            file: Arc::new(file),
+            files: vec![OutsideFile::new(file)],
             custody,
             blocks: BlockSet::new(),
             digests: BTreeMap::new(),
@@ -65,6 +93,19 @@ impl Outside {
             fallback: None,
             has_early_blocks: false,
         }
+    }
+
+    fn file(&self) -> &Arc<File> {
+        &self.files[0].file
+    }
+
+    /// Whether it has no block to give, and will get none.
+    fn is_spent(&self) -> bool {
+        self.blocks.is_empty()
+            && matches!(
+                self.custody,
+                Custody::Kept | Custody::Abandoned | Custody::Released
+            )
     }
 
     pub(super) fn is_placing(&self) -> bool {
@@ -113,13 +154,7 @@ impl Entry {
     }
 
     pub(crate) fn outside_file(&self) -> Option<Arc<File>> {
-        Some(Arc::clone(&self.lock().outside.as_ref()?.file))
-    }
-
-    /// Whether the outside file has no name. Blocks briefly.
-    pub(crate) fn is_outside_deleted(&self) -> bool {
-        let found = self.outside_file().map(|file| file.metadata());
-        matches!(found, Some(Ok(found)) if found.nlink() == 0)
+        Some(Arc::clone(self.lock().outside.as_ref()?.file()))
     }
 
     /// The progress, with the outside blocks as written.
@@ -168,19 +203,6 @@ impl Entry {
         state.complete = written.len() + outside.blocks.len() == count;
         state.outside = Some(Box::new(outside));
         true
-    }
-
-    /// Replaces an intact referenced file by one with the same `digests`. Returns the old one.
-    pub(crate) fn replace_reference(
-        &self,
-        file: File,
-        digests: &BTreeMap<BlockIndex, BlockDigest>,
-    ) -> Option<Arc<File>> {
-        let mut state = self.lock();
-        let outside = state.outside.as_mut();
-        let outside =
-            outside.filter(|it| it.custody == Custody::Referenced && it.digests == *digests)?;
-        Some(std::mem::replace(&mut outside.file, Arc::new(file)))
     }
 
     /// Stops relying on a referenced file.
@@ -261,20 +283,18 @@ impl Entry {
         let outside = state.outside.as_mut();
         let outside = outside.filter(|outside| outside.custody == Custody::Sealed)?;
         (outside.custody, outside.placed) = (Custody::Kept, BlockSet::new());
-        let draft = std::mem::replace(&mut outside.file, Arc::new(output));
+        let draft = std::mem::replace(&mut outside.files[0].file, Arc::new(output));
         Some((draft, outside.fallback))
+    }
+
+    pub(crate) fn has_empty_outside(&self) -> bool {
+        self.lock().outside.as_ref().is_some_and(|it| it.is_spent())
     }
 
     /// Closes an outside file that has no block to give. Returns whether it did.
     pub(crate) fn release_empty_outside(&self) -> bool {
         // Closing a deleted file frees its space, which is too slow for the lock.
-        let released = self.lock().outside.take_if(|outside| {
-            outside.blocks.is_empty()
-                && matches!(
-                    outside.custody,
-                    Custody::Kept | Custody::Abandoned | Custody::Released
-                )
-        });
+        let released = self.lock().outside.take_if(|it| it.is_spent());
         released.is_some()
     }
 
@@ -318,11 +338,11 @@ impl Entry {
                 state.pending.get(&block)?,
                 state.meta.layout.range_of(block),
             );
-            (Arc::clone(&outside.file), bytes.clone(), range.start)
+            (Arc::clone(outside.file()), bytes.clone(), range.start)
         };
         let written = file.write_all_at(&bytes, offset);
         let state = &mut *self.lock();
-        let is_open = |it: &&mut Box<Outside>| it.is_placing() && Arc::ptr_eq(&it.file, &file);
+        let is_open = |it: &&mut Box<Outside>| it.is_placing() && Arc::ptr_eq(it.file(), &file);
         let outside = state.outside.as_mut().filter(is_open)?;
         if let Err(error) = written {
             debug!(task = %self.task, %error, "cannot write to an output; writing to the cache");
@@ -337,21 +357,6 @@ impl Entry {
         outside.placed.insert(block);
         self.progress.change(|_| true);
         Some(bytes.len() as u64)
-    }
-
-    /// Reads an outside block if it matches its digest. Blocking.
-    pub(crate) fn read_outside(&self, block: BlockIndex) -> Option<Bytes> {
-        let (file, digest, range) = {
-            let state = self.lock();
-            let outside = state.outside.as_ref().filter(|it| it.holds(block))?;
-            let (digest, range) = (
-                outside.digests.get(&block)?,
-                state.meta.layout.range_of(block),
-            );
-            (Arc::clone(&outside.file), *digest, range)
-        };
-        let bytes = read_range(&file, &range, true).ok()??;
-        (BlockDigest::of(&bytes) == digest).then_some(bytes)
     }
 
     /// Drops an outside block that failed verification. Returns whether the task now lacks it.

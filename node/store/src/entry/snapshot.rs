@@ -1,9 +1,6 @@
 //! The state of a task that a commit writes to the index.
 
-use std::fs::File;
-use std::sync::Arc;
-
-use dfnode_tracker::BlockSet;
+use dfnode_tracker::{BlockSet, SignedBatch};
 
 use super::fresh::may_stay_unsynced;
 use super::{Entry, Stage};
@@ -12,8 +9,8 @@ use crate::record::{BegunRecord, TaskRecord};
 
 /// The state of a task to commit.
 pub(crate) struct Snapshot {
-    /// The file to sync before `change` is written to the index.
-    pub(crate) file: Option<Arc<File>>,
+    /// Whether the file must be synced before `change` is written to the index.
+    pub(crate) needs_sync: bool,
     pub(crate) change: TaskChange,
 }
 
@@ -39,11 +36,12 @@ impl Entry {
         let is_all = listed
             .as_ref()
             .is_none_or(|some| some.len() == written.len());
+        let is_own = state.outside.is_none() || Some(written.len()) == state.meta.layout.blocks();
         let record = TaskRecord {
             generation: self.generation,
             used_at_ms: self.used_at_ms(),
             // The index describes only the task's own file.
-            complete: state.complete && is_all && state.outside.is_none(),
+            complete: state.complete && is_all && is_own,
             meta: state.meta.clone(),
             about: state.about.clone(),
         };
@@ -60,10 +58,46 @@ impl Entry {
             // They stay in memory until the index has them, because a block without a digest passes verification.
             batches: state.batches.clone(),
         };
-        Some(Snapshot {
-            file: state.file.clone().filter(|_| needs_sync),
-            change,
-        })
+        Some(Snapshot { needs_sync, change })
+    }
+
+    /// The state of a complete task for the spare index, which lists all blocks of its own file or none.
+    pub(crate) fn spare_row(&self, batches: Vec<SignedBatch>) -> TaskChange {
+        let progress = self.progress.borrow().clone();
+        let (generation, complete) = (self.generation, progress.is_whole());
+        TaskChange {
+            task: self.task,
+            record: TaskRecord {
+                generation,
+                used_at_ms: self.used_at_ms(),
+                complete,
+                meta: self.meta(),
+                about: self.about(),
+            },
+            have: if complete {
+                progress.written
+            } else {
+                BlockSet::new()
+            },
+            begun: BegunRecord {
+                generation,
+                blocks: Vec::new(),
+            },
+            first_batch: 0,
+            batches,
+        }
+    }
+
+    /// Has the next commit write all `batches` of a task that the index has lost.
+    pub(crate) fn commit_again(&self, batches: Vec<SignedBatch>) {
+        let state = &mut *self.lock();
+        (state.first_batch, state.batches) = (0, batches);
+    }
+
+    /// Has the next commit list the version as private.
+    pub(crate) fn make_private(&self) {
+        let state = &mut *self.lock();
+        (state.meta.public, state.about.credentialed) = (false, true);
     }
 
     /// Whether a later commit must sync the file.

@@ -208,6 +208,17 @@ impl Entry {
         Ok(())
     }
 
+    /// After a failed sync, has all blocks read from the disk and verified before their next use. Blocks briefly.
+    pub(crate) fn distrust(&self) {
+        if let Ok(file) = self.file() {
+            // Pages that could not be written stay in memory as if they had been.
+            let _ = rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+        let verification = &mut self.lock().verification;
+        verification.verified = BlockSet::new();
+        verification.round += 1;
+    }
+
     /// Reads a block if that needs neither the disk nor hashing.
     pub(crate) fn read_at_once(&self, block: BlockIndex, now: Now) -> Option<Bytes> {
         let round = self.round();

@@ -57,6 +57,10 @@ impl Lists {
         all.filter(|entry| entry.custody().is_some_and(Custody::is_reference))
     }
 
+    fn reference_count(&self) -> usize {
+        self.entries.values().map(|it| it.reference_count()).sum()
+    }
+
     fn has_most_outputs(&self) -> bool {
         self.entries.len() - self.references().count() >= MAX_OUTSIDE_FILES
     }

@@ -114,7 +114,11 @@ impl Reader {
         let inner = Arc::clone(self.store.inner());
         let entry = inner.version(self.task, version);
         let entry = entry.ok_or(Fallback::Unfinished)?;
-        if entry.has_outside() || entry.written_bytes() > entry.whole_bytes() / MAX_CACHED_SHARE {
+        // Held content must not depend on a user's file.
+        if self.store.is_held(self.task)
+            || entry.has_outside()
+            || entry.written_bytes() > entry.whole_bytes() / MAX_CACHED_SHARE
+        {
             return Err(Fallback::Cached);
         }
         Ok(Invitation { inner, entry })

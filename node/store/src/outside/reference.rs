@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,7 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::record;
 use crate::entry::{Custody, Entry};
-use crate::files::{read_range, unlink};
+use crate::files::{current_path, read_range, unlink};
 use crate::inner::Inner;
 use crate::whole_digest::{Algorithm, Hasher};
 use crate::{About, ReserveError, Store, StoredTask};
@@ -220,7 +219,7 @@ impl Store {
         // Layers may have taken all references. A share beyond the limit needs one only until the cache has copied it.
         let limit = reference_limit();
         let extra = if file.is_share() { limit / 4 } else { 0 };
-        if inner.outside.lock().references().count() >= limit + extra {
+        if inner.outside.lock().reference_count() >= limit + extra {
             return Err(OfferError::TooMany);
         }
         let (meta, about) = file.describe();
@@ -250,24 +249,25 @@ impl Store {
         })
     }
 
-    /// Lets `file` replace the referenced file of its task, if both have one owner. Another user could spoil the
-    /// content later. Returns the file if it does not. Blocking.
+    /// Adds `file` to the referenced files of its task. Returns `false` if the task is no whole reference, or cannot have
+    /// another. Blocking.
     #[doc(hidden)]
-    pub fn renew_reference(&self, file: HashedFile) -> Option<HashedFile> {
-        let owner = |file: &File| file.metadata().ok().map(|found| found.uid());
-        let is_owners = |entry: &Arc<Entry>| {
-            entry.outside_file().and_then(|old| owner(&old)) == owner(&file.file)
+    pub fn add_twin(&self, file: &HashedFile) -> bool {
+        let inner = self.inner();
+        let entry = inner
+            .outside
+            .entry(file.task())
+            .filter(|it| it.is_complete());
+        let (Some(entry), Ok(twin)) = (entry, file.file.try_clone()) else {
+            return false;
         };
-        let entry = self.inner().outside.entry(file.task()).filter(is_owners);
-        let new = entry.as_ref().and_then(|_| file.file.try_clone().ok());
-        let Some((entry, new)) = entry.zip(new) else {
-            return Some(file);
-        };
-        if entry.replace_reference(new, &file.digests()).is_none() {
-            return Some(file);
+        // A deleted file that the cache cannot take would keep its space for as long as the content is shared.
+        let is_too_large = entry.whole_bytes() > inner.config().cache_bytes;
+        let is_added = entry.add_twin(twin, self.has_room_for_reference(), is_too_large);
+        if is_added {
+            record::update(&entry);
         }
-        record::update(&entry);
-        None
+        is_added
     }
 
     /// The tasks that lie in referenced files.
@@ -281,7 +281,7 @@ impl Store {
     #[doc(hidden)]
     pub fn has_spare_references(&self) -> bool {
         let limit = reference_limit();
-        self.inner().outside.lock().references().count() < limit - limit / 4
+        self.inner().outside.lock().reference_count() < limit - limit / 4
     }
 
     /// Whether some of a task's blocks may lie in an outside file.
@@ -292,14 +292,14 @@ impl Store {
     }
 
     pub(crate) fn has_room_for_reference(&self) -> bool {
-        self.inner().outside.lock().references().count() < reference_limit()
+        self.inner().outside.lock().reference_count() < reference_limit()
     }
 
     /// Treats the referenced files at some paths as deleted. Blocking.
     pub(crate) fn release_references(&self, is_unwanted: impl Fn(&Path) -> bool) {
         let entries: Vec<_> = self.inner().outside.lock().references().cloned().collect();
         for entry in entries {
-            let path = entry.outside_file().map(|file| record::current_path(&file));
+            let path = entry.outside_file().map(|file| current_path(&file));
             if matches!(path, Some(Ok(path)) if is_unwanted(&path)) {
                 entry.release_reference();
             }
@@ -316,15 +316,17 @@ impl Inner {
     fn refer(&self, entry: &Arc<Entry>, file: File, digests: BTreeMap<BlockIndex, BlockDigest>) {
         if entry.adopt_outside(file, digests, Custody::Referenced) {
             record::update(entry);
+            entry.close_idle();
             self.outside.add(entry);
             self.committer.touch(entry, 0);
         }
     }
 
-    /// Frees the space that a task has in the cache beside a whole outside file, unless the task is in use. Blocking.
+    /// Frees the space that a task has in the cache beside a whole outside file, unless it is in use or held. Blocking.
     pub(super) fn drop_own_copy(&self, entry: &Arc<Entry>) {
         let (task, has_blocks) = (entry.task, entry.written_bytes() > 0);
-        if !has_blocks && !self.catalog().is_evictable(task) {
+        let is_protected = self.catalog().is_protected(task);
+        if is_protected || !has_blocks && !self.catalog().is_evictable(task) {
             return;
         }
         // Closing the last descriptor frees the space, which is too slow for the locks.
@@ -332,8 +334,8 @@ impl Inner {
         // No reader can come and open the old file while this is held.
         let lists = self.outside.lock();
         let mut catalog = self.catalog();
-        if lists.readers.contains_key(&task) || catalog.is_pinned(task) || !entry.rely_on_outside()
-        {
+        let is_needed = catalog.is_pinned(task) || catalog.is_protected(task);
+        if lists.readers.contains_key(&task) || is_needed || !entry.rely_on_outside() {
             return;
         }
         if entry.custody().is_some_and(Custody::is_reference) {
@@ -358,6 +360,7 @@ impl Inner {
         let rest = entry.whole_bytes().saturating_sub(entry.charge());
         let catalog = self.catalog();
         catalog.is_pinned(entry.task)
+            || catalog.is_protected(entry.task)
             || ambient::unix_millis().saturating_sub(used_at_ms) < RECENT_USE_MS
             || used_at_ms > 0 && rest <= quota.saturating_sub(catalog.used_bytes())
     }

@@ -11,9 +11,9 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::record;
-use crate::Store;
 use crate::entry::{Custody, Entry};
 use crate::inner::Inner;
+use crate::{About, Store, WriteFailure};
 
 /// How often the outside files are looked at, if there are any.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,25 +38,46 @@ impl Store {
         let inner = Arc::clone(self.inner());
         let orphans = spawn_blocking(move || inner.check_outside()).await;
         for entry in orphans.unwrap_or_default() {
-            if self.take_in(&entry).await {
-                info!(task = %entry.task.short(), "an outside file is gone; the cache takes its content");
+            let is_gone =
+                !entry.has_empty_outside() && !entry.outside_files().iter().any(|it| it.is_changed);
+            let is_protected = self.inner().catalog().is_protected(entry.task);
+            let is_taken = if is_protected {
+                self.copy_outside(entry.task).await
             } else {
+                self.take_in(&entry).await
+            };
+            if is_taken && is_gone {
+                info!(task = %entry.task.short(), "an outside file is gone; the cache takes its content");
+            } else if !is_taken && !is_protected {
                 let inner = Arc::clone(self.inner());
                 let _ = spawn_blocking(move || inner.evict_outside(&entry)).await;
             }
         }
     }
 
-    /// Copies what a pinned task has in an outside file into the cache. Returns `false` if that has no room for it.
+    /// Copies what a task has in outside files into the cache, and lets go of them once the copy is in the index. Blocks
+    /// that have changed are lost. Returns `false` if the cache has no room; the files then stay in use.
     #[doc(hidden)]
     pub async fn copy_outside(&self, task: TaskId) -> bool {
-        let Some(entry) = self.inner().outside.entry(task) else {
+        let Some(entry) = self
+            .inner()
+            .outside
+            .entry(task)
+            .filter(|it| it.has_outside())
+        else {
             return true;
         };
+        // A reader keeps the reservation, and ends the writing into a draft.
+        let _reader = self.reader(task);
+        if !self.take_in(&entry).await
+            || self.try_flush().await.is_err()
+            || entry.progress.borrow().failure.is_some()
+        {
+            return false;
+        }
         entry.release_reference();
-        let has_room = self.take_in(&entry).await;
-        self.flush().await;
-        has_room
+        let inner = Arc::clone(self.inner());
+        spawn_blocking(move || inner.let_go(&entry)).await.is_ok()
     }
 
     async fn take_in(&self, entry: &Arc<Entry>) -> bool {
@@ -71,10 +92,16 @@ impl Store {
     }
 
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
-    /// Also records where referenced files are, which may have been renamed.
+    /// Also records where referenced files are, which may have been renamed, and copies the held ones that are deleted.
     #[doc(hidden)]
     pub async fn recall_drafts(&self) {
         let entries = self.inner().outside_entries();
+        // This has no time limit, because the descriptor may be all that is left of the content.
+        for entry in entries.iter().filter(|it| self.is_held(it.task)) {
+            if entry.is_outside_deleted() && !self.copy_outside(entry.task).await {
+                warn!(task = %entry.task.short(), url = entry.about().url, "a shared or pinned file was deleted, and the cache has no room for its content; this host loses that copy");
+            }
+        }
         let is_draft = |custody: Custody| custody != Custody::Kept && !custody.is_reference();
         let drafts = entries
             .iter()
@@ -116,6 +143,14 @@ impl Inner {
         for entry in self.outside_entries() {
             if entry.custody() == Some(Custody::Referenced) {
                 if !entry.is_outside_deleted() {
+                    if entry
+                        .outside_files()
+                        .iter()
+                        .all(|it| it.synced_as.is_some())
+                    {
+                        // This follows a rename. After a failure, the next check tries again.
+                        let _ = record::sync(&entry);
+                    }
                     self.drop_own_copy(&entry);
                     continue;
                 }
@@ -124,18 +159,22 @@ impl Inner {
             if entry.custody() == Some(Custody::Released) && !self.is_worth_copying(&entry) {
                 self.evict_outside(&entry);
             }
-            if entry.release_empty_outside() {
-                record::remove(&entry);
-                self.committer.touch(&entry, 0);
+            if entry.has_empty_outside() && self.catalog().is_protected(entry.task) {
+                // The index may not have the copy yet.
+                orphans.push(entry);
+                continue;
             }
+            self.let_go(&entry);
             let is_deleted = entry.custody() == Some(Custody::Kept) && entry.is_outside_deleted();
             if entry.custody() == Some(Custody::Kept) && !is_deleted {
                 self.drop_early_blocks(&entry);
             }
+            let is_held = self.catalog().is_held(entry.task);
             let mut lists = self.outside.lock();
             match entry.custody() {
                 None => lists.entries.retain(|_, one| !Arc::ptr_eq(one, &entry)),
                 Some(Custody::Placing | Custody::Sealed | Custody::Referenced) => {}
+                Some(Custody::Released) if is_held => orphans.push(entry),
                 // Readers recall what they need, within their own reservation.
                 Some(_) if lists.readers.contains_key(&entry.task) => {}
                 Some(Custody::Kept) if !is_deleted => {
@@ -149,11 +188,20 @@ impl Inner {
             record::update(entry);
         }
         let is_full = self.outside.lock().has_most_outputs();
+        kept.retain(|entry| !self.catalog().is_protected(entry.task));
         let oldest = kept.iter().min_by_key(|entry| entry.used_at_ms());
         if let Some(entry) = oldest.filter(|_| is_full) {
             self.evict_outside(entry);
         }
         orphans
+    }
+
+    /// Closes and forgets the outside files of a task if they have no block to give. Blocking.
+    fn let_go(&self, entry: &Arc<Entry>) {
+        if entry.release_empty_outside() {
+            record::remove(entry);
+            self.committer.touch(entry, 0);
+        }
     }
 
     /// Frees the blocks that arrived before the draft was offered. The caller has copied them to its output. Blocking.
@@ -178,6 +226,15 @@ impl Inner {
 
     /// Reserves space for all of a task. Only a download that may resume can exceed the quota. Blocking.
     fn reserve_rest(&self, entry: &Entry) -> bool {
+        let was_full = entry.progress.borrow().failure == Some(WriteFailure::NoSpace);
+        let is_held = self.catalog().is_held(entry.task);
+        if was_full && is_held && self.would_fit(Some(entry.task), entry.whole_bytes()) {
+            entry.refresh(&entry.meta(), About::default());
+        }
+        let is_copied = entry.progress.borrow().is_whole();
+        if is_copied || entry.has_empty_outside() {
+            return true;
+        }
         let fits = entry.whole_bytes() <= self.config().cache_bytes
             || entry.custody() == Some(Custody::Abandoned);
         let is_writable = entry.progress.borrow().failure.is_none();

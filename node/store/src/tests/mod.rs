@@ -6,6 +6,7 @@ mod blocks;
 mod catalog;
 mod crash;
 mod failing;
+mod holds;
 mod lent;
 mod model;
 mod newer;

@@ -27,7 +27,7 @@ fn is_synced(meta: &Meta, is_signed: bool, is_pinned: bool) -> bool {
     let snapshot = entry.snapshot(true, is_pinned).unwrap();
     assert_eq!(snapshot.change.have.len(), blocks);
     assert!(!entry.is_unsynced(), "no later commit syncs it");
-    snapshot.file.is_some()
+    snapshot.needs_sync
 }
 
 #[test]

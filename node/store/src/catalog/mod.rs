@@ -1,7 +1,9 @@
 //! The in-memory catalog of tasks. Running totals spare frequent queries a scan of all tasks.
 //!
-//! The totals derive from slots, pins and newer tasks. These are modified only inside [`Catalog::change`], which
+//! The totals derive from slots, protections and newer tasks. These are modified only inside [`Catalog::recount`], which
 //! subtracts a task from the totals before the change and adds it back afterwards.
+
+mod protection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,6 +13,7 @@ use dfnode_base::ambient;
 use dfnode_tracker::TaskId;
 use dfnode_tracker::packed::{Pack, PackedMap};
 
+use self::protection::Protection;
 use super::entry::{Entry, PackedEntry, Unwritten};
 use super::files::path_in;
 use super::newer::NewerTask;
@@ -32,6 +35,9 @@ pub(super) struct Catalog {
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
+    protected: BTreeMap<TaskId, Protection>,
+    /// The ids of the previous versions of held tasks.
+    previous: BTreeMap<TaskId, TaskId>,
     used_bytes: u64,
     /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
     evictable: ByUse,
@@ -108,6 +114,8 @@ impl Catalog {
             packed_urls: UrlFilter::new(),
             newer: BTreeMap::new(),
             pins: BTreeMap::new(),
+            protected: BTreeMap::new(),
+            previous: BTreeMap::new(),
             used_bytes: 0,
             evictable: ByUse::default(),
             large: ByUse::default(),
@@ -140,6 +148,11 @@ impl Catalog {
     fn change<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
         // This opens the task, which is cheaper than looking at it twice.
         self.slots.get(&task);
+        self.recount(task, change)
+    }
+
+    /// Like [`Self::change`], but a packed task stays packed.
+    fn recount<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
         if let Some((bytes, used_at_ms)) = self.share_of(task) {
             self.used_bytes -= bytes;
             if let Some(used_at_ms) = used_at_ms {
@@ -164,11 +177,12 @@ impl Catalog {
 
     /// Returns a task's charge and, if it is evictable, its last-use time.
     fn share_of(&self, task: TaskId) -> Option<(u64, Option<u64>)> {
+        let is_free = !self.is_protected(task);
         if let Some(newer) = self.newer.get(&task) {
-            return Some((newer.bytes, Some(newer.used_at_ms)));
+            return Some((newer.bytes, is_free.then_some(newer.used_at_ms)));
         }
         self.slots.peek(&task, |slot| {
-            let is_evictable = slot.admitted && !self.pins.contains_key(&task);
+            let is_evictable = is_free && slot.admitted && !self.pins.contains_key(&task);
             let used_at_ms = is_evictable.then(|| slot.entry.used_at_ms());
             (slot.entry.charge(), used_at_ms)
         })
@@ -238,6 +252,7 @@ impl Catalog {
     /// Removes a task and returns it with its charge.
     pub(super) fn take(&mut self, task: TaskId) -> Option<(Arc<Entry>, u64)> {
         let slot = self.change(task, |catalog| catalog.slots.remove(&task))?;
+        self.set_secured(task, false);
         self.streams.remove(&task);
         self.read.remove(&task);
         let charge = slot.entry.charge();
@@ -305,28 +320,6 @@ impl Catalog {
                 slot.entry.set_used_at_ms(at_ms);
             }
         });
-    }
-
-    /// Protects a task from eviction until the matching `unpin`.
-    pub(super) fn pin(&mut self, task: TaskId) {
-        self.change(task, |catalog| *catalog.pins.entry(task).or_insert(0) += 1);
-    }
-
-    /// Releases a pin. Returns whether it was the last.
-    pub(super) fn unpin(&mut self, task: TaskId) -> bool {
-        self.change(task, |catalog| {
-            let count = catalog.pins.get(&task).copied().unwrap_or_default();
-            if count > 1 {
-                catalog.pins.insert(task, count - 1);
-            } else {
-                catalog.pins.remove(&task);
-            }
-            count <= 1
-        })
-    }
-
-    pub(super) fn is_pinned(&self, task: TaskId) -> bool {
-        self.pins.contains_key(&task)
     }
 
     /// Whether a task may be evicted.
@@ -482,7 +475,7 @@ impl Catalog {
         let slots = all.iter().filter(is_free);
         let slots = slots.map(|(task, slot)| (slot.entry.used_at_ms(), *task, used(slot)));
         let newer = newer().map(|(task, newer)| (newer.used_at_ms, task, newer.bytes));
-        for (used_at_ms, task, bytes) in slots.chain(newer) {
+        for (used_at_ms, task, bytes) in slots.chain(newer).filter(|it| !self.is_protected(it.1)) {
             evictable.insert(used_at_ms, task, bytes);
             if bytes > self.quota {
                 large.insert(used_at_ms, task, bytes);

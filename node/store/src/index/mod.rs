@@ -1,5 +1,7 @@
 //! The persistent index of tasks and their durable blocks. Only this module uses redb.
 
+mod spare;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -118,6 +120,15 @@ impl<E: Into<redb::Error>> From<E> for IndexError {
     }
 }
 
+impl From<IndexError> for io::Error {
+    fn from(error: IndexError) -> Self {
+        Self::new(
+            error.no_room().unwrap_or(io::ErrorKind::Other),
+            error.to_string(),
+        )
+    }
+}
+
 impl IndexError {
     /// Returns the I/O error kind if the cause is a full disk.
     pub(super) fn no_room(&self) -> Option<io::ErrorKind> {
@@ -164,7 +175,7 @@ impl Index {
             Ok(loaded) => loaded,
             Err(error) if !error.is_damage() => return Err(error),
             Err(error) => {
-                warn!(index = %path.display(), %error, "the index of the cache is damaged; the cache starts empty");
+                warn!(index = %path.display(), %error, "the index of the cache is damaged; the cache starts empty, except for pins and shares");
                 // Both fail if there is no file. Opening reports any remaining problem.
                 let _ = fs::rename(&path, folder.join(ASIDE_FILE));
                 let _ = fs::remove_file(&path);

@@ -1,0 +1,98 @@
+//! The outside files of one task. A reference has several if users share equal files, and any of them can give a block.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dfnode_tracker::{BlockDigest, BlockIndex};
+use tracing::warn;
+
+use super::Entry;
+use super::outside::{MAX_TWINS, OutsideFile};
+use crate::files::{current_path, read_range};
+
+impl Entry {
+    pub(crate) fn outside_files(&self) -> Vec<OutsideFile> {
+        let state = self.lock();
+        let files = state.outside.as_ref().map(|it| it.files.clone());
+        files.unwrap_or_default()
+    }
+
+    /// The number of descriptors that the task's references take.
+    pub(crate) fn reference_count(&self) -> usize {
+        let state = self.lock();
+        let outside = state
+            .outside
+            .as_ref()
+            .filter(|it| it.custody.is_reference());
+        outside.map_or(0, |it| it.files.len())
+    }
+
+    /// Whether one of the outside files has no name. Blocks briefly.
+    pub(crate) fn is_outside_deleted(&self) -> bool {
+        self.outside_files().iter().any(OutsideFile::is_deleted)
+    }
+
+    /// Adds a file with the same content to a reference. It takes the place of itself or of a changed file and, if it
+    /// `replaces_deleted`, of a deleted one. Returns `false` if it finds no place. Blocks briefly.
+    pub(crate) fn add_twin(&self, file: File, may_grow: bool, replaces_deleted: bool) -> bool {
+        let inode = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
+        // This list closes a replaced file, after the lock is released.
+        let (known, own) = (self.outside_files(), inode(&file));
+        let same = known.iter().find(|it| inode(&it.file) == own);
+        let is_spent = |it: &&OutsideFile| it.is_changed || replaces_deleted && it.is_deleted();
+        let old = same.or_else(|| known.iter().find(is_spent));
+        let mut state = self.lock();
+        let Some(outside) = state
+            .outside
+            .as_mut()
+            .filter(|it| it.custody.is_reference())
+        else {
+            return false;
+        };
+        let is_old = |it: &OutsideFile| old.is_some_and(|old| Arc::ptr_eq(&old.file, &it.file));
+        let files = &mut outside.files;
+        match files.iter().position(is_old) {
+            Some(place) => files[place] = OutsideFile::new(file),
+            None if may_grow && files.len() < MAX_TWINS => files.push(OutsideFile::new(file)),
+            None => return false,
+        }
+        true
+    }
+
+    /// Changes what is known of `file`, if it still is one of the outside files.
+    pub(crate) fn update_outside<T>(
+        &self,
+        file: &Arc<File>,
+        change: impl FnOnce(&mut OutsideFile) -> T,
+    ) -> Option<T> {
+        let mut state = self.lock();
+        let mut files = state.outside.as_mut()?.files.iter_mut();
+        files.find(|it| Arc::ptr_eq(&it.file, file)).map(change)
+    }
+
+    /// Reads an outside block from a file in which it matches its digest. Blocking.
+    pub(crate) fn read_outside(&self, block: BlockIndex) -> Option<Bytes> {
+        let (mut files, digest, range) = {
+            let state = self.lock();
+            let outside = state.outside.as_ref().filter(|it| it.holds(block))?;
+            let range = state.meta.layout.range_of(block);
+            (outside.files.clone(), *outside.digests.get(&block)?, range)
+        };
+        files.sort_by_key(|it| it.is_changed);
+        files.iter().find_map(|OutsideFile { file, .. }| {
+            let what = match read_range(file, &range, true) {
+                Ok(Some(bytes)) if BlockDigest::of(&bytes) == digest => return Some(bytes),
+                Ok(_) => "was overwritten after it was shared or downloaded",
+                Err(_) => "cannot be read",
+            };
+            let mark = |it: &mut OutsideFile| std::mem::replace(&mut it.is_changed, true);
+            if self.update_outside(file, mark) == Some(false) {
+                let path = current_path(file).unwrap_or_default();
+                warn!(?path, task = %self.task.short(), "a file {what}; its earlier content is available only if another copy exists");
+            }
+            None
+        })
+    }
+}

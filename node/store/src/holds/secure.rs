@@ -1,0 +1,203 @@
+//! Makes held content fit to be acknowledged: out of users' reach, verified, synced, and listed in two indexes.
+
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+
+use dfnode_tracker::TaskId;
+use tokio::task::spawn_blocking;
+use tracing::warn;
+
+use super::{HoldError, Keeping};
+use crate::entry::{Custody, Entry};
+use crate::index::Changes;
+use crate::inner::Inner;
+use crate::outside::record;
+use crate::{Store, StoredTask};
+
+/// So many tasks are open at a time, and share one commit.
+const TASKS_PER_COMMIT: usize = 1000;
+
+#[doc(hidden)]
+impl Store {
+    /// Whether all of a task lies where `how` allows. It may not be synced yet.
+    pub fn has_whole(&self, task: TaskId, how: Keeping) -> bool {
+        let catalog = self.inner().catalog();
+        catalog.is_secured(task) || catalog.peek(task, |entry| is_whole(entry, how)) == Some(true)
+    }
+
+    /// Returns when these held tasks would survive a power cut, a damaged index, and changes to callers' outputs. It
+    /// costs little for tasks that are secured already.
+    ///
+    /// # Errors
+    /// See [`HoldError`]. A task that is missing or finds no room does not keep the others from being secured.
+    pub async fn secure(&self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
+        let mut outcome = Ok(());
+        for some in tasks.chunks(TASKS_PER_COMMIT) {
+            let mut open = some.to_vec();
+            open.retain(|task| !self.inner().catalog().is_secured(*task));
+            let mut entries = Vec::new();
+            for task in open {
+                match self.whole_entry(task, how).await {
+                    Ok(entry) => entries.push(entry),
+                    Err(error) => outcome = Err(error),
+                }
+            }
+            if entries.is_empty() {
+                continue;
+            }
+            let synced = self.blocking(move |inner| inner.sync_new(entries)).await?;
+            if !synced.is_empty() {
+                self.try_flush().await?;
+                if let Some(damaged) = synced.iter().find(|entry| !is_whole(entry, how)) {
+                    outcome = Err(HoldError::Missing(damaged.task));
+                }
+                let list = move |inner: &Inner| Ok(inner.list_in_spare(&synced)?);
+                self.blocking(list).await?;
+            }
+            self.inner().catalog().pack();
+        }
+        outcome
+    }
+
+    async fn whole_entry(&self, task: TaskId, how: Keeping) -> Result<Arc<Entry>, HoldError> {
+        let entry = self.inner().entry(task).filter(|it| it.is_complete());
+        let entry = entry.ok_or(HoldError::Missing(task))?;
+        if !entry.held().is_whole() {
+            // Its last blocks may wait for a writer.
+            self.try_flush().await?;
+        }
+        let must_copy = |it: Custody| how == Keeping::OwnCopy || !it.is_reference();
+        if entry.custody().is_some_and(must_copy) && !self.copy_outside(task).await {
+            return Err(HoldError::NoRoom);
+        }
+        let entry = is_whole(&entry, how).then_some(entry);
+        entry.ok_or(HoldError::Missing(task))
+    }
+
+    /// Makes a task's version private, and returns the task as a restart would find it. Must be called within a tokio
+    /// runtime.
+    pub fn make_private(&self, task: TaskId) -> Option<StoredTask> {
+        let inner = Arc::clone(self.inner());
+        let entry = inner.entry(task)?;
+        entry.make_private();
+        inner.catalog().set_secured(task, false);
+        inner.committer.touch(&entry, 0);
+        inner.committer.ask();
+        let stored = StoredTask {
+            task,
+            meta: entry.meta(),
+            about: entry.about(),
+            have: entry.held().written,
+            batches: inner.batches(&entry).unwrap_or_default(),
+            complete: entry.is_complete(),
+            used_at_ms: entry.used_at_ms(),
+        };
+        drop(spawn_blocking(move || {
+            // After a failure, the holder's next call of `secure` corrects the row.
+            let synced = inner.sync_new(vec![entry]).ok()?;
+            inner.list_in_spare(&synced).ok()
+        }));
+        Some(stored)
+    }
+}
+
+fn is_whole(entry: &Entry, how: Keeping) -> bool {
+    let may_refer = how == Keeping::MayRefer && entry.custody().is_some_and(Custody::is_reference);
+    let progress = if may_refer {
+        entry.held()
+    } else {
+        entry.progress.borrow().clone()
+    };
+    entry.is_complete() && progress.is_whole() && !progress.gone
+}
+
+impl Inner {
+    /// Verifies and syncs the tasks that the spare index does not list as they are, and returns them. Blocking.
+    fn sync_new(&self, entries: Vec<Arc<Entry>>) -> Result<Vec<Arc<Entry>>, HoldError> {
+        let mut new = Vec::new();
+        for entry in entries {
+            record::sync(&entry)?;
+            if self.is_in_spare(&entry) {
+                self.note_secured(&entry);
+            } else {
+                new.push(entry);
+            }
+        }
+        let folder = File::open(&self.folder)?;
+        if new.len() == TASKS_PER_COMMIT {
+            // This only saves time: the sync of each file then finds nothing to write, and reports any error.
+            let _ = rustix::fs::syncfs(&folder);
+        }
+        for entry in &new {
+            let synced = self.verify_and_sync(entry);
+            entry.close_idle();
+            if !entry.progress.borrow().gone {
+                synced?;
+            }
+        }
+        if !new.is_empty() {
+            folder.sync_all()?;
+        }
+        Ok(new)
+    }
+
+    fn verify_and_sync(&self, entry: &Arc<Entry>) -> io::Result<()> {
+        let damaged = self.audit(entry, &(0..u64::MAX), None);
+        let damaged = damaged.map_err(io::Error::other)?;
+        if !damaged.is_empty() {
+            warn!(task = %entry.task.short(), blocks = damaged.len(), "a pinned or shared file was damaged on disk; it must be copied again");
+        }
+        for block in damaged {
+            self.outside.report_lost(entry, block);
+        }
+        let synced = entry.file()?.sync_data();
+        if synced.is_err() {
+            // Another sync would succeed without writing anything.
+            entry.distrust();
+        }
+        synced
+    }
+
+    fn is_in_spare(&self, entry: &Entry) -> bool {
+        let (row, progress) = (entry.spare_row(Vec::new()), entry.held());
+        // A later epoch has replaced a block.
+        progress.epoch == 0
+            && self.spare_index.get(entry.task).is_some_and(|found| {
+                (found.record.generation, found.record.meta, found.have.len())
+                    == (row.record.generation, row.record.meta, row.have.len())
+            })
+    }
+
+    /// Copies the rows of the whole and held tasks among `entries` to the spare index. Blocking.
+    fn list_in_spare(&self, entries: &[Arc<Entry>]) -> io::Result<()> {
+        let _no_hold_ends = self.holds.unsaved();
+        let (mut changes, mut listed) = (Changes::default(), Vec::new());
+        for entry in entries {
+            if is_whole(entry, Keeping::MayRefer) && self.catalog().is_held(entry.task) {
+                changes.removed.push(entry.task);
+                changes.tasks.push(entry.spare_row(self.batches(entry)?));
+                listed.push(entry);
+            }
+        }
+        if !listed.is_empty() {
+            let is_new = !self.spare_index.exists();
+            self.spare_index.apply_or_discard(&changes)?;
+            if is_new {
+                File::open(&self.folder)?.sync_all()?;
+            }
+        }
+        for entry in listed {
+            self.note_secured(entry);
+        }
+        Ok(())
+    }
+
+    fn note_secured(&self, entry: &Entry) {
+        let mut catalog = self.catalog();
+        let is_current = catalog.peek(entry.task, |it| it.generation) == Some(entry.generation);
+        if is_current && is_whole(entry, Keeping::OwnCopy) {
+            catalog.set_secured(entry.task, true);
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! What a hold protects its content from.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+
+use dfnode_base::limits::Limiter;
+use tempfile::TempDir;
+
+use super::*;
+use crate::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
+use crate::outside::HashedFile;
+
+struct Scene {
+    store: Store,
+    folder: TempDir,
+}
+
+fn hold(id: &str, tasks: &[TaskId]) -> Hold {
+    Hold {
+        id: id.to_owned(),
+        kind: HoldKind::Share,
+        owner: 7,
+        payload: vec![9],
+        tasks: tasks.into(),
+    }
+}
+
+fn no_room() -> StoreConfig {
+    StoreConfig {
+        cache_bytes: 1,
+        ..config()
+    }
+}
+
+impl Scene {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(&folder.path().join("cache")).store;
+        Self { store, folder }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Writes the file `name`, and keeps its content under a hold of that name.
+    async fn share(&self, name: &str, seed: u64, how: Keeping) -> TaskId {
+        let layout = Layout::of_length(SIXTEEN).unwrap();
+        let blocks: Vec<_> = (0..16).map(|it| content(seed, &layout, it)).collect();
+        fs::write(self.path(name), blocks.concat()).unwrap();
+        let file = File::open(self.path(name)).unwrap();
+        let file = HashedFile::of(file, &Limiter::unlimited()).await.unwrap();
+        let task = file.task();
+        if !self.store.add_twin(&file) {
+            let signer = PeerId::from_bytes([7; 32]);
+            self.store.add_reference(file, signer, |_| [2; 64]).unwrap();
+        }
+        self.store.put_hold(hold(name, &[task])).await.unwrap();
+        self.store.secure(&[task], how).await.unwrap();
+        task
+    }
+
+    /// Stops in order, runs a shell `script`, and starts with a quota that nothing fits.
+    async fn restart(self, script: &str) -> Self {
+        let Self { store, folder } = self;
+        store.recall_drafts().await;
+        store.close().await;
+        let mut shell = std::process::Command::new("sh");
+        let done = shell.args(["-ec", script]).current_dir(&folder).status();
+        assert!(done.unwrap().success());
+        let opened = Store::open_lazily(&folder.path().join("cache"), no_room(), true);
+        let store = opened.unwrap().0.store;
+        store.begin_evicting(|_| task(200));
+        store.tend_outside_once().await;
+        store.inner().catalog().assert_totals();
+        Self { store, folder }
+    }
+
+    async fn assert_serves(&self, task: TaskId, seed: u64) {
+        let stored = self.store.summary(task).expect("it is here");
+        assert!(stored.is_whole());
+        assert_holds(&self.store, task, &stored.meta, seed, &BlockSet::all(16)).await;
+    }
+
+    /// Ends a hold, and returns how many tasks survive an eviction.
+    async fn end(&self, id: &str) -> usize {
+        self.store.end_hold(id).await.unwrap();
+        self.store.evict_idle();
+        self.store.list().len()
+    }
+}
+
+#[tokio::test]
+async fn content_stays_until_its_last_hold_ends() {
+    let scene = Scene::new();
+    let task = scene.share("a", 1, Keeping::OwnCopy).await;
+    scene
+        .store
+        .put_hold(hold("b", &[task, task]))
+        .await
+        .unwrap();
+    let scene = scene.restart("echo other >a").await;
+    let holds = scene.store.holds();
+    assert_eq!(holds, [hold("a", &[task]), hold("b", &[task])]);
+    assert!(Arc::ptr_eq(&holds[0].tasks, &holds[1].tasks));
+    assert_eq!(scene.end("a").await, 1);
+    scene.assert_serves(task, 1).await;
+    assert_eq!(scene.end("b").await, 0);
+    assert_eq!(scene.restart("").await.store.holds(), []);
+}
+
+#[tokio::test]
+async fn a_hold_keeps_its_bytes() {
+    let scene = Scene::new();
+    scene.store.put_hold(hold("a", &[task(3)])).await.unwrap();
+    let body = [&[1, 2, 7, 0, 0, 0, 1, 0, 0, 0, 9][..], &[3; 32]].concat();
+    let bytes = [&body[..], blake3::hash(&body).as_bytes()].concat();
+    assert_eq!(fs::read(scene.path("cache/hold.a")).unwrap(), bytes);
+    assert!(scene.store.put_hold(hold("../a", &[])).await.is_err());
+}
+
+#[tokio::test]
+async fn unknown_promises_are_kept_as_unclaimed() {
+    let older_release = "rm cache/hold*; echo 1 on host >cache/lock";
+    for script in [
+        "echo >>cache/hold.a",
+        ": >cache/hold.a",
+        "rm cache/hold.a",
+        older_release,
+    ] {
+        let scene = Scene::new();
+        let task = scene.share("a", 1, Keeping::OwnCopy).await;
+        let scene = scene.restart(script).await.restart("").await;
+        scene.assert_serves(task, 1).await;
+        assert_eq!(scene.end(UNCLAIMED).await, 0, "{script}");
+        assert_eq!(scene.restart("").await.store.holds(), [], "{script}");
+    }
+}
+
+#[tokio::test]
+async fn held_content_survives_either_damaged_index() {
+    let mut scene = Scene::new();
+    let copy = scene.share("a", 1, Keeping::OwnCopy).await;
+    let reference = scene.share("b", 2, Keeping::MayRefer).await;
+    let deleted = scene.share("c", 3, Keeping::MayRefer).await;
+    fs::remove_file(scene.path("c")).unwrap();
+    let tasks = [copy, reference, deleted];
+    for index in ["index.redb", "holds.index", "index.redb"] {
+        scene = scene.restart(&format!("seq 9999 >cache/{index}")).await;
+        for (task, seed) in tasks.into_iter().zip(1..) {
+            scene.assert_serves(task, seed).await;
+        }
+        scene.store.secure(&tasks, Keeping::MayRefer).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn any_intact_twin_serves_the_content() {
+    for name in ["a", "b"] {
+        let scene = Scene::new();
+        let task = scene.share("a", 1, Keeping::MayRefer).await;
+        scene.share("b", 1, Keeping::MayRefer).await;
+        fs::write(scene.path(name), "other").unwrap();
+        scene.assert_serves(task, 1).await;
+        assert_eq!(scene.store.stats().used_bytes, 0);
+        scene.restart("").await.assert_serves(task, 1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_reference_returns_with_its_file() {
+    let scene = Scene::new();
+    let task = scene.share("a", 1, Keeping::MayRefer).await;
+    let scene = scene.restart("mv a away").await;
+    assert!(scene.store.summary(task).is_none());
+    scene
+        .restart("mv away a")
+        .await
+        .assert_serves(task, 1)
+        .await;
+}
+
+#[tokio::test]
+async fn a_failed_copy_leaves_the_reference() {
+    let scene = Scene::new();
+    let task = scene.share("a", 1, Keeping::MayRefer).await;
+    scene.store.set_limits(no_room());
+    let copied = scene.store.secure(&[task], Keeping::OwnCopy).await;
+    assert!(matches!(copied, Err(HoldError::NoRoom)));
+    scene.restart("").await.assert_serves(task, 1).await;
+}
+
+#[tokio::test]
+async fn changed_content_is_not_secured() {
+    let scene = Scene::new();
+    let reference = scene.share("a", 1, Keeping::MayRefer).await;
+    fs::write(scene.path("a"), "other").unwrap();
+    let copy = scene.share("b", 2, Keeping::OwnCopy).await;
+    scene.end("b").await;
+    fs::write(&scene.store.inner().entry(copy).unwrap().path, "rot").unwrap();
+    for task in [reference, copy] {
+        scene.store.put_hold(hold("c", &[task])).await.unwrap();
+        let secured = scene.store.secure(&[task], Keeping::OwnCopy).await;
+        assert!(matches!(secured, Err(HoldError::Missing(it)) if it == task));
+    }
+}
+
+#[tokio::test]
+async fn a_hold_covers_the_previous_version() {
+    let scene = Scene::new();
+    let held = scene.share("a", 1, Keeping::OwnCopy).await;
+    scene.store.hold_previous(held, task(200));
+    scene.store.set_aside(held, task(200)).unwrap();
+    assert!(!scene.store.inner().evict_one());
+    let scene = scene.restart("").await;
+    scene.assert_serves(task(200), 1).await;
+    assert_eq!(scene.end("a").await, 0);
+}
+
+#[tokio::test]
+async fn a_full_disk_costs_no_held_file() {
+    let scene = Scene::new();
+    scene.share("a", 1, Keeping::OwnCopy).await;
+    fill(&scene.store, task(2), &meta(Some(SIXTEEN), "b"), 2).await;
+    let cache = scene.path("cache");
+    scene.store.close().await;
+    assert!(remove_oldest_file(&cache, true) && !remove_oldest_file(&cache, true));
+}
+
+#[tokio::test]
+async fn held_files_are_closed() {
+    let scene = Scene::new();
+    let task = scene.share("a", 1, Keeping::OwnCopy).await;
+    let own = scene.store.inner().entry(task).unwrap().path.clone();
+    let links = fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let mut open = links.filter_map(|link| fs::read_link(link.path()).ok());
+    assert!(!open.any(|path| path == own || path == scene.path("a")));
+}
