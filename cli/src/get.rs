@@ -4,6 +4,7 @@
 pub(crate) mod batch;
 mod embedded;
 mod file;
+mod hub_tree;
 mod keep;
 mod listed;
 mod listing;
@@ -12,6 +13,7 @@ mod netrc;
 mod node;
 pub(crate) mod opener;
 mod output;
+mod pause;
 mod plan;
 pub(crate) mod prepare;
 mod progress;

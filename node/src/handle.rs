@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dfnode_api::claims::ClaimRequest;
 use dfnode_api::get::{
-    Caller, Claim, Download, Fetch, GetError, GetRequest, PeerView, RemoveError, RemoveOutcome,
-    RemoveRequest, SourcePolicy, Status, TaskView, check_header_count,
+    Caller, Claim, Download, DownloadSender, Fetch, GetError, GetRequest, PeerView, RemoveError,
+    RemoveOutcome, RemoveRequest, SourcePolicy, Status, TaskView, check_header_count,
 };
 use dfnode_api::policy::Blocked;
 use dfnode_base::ambient::Clock;
@@ -30,6 +30,7 @@ use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
 use crate::finished::Begun;
 use crate::hooks::Hooks;
+use crate::journal::Ticket;
 use crate::ops::row::Row;
 use crate::ops::shares::make_if_empty;
 use crate::ops::{
@@ -68,7 +69,7 @@ impl Handle {
     /// # Errors
     ///
     /// Only if the node is stopping. The [`Download`] reports all other failures.
-    pub async fn fetch(&self, caller: Caller, mut request: Fetch) -> Result<Download, GetError> {
+    pub async fn fetch(&self, caller: Caller, request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
         let ticket = self.ops.news.journal.begin(caller, &request, &download);
         let begun = Begun::new(&self.ops, caller, &request, ticket);
@@ -77,22 +78,52 @@ impl Handle {
             proofs.finish(&ending);
             begun.finish(&ending);
         });
+        let (node, sender, wait) = (self.clone(), Arc::new(sender), download.wait_reason());
+        let mut starting = Box::pin(node.start(caller, request, ticket, Arc::clone(&sender)));
+        tokio::select! {
+            biased;
+            started = &mut starting => return started.map(|()| download),
+            () = wait.retried() => {}
+        }
+        // A busy hub may make the caller wait for minutes, which only the download can tell it.
+        wait.set_source(wait.source());
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = starting => {}
+                () = sender.gone() => {}
+            }
+        });
+        Ok(download)
+    }
+
+    /// Prepares a request and hands it to the driver.
+    async fn start(
+        self,
+        caller: Caller,
+        mut request: Fetch,
+        ticket: Ticket,
+        sender: Arc<DownloadSender>,
+    ) -> Result<(), GetError> {
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
-            return Ok(download);
+            return Ok(());
         }
         if !is_web(&request.url) {
             // A hub's file is checked again under its digest.
             if let Err(blocked) = Box::pin(self.check_blocks(&request.url)).await {
                 sender.fail(blocked.into());
-                return Ok(download);
+                return Ok(());
             }
             if let Some(store) = self.hooks().store() {
                 Box::pin(make_if_empty(&self.ops, &store, &request.url)).await;
             }
             let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
             let revision = Place::of(&request.url).and_then(|place| Some(place.ok()?.revision));
-            let prepared = Box::pin(self.ops.sources.prepare(settings, caller.uid, request));
+            let prepared = Box::pin(
+                self.ops
+                    .sources
+                    .prepare(settings, caller.uid, request, &sender),
+            );
             match timeout(limit.unwrap_or(Duration::MAX), prepared).await {
                 Ok(Ok(prepared)) => {
                     self.ops.news.journal.prepared(ticket, &prepared);
@@ -110,7 +141,7 @@ impl Handle {
                             .and_then(Result::err)
                             .unwrap_or(GetError::Timeout),
                     );
-                    return Ok(download);
+                    return Ok(());
                 }
             }
         }
@@ -118,7 +149,7 @@ impl Handle {
             && let Err(error) = Box::pin(self.confine(&mut request)).await
         {
             sender.fail(error);
-            return Ok(download);
+            return Ok(());
         }
         self.ops.host_local.localise(&mut request).await;
         if request.source == SourcePolicy::Never {
@@ -127,14 +158,13 @@ impl Handle {
         let job = DownloadJob {
             caller,
             request: Arc::new(request),
-            sender: Arc::new(sender),
+            sender,
         };
         self.ops
             .commands
             .send(Command::Get(job))
             .await
-            .map_err(|_| GetError::Cancelled)?;
-        Ok(download)
+            .map_err(|_| GetError::Cancelled)
     }
 
     /// Checks a URL with the endpoint and revision that its download will have.

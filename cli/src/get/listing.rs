@@ -4,12 +4,15 @@ use anyhow::anyhow;
 use dfnode_content::{Access, Selection, local};
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_node::ops::{ListFolder, Page};
-use dfnode_source::Redacted;
+use dfnode_source::hubs::Place;
 use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::{Pause, Redacted};
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use url::Url;
 
 use super::opener::unreadable;
+use super::pause;
 use super::shared::Shared;
 use crate::exit::Failure;
 use crate::print;
@@ -105,18 +108,27 @@ pub(super) async fn page(
     if let Some(helper) = helper_of(&request.url) {
         return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
     }
-    let mut corrections = 0;
+    let (mut corrections, mut pauses) = (0, 0);
     loop {
         let opened = shared.opener.open(request.clone()).await?;
-        let errand = ListFolder {
+        let mut errand = ListFolder {
             request: opened.request.clone(),
             cursor: cursor.clone(),
         };
+        // The node cannot tell the user of a pause, so it leaves a long one to this process.
+        errand.request.timeout = Place::of(&request.url).map(|_| Pause::SHORT);
         let listed = Box::pin(shared.finder.lock().await.run(&errand)).await?;
         let failure = match listed? {
             Ok(page) => return Ok(page),
             Err(error) => Failure::from(error),
         };
+        if let Some(pause) = pause::next(&request.url, &failure, &mut pauses) {
+            if !shared.is_quiet {
+                print::note(pause::message(pause));
+            }
+            sleep(pause.length).await;
+            continue;
+        }
         corrections += 1;
         if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
             return Err(opened.explain(failure).await);

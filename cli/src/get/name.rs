@@ -30,7 +30,7 @@ pub(super) fn of(url: &Url) -> PathBuf {
 /// The name for the folder at `url`: the last segment of its path, or else its host or bucket.
 pub(super) fn of_folder(url: &Url) -> PathBuf {
     let mut bare = url.clone();
-    match url.path().trim_end_matches('/') {
+    match dfnode_source::hubs::path_with_escaped_revision(url).trim_end_matches('/') {
         "" => bare.set_path(&format!("/{}", url.host_str().unwrap_or("root"))),
         path => bare.set_path(path),
     }

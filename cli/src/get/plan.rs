@@ -15,7 +15,7 @@ use url::Url;
 
 use super::listing::Listing;
 use super::shared::Shared;
-use super::{name, request};
+use super::{hub_tree, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 
@@ -227,25 +227,34 @@ impl Plan {
             place.path.push('/');
         }
         let environment = shared.opener.environment().await?;
-        let root = args
-            .output
-            .clone()
-            .or_else(|| environment.get(&["HF_HUB_CACHE"]).map(Into::into));
-        let root = root.or_else(|| Some(environment.hub_home()?.join("hub")));
+        let root = args.output.clone().or_else(|| environment.hub_cache());
         let root =
             root.ok_or_else(|| Failure::usage("name the hub's cache with HF_HUB_CACHE or -o"))?;
         let mut folder = base.clone();
         folder.url = place.url().map_err(Failure::usage)?;
-        let contents = self
-            .list(shared, &folder, &selection, Path::new(""))
+        let (missed, everything) = (self.missing.len(), Selection::default());
+        let mut contents = self
+            .list(shared, &folder, &everything, Path::new(""))
             .await?;
+        let is_whole = place.path.is_empty() && self.missing.len() == missed;
+        let all = is_whole.then(|| contents.files.iter().map(|it| it.entry.clone()).collect());
+        contents
+            .files
+            .retain(|it| selection.takes(&it.entry.path, &it.entry.url));
+        let unusable = self.missing.split_off(missed).into_iter();
+        self.missing.extend(
+            unusable.filter(|(_, path, _)| selection.takes(&path.to_string_lossy(), &folder.url)),
+        );
         if contents.files.is_empty() && !is_folder(args, &base.url) {
             return Err(no_file(Exit::NotFound));
         }
-        let snapshot = contents
-            .version
-            .and_then(|commit| Snapshot::new(&root, &place, &commit));
-        let snapshot = snapshot.ok_or_else(|| anyhow!("the hub names no commit"))?;
+        let commit = contents.version.unwrap_or_default();
+        let snapshot = Snapshot::new(&root, &place, &commit)
+            .ok_or_else(|| anyhow!("the hub names no commit"))?;
+        if !args.folder.dry_run && !contents.files.is_empty() && !snapshot.has_tree() {
+            folder.url = place.at(&commit, "").url().map_err(Failure::usage)?;
+            Box::pin(hub_tree::write(shared, &snapshot, &folder, all)).await?;
+        }
         for File { path, entry, .. } in contents.files {
             let path = format!("{}{path}", place.path);
             let Some(blob) = entry

@@ -16,12 +16,13 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{GetProgress, WaitReasonCell};
+use dfnode_source::{Pause, is_web};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use url::Url;
 
-use super::{name, output};
+use super::{name, output, pause};
 use crate::print;
 use figures::Figures;
 use stall::{Awaited, Stall};
@@ -59,6 +60,8 @@ struct Display {
     terminal: Option<Terminal>,
     figures: Figures,
     stall: Stall,
+    /// The end of the last pause that the user was told of.
+    paused_until: Now,
     last_line: Now,
     line_period: Duration,
 }
@@ -157,14 +160,22 @@ impl Progress {
             host: url.host_str().unwrap_or_default().to_owned(),
             cell: cell.clone(),
         });
-        let mut event = pin!(event);
+        let (mut event, mut attempt) = (pin!(event), None);
         let event = loop {
             tokio::select! {
                 biased;
                 event = &mut event => break event,
                 // A retry may succeed before the next tick.
-                () = cell.retried() => self.with(|display| display.tick(Clock::now())),
+                () = cell.retried() => {}
             }
+            // A daemon repeats the last retry with each sign of life.
+            let retry = cell.source().and_then(|it| it.retry);
+            if let Some(retry) = retry.filter(|it| attempt.replace(it.attempt) != Some(it.attempt))
+                && let Some(pause) = Pause::in_text(&retry.cause).filter(|_| !is_web(url))
+            {
+                self.show_pause(pause);
+            }
+            self.with(|display| display.tick(Clock::now()));
         };
         self.waits_for(if self.part.is_some() {
             Awaited::Files
@@ -172,6 +183,17 @@ impl Progress {
             Awaited::Output
         });
         event
+    }
+
+    /// Tells of a pause, once for all files that meet it.
+    pub(super) fn show_pause(&self, pause: Pause) {
+        self.with(|display| {
+            let until = Clock::now() + pause.length;
+            if until.saturating_since(display.paused_until) > Pause::SHORT {
+                display.print(&format!("{}: {}", display.name, pause::message(pause)));
+                display.paused_until = until;
+            }
+        });
     }
 
     fn waits_for(&self, awaited: Awaited) {
@@ -229,6 +251,7 @@ impl Display {
             terminal,
             figures: Figures::new(now),
             stall: Stall::new(Awaited::Node, now),
+            paused_until: now,
             last_line: now,
         }
     }
@@ -239,7 +262,9 @@ impl Display {
             // The reader may be a pager, which owns the screen.
             return;
         }
-        if let Some(message) = self.stall.message(now, &self.figures) {
+        if let Some(message) = self.stall.message(now, &self.figures)
+            && now >= self.paused_until
+        {
             self.print(&format!("{}: {message}", self.name));
         }
         let bar = |columns| layout::bar(&self.name, &self.figures, columns);

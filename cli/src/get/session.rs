@@ -31,7 +31,7 @@ use super::progress::Progress;
 use super::report::Report;
 use super::shared::Shared;
 use super::sums_place::SumsPlace;
-use super::{listed, request};
+use super::{listed, pause, request};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::interrupted;
@@ -147,7 +147,7 @@ impl<'a> Session<'a> {
             request::expect(&mut self.request, &checksum);
             self.checksum = Some(checksum);
         }
-        let (mut lost, mut corrections) = (0, 0);
+        let (mut lost, mut corrections, mut pauses) = (0, 0, 0);
         loop {
             let (mut request, before) = (self.remaining_request()?, self.reached);
             if self.keep.as_ref().is_some_and(|keep| keep.is_probing) {
@@ -167,6 +167,14 @@ impl<'a> Session<'a> {
                 }
                 Err(Attempt::Failed(failure)) => {
                     let has_progressed = self.reached > before;
+                    pauses = if has_progressed { 0 } else { pauses };
+                    if let Some(pause) = pause::next(&self.request.url, &failure, &mut pauses) {
+                        self.progress.show_pause(pause);
+                        let left = self.remaining_request()?.timeout.unwrap_or(Duration::MAX);
+                        let waiting = self.stop.run_until_cancelled(sleep(pause.length.min(left)));
+                        waiting.await.ok_or_else(interrupted)?;
+                        continue;
+                    }
                     corrections = if has_progressed { 0 } else { corrections + 1 };
                     let asked = opened.may_retry(&failure, has_progressed);
                     let may_retry = self.stop.run_until_cancelled(asked).await;

@@ -19,6 +19,7 @@ pub(super) struct Shared {
     pub(super) finder: Mutex<NodeFinder>,
     pub(super) opener: Opener,
     pub(super) stop: CancellationToken,
+    pub(super) is_quiet: bool,
 }
 
 impl Shared {
@@ -37,6 +38,7 @@ impl Shared {
             finder: Mutex::new(NodeFinder::new(node.clone())),
             opener: Opener::new(login, node.config.clone(), cacert),
             stop: CancellationToken::new(),
+            is_quiet: options.quiet == Some(true),
         })
     }
 
@@ -47,7 +49,7 @@ impl Shared {
         progress: &Progress,
         (url, failure): (&Url, Option<&Failure>),
     ) {
-        let (mut finder, is_quiet) = (self.finder.into_inner(), options.quiet == Some(true));
+        let (mut finder, is_quiet) = (self.finder.into_inner(), self.is_quiet);
         if !is_quiet {
             for note in finder.take_notes().await {
                 print::note(note);

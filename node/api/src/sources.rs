@@ -3,6 +3,8 @@
 //! Every request for a store, hub, file or helper passes here. That is what allows the later steps to trust the name of
 //! its content, the version that it has seen, and its URL's one spelling.
 
+mod retries;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,25 +17,18 @@ use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
 use dfnode_source::{Auth, Page, Source, check_scheme, is_web, normalize};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use url::Url;
 
+pub use self::retries::{RETRY_PAUSES, with_retries};
+use self::retries::{Waiter, ask_or_recall};
 use crate::confinement::Confinement;
-use crate::get::{Fetch, GetError, SourcePolicy};
+use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
-use crate::stand_in::{Attempt, StandIn, Witness};
+use crate::stand_in::{StandIn, Witness};
 
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
-/// The pauses before further attempts at a listing, or at a hub's digest.
-pub const RETRY_PAUSES: [Duration; 4] = [
-    Duration::from_millis(200),
-    Duration::from_secs(1),
-    Duration::from_secs(2),
-    Duration::from_secs(4),
-];
-/// The longest pause that a busy source may ask for.
-const MAX_BUSY_PAUSE: Duration = Duration::from_mins(5);
 /// How long a command that downloads nothing waits for the owner of a model.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -98,7 +93,8 @@ impl Sources {
         &self.source
     }
 
-    /// Prepares the request of the local user `uid` for a URL that is not a web server's.
+    /// Prepares the request of the local user `uid` for a URL that is not a web server's. `sender` is told
+    /// when a busy hub makes it wait.
     ///
     /// # Errors
     /// If the request is malformed, or a hub fails or refuses it.
@@ -107,6 +103,7 @@ impl Sources {
         settings: SourceSettings,
         uid: u32,
         mut request: Fetch,
+        sender: &DownloadSender,
     ) -> Result<Fetch, GetError> {
         if request.descriptor().is_some() {
             return supply(settings.shared_mounts, uid, request).await;
@@ -122,7 +119,8 @@ impl Sources {
             // The proxy has had its client authorized. No request over the control socket has these.
             return Ok(request);
         }
-        self.direct(&settings, uid, &mut request).await?;
+        let waiter = Waiter::Download(sender.wait_reason(), request.url.clone());
+        self.direct(&settings, uid, &mut request, &waiter).await?;
         let Some(place) = Place::of(&request.url).transpose().map_err(usage)? else {
             return Ok(request);
         };
@@ -137,18 +135,24 @@ impl Sources {
         let ask = |failures| {
             let (request, place) = (&request, &place);
             async move {
-                match self.stand_in(request) {
-                    Some(it) => {
-                        it.file(Attempt { request, failures }, place, question)
-                            .await
-                    }
-                    None => Ok((self.describe(request, place, question).await?, Witness::Hub)),
-                }
+                let Some(stand_in) = self.stand_in(request) else {
+                    return Ok((
+                        (self.describe(request, place, question).await?, Witness::Hub),
+                        None,
+                    ));
+                };
+                ask_or_recall(request, failures, |it| {
+                    Arc::clone(&stand_in).file(it, place, question)
+                })
+                .await
             }
         };
-        let (file, witness) = with_retries(ask).await?;
+        let ((file, witness), pause) = waiter.retry(ask).await?;
         if witness == Witness::Notes {
             request = request.unconfirmed();
+            if let Some(pause) = pause {
+                sender.set_pause(pause);
+            }
         }
         request.pinned_to(&place, &file).map_err(usage)
     }
@@ -196,7 +200,7 @@ impl Sources {
     /// Lists a page of the folder at the request's URL, for the local user `uid`.
     ///
     /// # Errors
-    /// If the request is malformed, or the source fails or refuses it.
+    /// If the request is malformed, or the source fails, refuses it, or asks for a pause beyond the request's timeout.
     pub async fn list(
         &self,
         settings: SourceSettings,
@@ -211,17 +215,20 @@ impl Sources {
             let path = format!("{}/", request.url.path());
             request.url.set_path(&path);
         }
-        let named = self.direct(&settings, uid, &mut request).await?;
+        let waiter = Waiter::Within(request.timeout.unwrap_or(Duration::MAX));
+        let named = self.direct(&settings, uid, &mut request, &waiter).await?;
         let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
-        let mut page = with_retries(|failures| async move {
-            let _turn = self.listings.acquire().await;
-            if let Some(stand_in) = self.stand_in(request).filter(|_| cursor.is_none()) {
-                return stand_in.first_page(Attempt { request, failures }).await;
-            }
-            let read = request.for_source(Extent::Probe, Vec::new());
-            self.source.list(&read, cursor).await
-        })
-        .await?;
+        let mut page = waiter
+            .retry(|failures| async move {
+                let _turn = self.listings.acquire().await;
+                if let Some(stand_in) = self.stand_in(request).filter(|_| cursor.is_none()) {
+                    let ask = |it| Arc::clone(&stand_in).first_page(it);
+                    return Ok(ask_or_recall(request, failures, ask).await?.0);
+                }
+                let read = request.for_source(Extent::Probe, Vec::new());
+                self.source.list(&read, cursor).await
+            })
+            .await?;
         // A caller gives its token only to the endpoint that it has named.
         if let Some(Ok(named)) = named.as_ref().and_then(Place::of) {
             for entry in &mut page.entries {
@@ -241,7 +248,9 @@ impl Sources {
         uid: u32,
         mut request: Fetch,
     ) -> Option<Fetch> {
-        self.direct(&settings, uid, &mut request).await.ok()?;
+        self.direct(&settings, uid, &mut request, &Waiter::PATIENT)
+            .await
+            .ok()?;
         Some(request)
     }
 
@@ -299,6 +308,7 @@ impl Sources {
         settings: &SourceSettings,
         uid: u32,
         request: &mut Fetch,
+        waiter: &Waiter,
     ) -> Result<Option<Url>, GetError> {
         self.log_in(settings, uid, request).await?;
         let behind = self.own.behind(&request.url).await;
@@ -310,7 +320,7 @@ impl Sources {
         }
         if let Some(Ok(place)) = Place::of(&request.url)
             && !place.has_owner()
-            && let Some(full) = with_retries(|_| self.find_owner(request, &place)).await?
+            && let Some(full) = waiter.retry(|_| self.find_owner(request, &place)).await?
         {
             request.url = full.url().map_err(usage)?;
             self.log_in(settings, uid, request).await?;
@@ -406,26 +416,6 @@ async fn supply(mounts: Vec<PathBuf>, uid: u32, mut request: Fetch) -> Result<Fe
         .with_supply(supply, unshared))
 }
 
-/// Repeats `ask` while the source is down or busy, and tells it how many attempts have failed.
-///
-/// # Errors
-/// With the last failure.
-pub async fn with_retries<T, F>(ask: impl Fn(usize) -> F) -> Result<T, GetError>
-where
-    F: Future<Output = Result<T, SourceFailure>>,
-{
-    for (failures, pause) in RETRY_PAUSES.into_iter().enumerate() {
-        match ask(failures).await {
-            Err(SourceFailure::Transient { .. }) => sleep(pause).await,
-            Err(SourceFailure::Busy { retry_after_ms, .. }) => {
-                sleep(Duration::from_millis(retry_after_ms).clamp(pause, MAX_BUSY_PAUSE)).await;
-            }
-            outcome => return Ok(outcome?),
-        }
-    }
-    Ok(ask(RETRY_PAUSES.len()).await?)
-}
-
 #[cfg(test)]
 mod tests {
     use dfnode_http::Routes;
@@ -445,7 +435,8 @@ mod tests {
         };
         let mut request = Fetch::new("file:///nas/secret".parse().unwrap());
         request.headers = vec![(":user".to_owned(), "1000".to_owned())];
-        let prepared = sources.prepare(settings, 1001, request).await;
+        let (sender, _download) = crate::get::Download::channel();
+        let prepared = sources.prepare(settings, 1001, request, &sender).await;
         assert_eq!(prepared.err(), Some(lacks_descriptor()));
     }
 }

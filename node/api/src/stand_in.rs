@@ -19,6 +19,8 @@ pub struct Attempt<'a> {
     pub request: &'a Fetch,
     /// How many attempts have failed before.
     pub failures: usize,
+    /// Whether the hub has just asked for a long pause, so that the notes are worth a try.
+    pub is_paused: bool,
 }
 
 /// Who has described a file.

@@ -1,4 +1,5 @@
-//! The cache layout of Hugging Face's libraries: `blobs/DIGEST`, links to those in `snapshots/COMMIT/`, and `refs/`.
+//! The cache layout of Hugging Face's libraries: `blobs/DIGEST`, links to those in `snapshots/COMMIT/`, `refs/`, and
+//! the list of all files of a commit in `trees/COMMIT.json`.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -6,7 +7,9 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient;
-use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::Entry;
+use dfnode_source::hubs::{Place, id_of_pointer, is_hash};
+use serde_json::{Map, Value, json};
 
 use crate::destination::Destination;
 
@@ -54,7 +57,41 @@ impl Snapshot {
         })
     }
 
-    /// Points the revision to this commit. Offline, programs then load it, so it must have all its files.
+    /// Whether the cache has the list of this commit's files.
+    pub fn has_tree(&self) -> bool {
+        self.tree().is_file()
+    }
+
+    /// Writes the list of all files of the commit, by which the library tells a part of a snapshot from the whole. It
+    /// does nothing if a length is unknown.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn write_tree(&self, all: &[Entry]) -> io::Result<()> {
+        let files = all.iter().map(|entry| {
+            let (size, digest) = (entry.length?, entry.tag.as_deref().unwrap_or_default());
+            let about = if digest.len() > self.commit.len() {
+                let id = id_of_pointer(digest, size);
+                json!({"size": size, "blob_id": id, "lfs_sha256": digest, "lfs_size": size})
+            } else {
+                json!({"size": size, "blob_id": digest})
+            };
+            Some((entry.path.clone(), about))
+        });
+        let Some(files) = files.collect::<Option<Map<_, _>>>() else {
+            return Ok(());
+        };
+        let text = format!(r#"{{"format_version":1,"files":{}}}"#, Value::Object(files));
+        replace(&self.destination(self.tree()), |file| {
+            fs::File::create_new(file)?.write_all(text.as_bytes())
+        })
+    }
+
+    fn tree(&self) -> PathBuf {
+        self.repository.join(format!("trees/{}.json", self.commit))
+    }
+
+    /// Points the revision to this commit. Offline, programs then load it, so it must have all selected files.
     ///
     /// # Errors
     /// If the file cannot be written.

@@ -110,14 +110,6 @@ impl Environment {
             .cloned()
     }
 
-    /// Hugging Face's folder.
-    pub fn hub_home(&self) -> Option<PathBuf> {
-        let caches = self.get(&["XDG_CACHE_HOME"]).map(PathBuf::from);
-        let caches = caches.or_else(|| Some(self.home_dir()?.join(".cache")));
-        let named = self.get(&["HF_HOME"]).map(PathBuf::from);
-        named.or_else(|| Some(caches?.join("huggingface")))
-    }
-
     pub(crate) fn context(&self) -> Context {
         let context = Context::new()
             .with_crypto(RingCrypto)

@@ -5,6 +5,7 @@
 //! This crate is internal to dfnode and has no stable interface.
 
 mod environment;
+mod hub_folders;
 mod login;
 mod node_keys;
 mod providers;

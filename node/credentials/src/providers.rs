@@ -146,8 +146,7 @@ pub(crate) async fn credential(
                 .map(|(id, secret)| lasting(key(id, secret, token)))
         }
         "hf" => {
-            let file = env.get(&["HF_TOKEN_PATH"]).map(Into::into);
-            let file = file.or_else(|| Some(env.hub_home()?.join("token")));
+            let file = env.hub_token_file();
             let token = env.get(&["HF_TOKEN", "HUGGING_FACE_HUB_TOKEN"]);
             bearer(token.or_else(|| environment::read(file?).ok())).map(lasting)
         }

@@ -62,6 +62,7 @@ fn retry_after_ms(headers: &HeaderMap) -> u64 {
         let until: SystemTime = httpdate::parse_http_date(after).ok()?;
         Some(until.duration_since(now).unwrap_or_default())
     });
+    let asked = asked.max(crate::pause::until_renewal(headers));
     let wait = asked.unwrap_or(DEFAULT_RETRY_AFTER).min(MAX_RETRY_AFTER);
     u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)
 }

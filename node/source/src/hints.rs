@@ -3,12 +3,15 @@
 //! Hints are local to this host, bounded, and expire. Losing one only makes a read slower.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::VersionId;
+use dfnode_tracker::source_retries::MAX_FAILURES;
 use parking_lot::Mutex;
+use url::Url;
 
 use super::request::ReadRequest;
 use super::send::Target;
@@ -21,6 +24,8 @@ const EVICTED_AT_ONCE: usize = MAX_RESOURCES / 16;
 const HINT_TTL: Duration = Duration::from_mins(10);
 /// Consecutive transient failures of range requests that are tolerated before falling back to a plain GET.
 const MAX_RANGE_FAILURES: u32 = 2;
+/// The same for a store or hub, which all but certainly supports ranges. Only the last attempt does without one.
+const MAX_STORE_RANGE_FAILURES: u32 = MAX_FAILURES - 1;
 
 /// How to read a resource, ordered from the cheapest for the server to the most compatible.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,12 +48,17 @@ pub(super) struct Key([u8; 32]);
 
 impl Key {
     pub(super) fn of(request: &ReadRequest) -> Self {
+        Self::at(&request.what.url, request)
+    }
+
+    /// The key of the same caller's request for `url`.
+    pub(super) fn at(url: &Url, request: &ReadRequest) -> Self {
         let mut hasher = blake3::Hasher::new();
         let mut add = |field: &[u8]| {
             hasher.update(&(field.len() as u64).to_le_bytes());
             hasher.update(field);
         };
-        add(request.what.url.as_str().as_bytes());
+        add(url.as_str().as_bytes());
         add(request.what.cacert.as_deref().unwrap_or_default());
         // What an allowlist forbids says nothing about other callers' reads.
         add(&[request.allowlist.is_some().into()]);
@@ -58,6 +68,17 @@ impl Key {
         }
         Self(*hasher.finalize().as_bytes())
     }
+}
+
+/// Where a hub keeps a large file.
+#[derive(Debug, Default)]
+pub(super) enum Location {
+    #[default]
+    Unknown,
+    /// The redirect of a HEAD.
+    At(Box<Target>),
+    /// A HEAD gets no redirect that serves a GET.
+    Useless,
 }
 
 /// A bounded cache of hints per resource.
@@ -75,6 +96,8 @@ struct Known {
     redirect: Option<Target>,
     /// Whether a plain GET failed.
     has_failed: bool,
+    /// It is locked while the hub is asked, so that parts which are read at once share the answer.
+    location: Arc<tokio::sync::Mutex<Location>>,
 }
 
 impl Hints {
@@ -89,10 +112,15 @@ impl Hints {
     }
 
     /// Records a transient failure of a range request. Returns whether to fall back to a plain GET.
-    pub(super) fn record_range_failure(&self, key: Key) -> bool {
+    pub(super) fn record_range_failure(&self, key: Key, is_store: bool) -> bool {
+        let most = if is_store {
+            MAX_STORE_RANGE_FAILURES
+        } else {
+            MAX_RANGE_FAILURES
+        };
         self.change(key, |known| {
             known.range_failures += 1;
-            known.range_failures > MAX_RANGE_FAILURES
+            known.range_failures > most
         })
     }
 
@@ -119,6 +147,11 @@ impl Hints {
                 .filter(|_| known.given == Some(version))
         };
         self.look(key, is_it).flatten()
+    }
+
+    /// Returns the place for the location of a hub's file.
+    pub(super) fn location(&self, key: Key) -> Arc<tokio::sync::Mutex<Location>> {
+        self.change(key, |known| Arc::clone(&known.location))
     }
 
     /// Forgets the redirect target.
@@ -165,6 +198,7 @@ impl Known {
             given: None,
             redirect: None,
             has_failed: false,
+            location: Arc::default(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! [`Strategy`]. A read fails only if a plain GET would.
 
 mod first;
+mod location;
 mod part;
 mod reach;
 mod substitutes;
@@ -34,7 +35,7 @@ use super::head::{ContentRange, read as read_head, restrict, varies};
 use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
-use super::hubs::Expected;
+use super::hubs::{Expected, Hub};
 use super::parent::Parents;
 use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
@@ -43,7 +44,14 @@ use super::send::{FinalResponse, Target, send};
 use super::sign::{HttpRules, Signer};
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
-use super::{SourceSetupError, validators};
+use super::{SourceSetupError, is_web, validators};
+
+/// The headers by which an object store shows itself behind a web URL, such as a presigned one.
+const STORE_MARKS: [&str; 3] = [
+    "x-amz-request-id",
+    "x-guploader-uploadid",
+    "x-ms-request-id",
+];
 
 /// Where a resource is served over HTTP(S), and the backend that signs requests for it.
 pub(crate) struct Endpoint {
@@ -137,6 +145,8 @@ impl HttpReader {
             client: self
                 .clients
                 .get(what.cacert.as_deref(), identity, allowlist.as_ref())?,
+            key_at_hub: (Hub::of(&what.url) == Some(Hub::HuggingFace))
+                .then(|| Key::at(&url, request)),
             start: Target {
                 url,
                 headers: of_caller(&what.headers)?,
@@ -158,6 +168,8 @@ pub(super) struct RequestContext<'a> {
     client: Client,
     start: Target,
     key: Key,
+    /// The key of a hub's file by its web URL, which is the same before and after its digest is known.
+    key_at_hub: Option<Key>,
     redirects: Redirects,
 }
 
@@ -188,6 +200,16 @@ impl ParsedResponse {
         }
     }
 
+    /// Whether the status is that of an error which may be over soon.
+    fn is_passing_error(&self) -> bool {
+        self.held == Held::Nothing
+            && self.response.status() != StatusCode::NOT_IMPLEMENTED
+            && matches!(
+                self.failure(),
+                SourceFailure::Busy { .. } | SourceFailure::Transient { .. }
+            )
+    }
+
     /// Returns the failure that the status indicates.
     pub(super) fn failure(&self) -> SourceFailure {
         of_status(self.response.status(), self.response.headers(), &self.host)
@@ -197,6 +219,13 @@ impl ParsedResponse {
 impl RequestContext<'_> {
     pub(super) const fn patience(&self) -> Patience {
         self.http.patience
+    }
+
+    /// Whether a store or hub asks for the same request again. A web server may mean that it cannot handle ranges.
+    fn is_stores_passing_error(&self, answer: &ParsedResponse) -> bool {
+        let has = |name: &str| answer.response.headers().contains_key(name);
+        answer.is_passing_error()
+            && (!is_web(&self.request.url) || STORE_MARKS.into_iter().any(has))
     }
 
     /// Sends one GET to `start`, an earlier redirect target, or else to the request's URL.

@@ -67,6 +67,20 @@ impl<'a> Requester<'a> {
         Box::pin(context.ask(method, extra)).await
     }
 
+    /// Lets this caller's reads of the hub's file at `url` use the redirect in `answer`.
+    pub(crate) fn keep_location(&self, url: Url, answer: &FinalResponse) {
+        let endpoint = Endpoint {
+            url,
+            backend: self.backend,
+        };
+        if let Ok(context) = self
+            .http
+            .context(endpoint, self.request, Redirects::default())
+        {
+            context.keep_location(answer);
+        }
+    }
+
     /// Fails if the status is that of an error.
     pub(crate) fn accept(
         &self,

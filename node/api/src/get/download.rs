@@ -6,8 +6,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use dfnode_source::Pause;
 use dfnode_tracker::TaskId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -60,6 +61,8 @@ struct Shared {
     output: OutputSlot,
     /// Whether the node compares the whole file with a digest.
     has_digest: AtomicBool,
+    /// The pause because of which only peers are asked.
+    pause: OnceLock<Pause>,
     queue: Mutex<Queue>,
     ready: Notify,
     fetched: Notify,
@@ -212,9 +215,20 @@ impl DownloadSender {
         self.shared.has_digest.store(has_digest, Relaxed);
     }
 
+    /// Makes `pause` the download's error if no peer has the content.
+    pub(crate) fn set_pause(&self, pause: Pause) {
+        let _ = self.shared.pause.set(pause);
+    }
+
     /// Ends the download with an error.
     pub fn fail(&self, error: GetError) {
-        self.shared.end(Err(error));
+        let pause = self
+            .shared
+            .pause
+            .get()
+            .filter(|_| error == GetError::NoSource);
+        self.shared
+            .end(Err(pause.copied().map_or(error, GetError::paused)));
     }
 
     /// Whether the caller has left.

@@ -1,9 +1,11 @@
 //! Why a download or a removal failed, in terms of what the caller can do about it.
 
 use dfnode_http::LOGIN_ADVICE;
+use dfnode_source::Pause;
 use dfnode_source::hubs::Mismatch;
 use dfnode_store::{ReserveError, WriteFailure};
 use dfnode_tracker::SourceFailure;
+use dfnode_tracker::source_retries::MAX_RETRY_AFTER;
 use serde::{Deserialize, Serialize};
 
 fn refusal(status: u16) -> String {
@@ -133,15 +135,38 @@ pub enum RemoveError {
     },
 }
 
+impl GetError {
+    /// The pause after which the caller may try again, if the node has left the wait to it.
+    #[doc(hidden)]
+    pub fn pause(&self) -> Option<Pause> {
+        let Self::SourceFailed { what } = self else {
+            return None;
+        };
+        Pause::in_text(what)
+    }
+
+    pub(crate) fn paused(pause: Pause) -> Self {
+        let what = format!("it {pause}");
+        Self::SourceFailed { what }
+    }
+
+    pub(crate) fn busy(status: u16) -> Self {
+        let what = format!("it is busy (status {status})");
+        Self::SourceFailed { what }
+    }
+}
+
 impl From<SourceFailure> for GetError {
     fn from(failure: SourceFailure) -> Self {
+        // A task has waited out any shorter pause itself.
+        if let Some(pause) = Pause::of(&failure).filter(|it| it.length > MAX_RETRY_AFTER) {
+            return Self::paused(pause);
+        }
         match failure {
             SourceFailure::Refused { status } => Self::SourceRefused { status },
             SourceFailure::NotFound => Self::NotFound,
             SourceFailure::Changed => Self::Changed,
-            SourceFailure::Busy { status, .. } => Self::SourceFailed {
-                what: format!("it is busy (status {status})"),
-            },
+            SourceFailure::Busy { status, .. } => Self::busy(status),
             SourceFailure::Transient { what } | SourceFailure::Final { what } => {
                 Mismatch::of_failure(&what).map_or(Self::SourceFailed { what }, Self::from)
             }

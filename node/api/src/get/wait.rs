@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
+use dfnode_source::is_web;
 use dfnode_tracker::{SourceFailure, WaitReason};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -140,7 +141,9 @@ impl WaitReasonCell {
                 retry_after_ms,
             } => format!(
                 "{} is busy (status {status}) and gets a pause of {} s",
-                url.host_str().unwrap_or("the source"),
+                url.host_str()
+                    .filter(|_| is_web(url))
+                    .unwrap_or("the source"),
                 retry_after_ms.div_ceil(1000)
             ),
             SourceFailure::Refused { .. }

@@ -2,6 +2,7 @@
 //!
 //! This reads more than a download accepts, because a rule may name a whole owner, and the proxy relays odd requests.
 
+use dfnode_source::hubs::path_with_escaped_revision;
 use url::Url;
 
 use super::spellings::{decode, parameter};
@@ -35,7 +36,11 @@ impl HubName {
     /// Reads a URL with the scheme of a hub.
     pub(super) fn of_url(url: &Url) -> Option<Self> {
         let scheme = SCHEMES.into_iter().find(|it| *it == url.scheme())?;
-        let decoded = segments(&format!("/{}{}", url.host_str()?, url.path()));
+        let decoded = segments(&format!(
+            "/{}{}",
+            url.host_str()?,
+            path_with_escaped_revision(url)
+        ));
         let mut all: Vec<_> = decoded.iter().map(String::as_str).collect();
         let length = (2 + usize::from(KINDS.contains(&all[0]))).min(all.len());
         let last = all[length - 1];

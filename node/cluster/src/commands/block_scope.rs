@@ -100,6 +100,7 @@ impl Scope {
             .place()
             .filter(|it| !is_hash(&it.revision))?;
         let (front, rest) = self.rule.split_once('@')?;
+        let rest = rest.strip_prefix(&place.revision).unwrap_or(rest);
         front
             .ends_with(&place.repository)
             .then_some((front, rest.split_once('/')?.1))

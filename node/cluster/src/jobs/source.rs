@@ -13,6 +13,7 @@ use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Started, Wai
 use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_node::store::Pin;
 use dfnode_source::share::Address;
+use dfnode_source::{Pause, is_web};
 use dfnode_tracker::TaskId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
@@ -75,9 +76,11 @@ impl JobSource {
         let first = files
             .first()
             .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
-        let first = begin(jobs, caller, first)
-            .await
-            .map_err(|error| Error::Source(first.name(), error))?;
+        let mut begun = begin(jobs, caller, first).await;
+        if waits_out(first, begun.as_ref().err()).await {
+            begun = begin(jobs, caller, first).await;
+        }
+        let first = begun.map_err(|error| Error::Source(first.name(), error))?;
         Ok(Self {
             first: Some(first),
             files,
@@ -140,6 +143,12 @@ impl JobSource {
     async fn read(&self, jobs: &Jobs, index: usize, begun: Option<Begun>) -> Result<(), Error> {
         let wanted = &self.files[index];
         let mut outcome = self.read_once(jobs, wanted, begun).await;
+        for _ in 0..Pause::MAX_IN_A_ROW {
+            if !waits_out(wanted, outcome.as_ref().err()).await {
+                break;
+            }
+            outcome = self.read_once(jobs, wanted, None).await;
+        }
         // A registry's token may have expired, and the next request gets another.
         if wanted.part().is_some() && matches!(outcome, Err(GetError::SourceRefused { .. })) {
             outcome = self.read_once(jobs, wanted, None).await;
@@ -267,6 +276,18 @@ impl JobSource {
             .write(&jobs.record.identity, "", drafts)
             .map(drop)
     }
+}
+
+/// Waits if a store or hub has asked for a long pause. Returns whether it has.
+async fn waits_out(wanted: &Wanted, error: Option<&GetError>) -> bool {
+    let pause = error
+        .and_then(GetError::pause)
+        .filter(|_| !is_web(&wanted.entry.url));
+    if let Some(pause) = pause {
+        info!("the source of a job {pause}; waiting");
+        sleep(pause.length).await;
+    }
+    pause.is_some()
 }
 
 async fn begin(jobs: &Jobs, caller: Caller, wanted: &Wanted) -> Result<Begun, GetError> {

@@ -14,6 +14,7 @@ use crate::body::{ReadError, Tail, Window};
 use crate::failure::final_;
 use crate::held::{Held, held};
 use crate::hints::Strategy;
+use crate::is_web;
 use crate::parent::Parents;
 use crate::parent::protocol::Reason;
 use crate::response::Response;
@@ -61,10 +62,12 @@ impl Read<'_> {
             PROBE_BYTES
         };
         let asked = range_header(&(0..if parents.is_some() { 1 } else { length }));
-        let mut answer = match self.context.get(None, &asked).await {
+        let mut answer = match self.context.get_part(&asked).await {
             Ok(answer) => answer,
             // Some servers close the connection on a range request.
-            Err(SourceFailure::Transient { .. }) if hints.record_range_failure(key) => {
+            Err(SourceFailure::Transient { .. })
+                if hints.record_range_failure(key, !is_web(&request.url)) =>
+            {
                 return self.plain(Strategy::Whole).await;
             }
             Err(failure) => return Err(failure.into()),
@@ -94,7 +97,9 @@ impl Read<'_> {
             Held::Part { .. } | Held::Unclear | Held::Nothing => {
                 let failure = answer.failure();
                 let is_busy = matches!(failure, SourceFailure::Busy { .. });
-                if answer.held == Held::Nothing && is_busy && !hints.record_range_failure(key) {
+                let is_store = self.context.is_stores_passing_error(&answer);
+                let may_pass = is_store || answer.held == Held::Nothing && is_busy;
+                if is_store && is_busy || may_pass && !hints.record_range_failure(key, is_store) {
                     return Err(failure.into());
                 }
                 drain(answer.response).await;

@@ -1,10 +1,12 @@
 //! A range of a version that is known, from whichever server behind the URL still has it.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use dfnode_http::drain;
 use dfnode_tracker::{Meta, SourceFailure, Validators};
 use hyper::header::{self, HeaderMap};
+use tokio::time::sleep;
 use tracing::debug;
 
 use super::{ParsedResponse, Read, headers, range_header};
@@ -20,6 +22,13 @@ use crate::version_match::{Fit, Mismatches};
 const MAX_MISMATCHES: usize = 5;
 /// How many of those attempts are conditional. A failed condition transfers no body.
 const MAX_FAILED_CONDITIONS: usize = 3;
+/// The pauses before a store is asked for the same range again. Amazon's SDKs also make up to five attempts.
+const REPEAT_PAUSES: [Duration; 4] = [
+    Duration::from_millis(50),
+    Duration::from_millis(150),
+    Duration::from_millis(400),
+    Duration::from_secs(1),
+];
 
 /// A response with bytes of a known version.
 pub(super) struct FoundPart {
@@ -58,7 +67,7 @@ impl Read<'_> {
             if by_range {
                 asked.extend(range_header(&range));
             }
-            let asked = self.context.get(redirect.as_ref(), &asked).await;
+            let asked = self.ask_for_part(redirect.as_ref(), &asked).await;
             if let Some(redirect) = redirect.take() {
                 match asked {
                     Ok(answer) => {
@@ -100,7 +109,14 @@ impl Read<'_> {
                 Fit::Useless if is_conditional || by_range => {
                     let failure = answer.failure();
                     let is_busy = matches!(failure, SourceFailure::Busy { .. });
-                    if answer.held == Held::Nothing && is_busy && !hints.record_range_failure(key) {
+                    let is_worth_repeating = if self.context.is_stores_passing_error(&answer) {
+                        is_busy || !is_conditional
+                    } else {
+                        answer.held == Held::Nothing
+                            && is_busy
+                            && !hints.record_range_failure(key, false)
+                    };
+                    if is_worth_repeating {
                         return Err(failure.into());
                     }
                     // The server may be rejecting the condition or the range. Drop one of them.
@@ -121,6 +137,30 @@ impl Read<'_> {
             return Err(self.contradicted(meta).into());
         }
         Err(SourceFailure::Changed.into())
+    }
+
+    /// Repeats a request after a store's passing error. A failed read would discard the parts that were read ahead.
+    async fn ask_for_part(
+        &self,
+        redirect: Option<&Target>,
+        asked: &HeaderMap,
+    ) -> Result<ParsedResponse, SourceFailure> {
+        let mut pauses = REPEAT_PAUSES.into_iter();
+        loop {
+            let answer = match redirect {
+                Some(_) => self.context.get(redirect, asked).await?,
+                None => self.context.get_part(asked).await?,
+            };
+            // A pause that the source names holds for all hosts, so the coordinator must hear of it.
+            let is_brief = answer.response.status().is_server_error()
+                && !answer.response.headers().contains_key(header::RETRY_AFTER)
+                && self.context.is_stores_passing_error(&answer);
+            let Some(pause) = pauses.next().filter(|_| is_brief) else {
+                return Ok(answer);
+            };
+            drain(answer.response).await;
+            sleep(pause).await;
+        }
     }
 
     /// Delivers bytes of a known version, starting at `offset`.

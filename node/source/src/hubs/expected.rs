@@ -96,6 +96,15 @@ impl Expected {
     }
 }
 
+/// The SHA-1 under which git keeps the pointer to a file in LFS. Each file has only one valid pointer.
+pub fn id_of_pointer(sha256: &str, length: u64) -> String {
+    let pointer =
+        format!("version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {length}\n");
+    let mut git = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
+    git.update(format!("blob {}\0{pointer}", pointer.len()).as_bytes());
+    hex::encode(git.finish())
+}
+
 /// Hashes a file in the ways that could give a hub's digest.
 #[derive(Clone, Default)]
 pub struct FileHasher {

@@ -12,7 +12,7 @@ pub enum Hub {
 }
 
 impl Hub {
-    pub(super) fn of(url: &Url) -> Option<Self> {
+    pub(crate) fn of(url: &Url) -> Option<Self> {
         let all = [Self::HuggingFace, Self::ModelScope];
         all.into_iter().find(|hub| hub.name() == url.scheme())
     }

@@ -149,6 +149,9 @@ pub(super) async fn describe(
             };
         }
     }
+    if file.kind() == DigestKind::Sha256 {
+        requester.keep_location(file_url(&place.at(commit, &place.path))?, &answer);
+    }
     Ok(File {
         is_from_node,
         ..file

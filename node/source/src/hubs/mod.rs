@@ -21,12 +21,14 @@ use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
 use url::Url;
 
-pub use self::expected::{DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch};
+pub use self::expected::{
+    DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch, id_of_pointer,
+};
 pub use self::file::{File, is_hash};
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
 pub(crate) use self::lookups::Lookups;
-pub use self::place::Place;
+pub use self::place::{Place, path_with_escaped_revision};
 pub(crate) use self::repositories::Repositories;
 pub use self::repositories::may_be_on_display;
 use crate::auth::Auth;
@@ -132,6 +134,23 @@ impl Source {
         repositories
             .file(request, place, question.max_age, ask)
             .await
+    }
+
+    /// Returns the headers with which the hub answers a HEAD of the file at `place`.
+    ///
+    /// # Errors
+    /// If the hub fails, refuses the caller, or has no such file.
+    #[doc(hidden)]
+    pub async fn head_at_hub(
+        &self,
+        request: &ReadRequest,
+        place: &Place,
+    ) -> Result<HeaderMap, SourceFailure> {
+        let (requester, none) = (self.requester(request)?, HeaderMap::new());
+        let answer = requester
+            .send(Method::HEAD, place.served_at()?, &none)
+            .await?;
+        Ok(answer.response.headers().clone())
     }
 
     /// Asks the hub for the owner that `place` lacks. Returns `None` if it names none.

@@ -81,7 +81,7 @@ impl Place {
         let parts = url_parts::parse(url, ["endpoint", "revision"])?;
         let [endpoint, revision] = parts.parameters;
         // A revision may hold an encoded `/`, so the path is split before it is decoded.
-        let whole = format!("{}{}", parts.host, url.path());
+        let whole = format!("{}{}", parts.host, path_with_escaped_revision(url));
         let kind = KINDS.into_iter().find(|kind| *kind == parts.host);
         let mut segments = whole.split('/').skip(kind.iter().len()).map(decode);
         let (mut owner, mut name) = (
@@ -204,9 +204,51 @@ impl Place {
     }
 }
 
+/// The path of `url`, in which a revision is one segment. Hugging Face writes `@refs/pr/NUMBER` and `@refs/convert/NAME`
+/// with plain slashes.
+pub fn path_with_escaped_revision(url: &Url) -> String {
+    let segments: Vec<_> = url.path().split('/').collect();
+    let at = 1 + usize::from(url.host_str().is_some_and(|host| KINDS.contains(&host)));
+    let is_special = |kind: &str, name: &str| {
+        !name.is_empty()
+            && (kind == "convert" || kind == "pr" && name.bytes().all(|it| it.is_ascii_digit()))
+    };
+    if let Some((front, [repository, kind, name, rest @ ..])) = segments.split_at_checked(at)
+        && Hub::of(url) == Some(Hub::HuggingFace)
+        && repository.ends_with("@refs")
+        && is_special(kind, name)
+    {
+        let joined = format!("{repository}%2F{kind}%2F{name}");
+        return [front, &[joined.as_str()], rest].concat().join("/");
+    }
+    url.path().to_owned()
+}
+
 fn repository(hub: Hub, owner: &str, name: &str) -> String {
     if hub == Hub::HuggingFace && owner == NO_OWNER {
         return name.to_owned();
     }
     format!("{owner}/{name}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_special_revisions_have_plain_slashes() {
+        for (url, expected) in [
+            ("hf://o/r@refs/pr/12", ("refs/pr/12", "")),
+            ("hf://o/r@refs%2Fpr%2F1/a/", ("refs/pr/1", "a/")),
+            (
+                "hf://datasets/o/r@refs/convert/parquet/a/b",
+                ("refs/convert/parquet", "a/b"),
+            ),
+            ("hf://o/r@refs/pr/a", ("refs", "pr/a")),
+            ("hf://o/r/a@refs/pr/1", ("main", "a@refs/pr/1")),
+        ] {
+            let place = Place::of(&url.parse().unwrap()).unwrap().unwrap();
+            assert_eq!((&*place.revision, &*place.path), expected, "{url}");
+        }
+    }
 }

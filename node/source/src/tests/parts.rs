@@ -41,3 +41,29 @@ async fn requests_end_where_another_host_may_have_taken_over() {
 async fn a_host_alone_makes_one_request() {
     assert_eq!(request_ends(u64::MAX).await, [24]);
 }
+
+#[tokio::test]
+async fn a_stores_passing_error_repeats_the_range() {
+    for (code, errors) in [(500, 2), (503, 4), (503, 5)] {
+        let count = AtomicU64::new(0);
+        let server = Server::start(move |request| {
+            if count.fetch_add(1, Ordering::Relaxed) < errors {
+                return status(code, &[]);
+            }
+            good(request, &content(1000), "\"v1\"")
+        })
+        .await;
+        let url = format!("s3://b/k?endpoint=http://{}", server.addr);
+        let (meta, run) = (meta(1000, "\"v1\"", true), 0..1);
+        let source = Source::new(&SourceConfig::default()).unwrap();
+        let outcome =
+            collect(source.read(request(url.parse().unwrap(), Extent::Blocks { meta, run }))).await;
+        assert_eq!(
+            outcome.bytes == content(1000),
+            errors < 5,
+            "{:?}",
+            outcome.end
+        );
+        assert!(server.asked().iter().all(|head| head.contains("range: ")));
+    }
+}

@@ -75,7 +75,15 @@ impl Notes {
         Repository::of(self, place, request.cacert.as_deref())
     }
 
-    fn allowed(&self, Attempt { request, failures }: Attempt<'_>, place: &Place) -> Allowed {
+    fn allowed(
+        &self,
+        Attempt {
+            request,
+            failures,
+            is_paused,
+        }: Attempt<'_>,
+        place: &Place,
+    ) -> Allowed {
         let key = key_of((&place.endpoint, place.name(), &request.cacert));
         if request.is_background() {
             Allowed::None
@@ -86,7 +94,7 @@ impl Notes {
             Allowed::All
         } else if request.max_age == Some(Duration::ZERO) {
             Allowed::None
-        } else if self.down.has(&key) {
+        } else if is_paused || self.down.has(&key) {
             Allowed::All
         } else {
             Allowed::Held
@@ -236,7 +244,9 @@ impl Notes {
 
     async fn list_folder(
         &self,
-        Attempt { request, failures }: Attempt<'_>,
+        Attempt {
+            request, failures, ..
+        }: Attempt<'_>,
     ) -> Result<Page, SourceFailure> {
         let read = probe(request);
         let mut asking = Box::pin(self.node.sources().source().list(&read, None));

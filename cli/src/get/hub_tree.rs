@@ -1,0 +1,51 @@
+//! Tells the hub's cache which files a commit has, so that a part of a snapshot does not look complete.
+
+use anyhow::Context as _;
+use dfnode_content::hub_cache::Snapshot;
+use dfnode_node::get::Fetch;
+use dfnode_node::ops::Entry;
+
+use super::listing;
+use super::shared::Shared;
+use crate::exit::Failure;
+use crate::print;
+
+/// The limit on the pages that are read only for this list. One file of a huge data set must not use up the hub's quota.
+const MAX_PAGES: usize = 20;
+
+/// Writes the list. Unless `all` files are known, it asks for the commit's `top` folder.
+pub(super) async fn write(
+    shared: &Shared,
+    snapshot: &Snapshot,
+    top: &Fetch,
+    mut all: Option<Vec<Entry>>,
+) -> Result<(), Failure> {
+    if all.is_none() {
+        all = list(shared, top).await;
+    }
+    if let Some(all) = all {
+        snapshot
+            .write_tree(&all)
+            .context("cannot write to the hub's cache")?;
+    } else if !shared.is_quiet {
+        print::warnings([
+            "the whole repository could not be listed, so offline programs may take this part for all of it",
+        ]);
+    }
+    Ok(())
+}
+
+async fn list(shared: &Shared, top: &Fetch) -> Option<Vec<Entry>> {
+    let (mut all, mut cursor) = (Vec::new(), None);
+    for _ in 0..MAX_PAGES {
+        let page = Box::pin(listing::page(shared, top.clone(), cursor))
+            .await
+            .ok()?;
+        all.extend(page.entries);
+        cursor = page.next;
+        if cursor.is_none() {
+            return Some(all);
+        }
+    }
+    None
+}
