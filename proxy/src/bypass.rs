@@ -74,6 +74,7 @@ pub(crate) enum Bypass {
     NoKey,
     Short,
     HubPath,
+    Xet,
 }
 
 impl Bypass {
@@ -105,6 +106,11 @@ impl Bypass {
             Self::HubPath => (
                 "hub-path",
                 "the hub's URL does not name a file as OWNER/REPOSITORY, revision and path",
+            ),
+            Self::Xet => (
+                "xet",
+                "Hugging Face's libraries read a file over 50 GB only by Xet; `dfnode get hf://OWNER/MODEL --hub-cache` \
+                 would share it",
             ),
             Self::NoAuthority => (
                 "no-authority",

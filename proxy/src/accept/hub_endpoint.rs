@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use dfnode_http::Body;
+use dfnode_source::hubs::Hub;
 use hyper::header::{HOST, HeaderMap};
 use hyper::{Request, Response, StatusCode, Uri};
 use url::{Position, Url};
 
+use crate::accept::hub_library::{Asked, path_at_hub};
 use crate::accept::{exchange, mirror_links};
 use crate::error_response;
 use crate::shared::ProxyContext;
@@ -37,16 +39,27 @@ impl Endpoint {
         let host = request.headers_mut().remove(HOST);
         let host = host.and_then(|host| host.to_str().ok().map(str::to_owned));
         let host = host.unwrap_or_else(|| shared.listen.to_string());
-        let (uri, origin) = (request.uri(), &self.site.origin);
+        let (uri, origin) = (request.uri().clone(), &self.site.origin);
         let rest = below(uri.path(), self.path).filter(|rest| !rest.is_empty());
         let query = uri.query().map(|query| format!("?{query}"));
         let (rest, query) = (rest.unwrap_or("/"), query.unwrap_or_default());
+        let library =
+            (self.site.hub == Hub::HuggingFace).then(|| Asked::prepare(rest, &mut request));
+        let rest = if library.is_some() {
+            path_at_hub(rest)
+        } else {
+            rest
+        };
         let target = format!("{}{rest}{query}", self.site.prefix);
         let (Some(asked), Ok(target)) = (origin.url(&target), target.parse::<Uri>()) else {
             return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
         };
         *request.uri_mut() = target;
         let mut answer = Box::pin(exchange::serve(shared, origin, request)).await;
+        if let Some(library) = library {
+            let endpoint = format!("http://{host}{}", self.path);
+            answer = Box::pin(library.adapt(answer, &self.site.endpoint, &endpoint)).await;
+        }
         if self
             .translate(answer.headers_mut(), &asked, &host)
             .is_none()
@@ -86,8 +99,6 @@ fn below<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_source::hubs::Hub;
-
     use super::*;
 
     #[test]

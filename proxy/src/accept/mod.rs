@@ -6,6 +6,7 @@ pub(crate) mod entry;
 pub(crate) mod exchange;
 mod half_close;
 mod hub_endpoint;
+mod hub_library;
 mod intercepted;
 pub(crate) mod mirror;
 pub(crate) mod mirror_chain;

@@ -21,9 +21,9 @@ use hyper::{Method, Request, Response};
 use tracing::debug;
 use url::Position;
 
-use super::checked;
-use super::page::{COMMIT, STAND_IN, absent};
+use super::page::{COMMIT, LINKED_SIZE, STAND_IN, absent};
 use super::state::{key_of, repository_key};
+use super::{checked, xet};
 use crate::bypass::{Bypass, check_for_content};
 use crate::serve::download::{OpenError, Whole, open, part};
 use crate::serve::failover::Validator;
@@ -32,7 +32,6 @@ use crate::shared::ProxyContext;
 use crate::tools::Site;
 
 const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
-const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 
 /// Serves the request, or says why it must be relayed. For a GET of a file that the hub has `described`, that is set to
 /// the request against which to check the relayed response.
@@ -97,6 +96,8 @@ pub(super) async fn serve(
     let length = file.length.ok_or(Bypass::Response)?;
     set(answer.headers_mut(), CONTENT_LENGTH, length.to_string());
     if is_head {
+        let pinned = place.at(&file.revision, &place.path);
+        answer = Box::pin(xet::offer(shared, site, (&fetch, &pinned, witness), answer)).await?;
         shared.hubs.announced.insert(key, (file, witness));
     }
     Ok(answer)

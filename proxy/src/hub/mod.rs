@@ -4,6 +4,7 @@
 //! `modelscope://` URLs have. `listing` relays what leads to the files, without the offers of Xet, which would bypass
 //! the node. `witness` has relayed responses noted, and `stand_in` words the notes as a hub that is down would.
 //! `checked` keeps a wrong file from reaching a client whole. `catalogue` remembers which files a model has.
+//! `xet` passes an offer on for a file that clients read in no other way.
 
 mod catalogue;
 mod checked;
@@ -14,6 +15,7 @@ mod path;
 mod stand_in;
 mod state;
 mod witness;
+mod xet;
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ use dfnode_content::upstream::{head, redirect};
 use dfnode_http::{Body, copy};
 use dfnode_source::hubs::is_plain_404;
 use hyper::body::Body as _;
-use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderMap, HeaderValue, LINK};
+use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderValue};
 use hyper::{Method, Request, Response};
 
 pub(crate) use self::path::Target;
@@ -71,7 +73,7 @@ pub(crate) async fn serve(
         answer = relay::respond(shared, Ok(last.answer), None);
         answer.extensions_mut().insert(why);
     }
-    hide_xet(answer.headers_mut());
+    xet::hide(&mut answer);
     if let Some(place) = place {
         witness::saw_relayed(shared, site, &place, &asked, &answer);
         if is_plain_404(answer.status(), answer.headers())
@@ -83,11 +85,5 @@ pub(crate) async fn serve(
     match described {
         Some(pinned) => Box::pin(checked::response(shared, pinned, answer)).await,
         None => answer,
-    }
-}
-
-fn hide_xet(headers: &mut HeaderMap) {
-    if headers.remove("x-xet-hash").is_some() {
-        headers.remove(LINK);
     }
 }

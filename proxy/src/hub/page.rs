@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 pub(super) const COMMIT: HeaderName = HeaderName::from_static("x-repo-commit");
+pub(super) const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-error-code");
 pub(super) const NO_SUCH_FILE: &str = "EntryNotFound";
 /// The `Warning` of a response that the hub has not confirmed.

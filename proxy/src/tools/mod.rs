@@ -13,7 +13,7 @@ pub use self::server_url::{HubUrl, ParseServerError, StoreUrl};
 use crate::origin::Origin;
 use crate::s3::Store;
 
-const HUGGING_FACE: &str = "https://huggingface.co";
+pub(crate) const HUGGING_FACE: &str = "https://huggingface.co";
 const MODELSCOPE: &str = "https://modelscope.cn";
 /// The hubs that are known without any setting.
 const PUBLIC_HUBS: [(Hub, &str); 3] = [

@@ -52,6 +52,15 @@ fn respond(request: &Request<Bytes>, state: State) -> Response<Bytes> {
             reply(404, &[("x-error-code", "RepoNotFound")], "")
         }
         _ if state.is_gated && !has_token => reply(401, &[("x-error-code", "GatedRepo")], ""),
+        size @ ("50000000000" | "50000000001") => {
+            let linked = [("x-linked-etag", &*digest), ("x-linked-size", size), commit];
+            let xet = [
+                ("x-xet-hash", "x"),
+                ("location", "/cdn"),
+                ("link", "</token>; rel=\"xet-auth\""),
+            ];
+            reply(302, &[linked, xet].concat(), "")
+        }
         "weights" => {
             let linked = [("x-linked-etag", &*digest), ("x-linked-size", "1000000")];
             let xet = [("x-xet-hash", "x"), ("location", "/cdn"), commit];
@@ -201,4 +210,32 @@ async fn closes_the_model(token: &str, status: u16) {
     for host in 0..2 {
         assert_eq!(site.get(host, WEIGHTS, None).await.status, 503);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn xet_is_offered_only_above_50_gb() {
+    let site = Site::start().await;
+    let head =
+        |name: &str| collect(site.request(Method::HEAD, 0, &format!("/o/r/resolve/main/{name}")));
+    assert!(
+        !head("50000000000")
+            .await
+            .unwrap()
+            .headers
+            .contains_key("x-xet-hash")
+    );
+    let huge = head("50000000001").await.unwrap();
+    assert_eq!(huge.status, 200);
+    assert_eq!(huge.headers["x-xet-hash"], "x");
+    assert_eq!(huge.headers["link"], "</hf/token>; rel=\"xet-auth\"");
+    assert!(
+        huge.headers["x-hf-warning"]
+            .to_str()
+            .unwrap()
+            .contains("--hub-cache")
+    );
+    let metrics = site.world.host(0).node().metrics().render();
+    assert!(metrics.contains("bypasses_total{reason=\"xet\"} 1\n"));
+    let relayed = head("50000000001?unknown=1").await.unwrap();
+    assert_eq!(relayed.headers["x-xet-hash"], "x");
 }
