@@ -1,5 +1,6 @@
 //! Object stores, hubs, files, helpers and folders.
 
+mod beside_hub;
 mod conformance;
 mod folders;
 mod hubs;

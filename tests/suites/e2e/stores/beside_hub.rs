@@ -1,0 +1,49 @@
+//! dfnode beside `huggingface_hub`. The scripts in `beside_hub/` run a hub, nodes and clients on one host's loopback.
+
+use std::time::Duration;
+
+use dfnode_testkit::sizes::full;
+use dfnode_tests::binary::dfnode_path;
+use dfnode_tests::lab::Job;
+use dfnode_tests::stores::tool;
+
+const SCRIPTS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../tests/suites/e2e/stores/beside_hub"
+);
+
+fn run(script: &str, arguments: &[&str]) {
+    let Some((lab, _turn)) = super::lab(1) else {
+        return;
+    };
+    let host = &lab.hosts()[0];
+    let mut python = host.command("python3");
+    python.args(["-B", &format!("{SCRIPTS}/{script}.py"), dfnode_path()]);
+    python
+        .arg(tool(""))
+        .args(arguments)
+        .env("TMPDIR", host.dir());
+    let limit = Duration::from_mins(if full() { 60 } else { 10 });
+    let done = Job::new(python).within(limit).run();
+    eprint!("{}", done.stdout);
+    done.expect_success(script);
+}
+
+#[test]
+fn random_repositories_give_the_same_outcomes() {
+    let first = std::env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "0".to_owned());
+    run(
+        "compare_hub",
+        &[&first, if full() { "5000" } else { "100" }],
+    );
+}
+
+#[test]
+fn four_hosts_cost_the_hub_few_requests() {
+    run("count_requests", &[if full() { "500" } else { "9" }]);
+}
+
+#[test]
+fn rate_limits_are_shown_and_waited_out() {
+    run("rate_limits", &[if full() { "300" } else { "8" }]);
+}
