@@ -28,7 +28,7 @@ pub struct Draft {
     pub number: u64,
     /// JSON, or `None` if the key was deleted.
     pub value: Option<String>,
-    /// When every node forgets the entry. All entries of one key must agree on that.
+    /// When the entry lapses. It must not be earlier than that of an entry that this one replaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<u64>,
     /// The node that may write the [children](child_key) of this entry.

@@ -8,12 +8,14 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
+mod budget;
 mod entry;
 mod keys;
 mod record;
 mod roles;
 mod spreader;
 
+pub use budget::Budget;
 pub use entry::{Draft, Entry, MAX_VALUE_BYTES, child_key};
 pub use keys::{ParseKeyError, PublicKey, SecretKey, Signer};
 pub use record::{Applied, Hash, Page, Pull, Record, Refusal};

@@ -5,21 +5,18 @@ mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::budget::Budget;
 use crate::entry::{Entry, first_word};
 use crate::keys::PublicKey;
-use crate::roles::{GRANT_PREFIX, Grant, Role, SHARE_PREFIX, shares_of};
+use crate::roles::{GRANT_PREFIX, Grant, Role, shares_of};
 
-/// The limit on the entries of operators and their jobs, by [`Entry::size`].
-const MAX_BYTES: usize = 32 * 1024 * 1024;
-/// The limit on grants. It is their own, so that a key that fills the record can be revoked.
-const MAX_GRANT_BYTES: usize = 4 * 1024 * 1024;
-/// The limit on shares. It is their own, because they need no role.
-const MAX_SHARE_BYTES: usize = 16 * 1024 * 1024;
+/// The limit on the entries that are set aside for one reason, by [`Entry::size`].
+const MAX_ASIDE_BYTES: usize = 96 * 1024 * 1024;
 /// The limit on the entries of a page. Escaped as JSON, they fit a member's reply.
 const MAX_PAGE_BYTES: usize = 120 * 1024;
 /// The number of parts that are compared between two records.
@@ -33,13 +30,14 @@ pub type Hash = [u8; 16];
 pub struct Record {
     admins: BTreeSet<PublicKey>,
     entries: BTreeMap<String, Held>,
-    /// Entries that were valid under other admin keys or grants. They have no effect, and are not replicated.
-    dormant: BTreeMap<String, Arc<Entry>>,
+    /// Entries that were valid and may be again, with why they are not. They have no effect, and are not replicated.
+    aside: BTreeMap<String, (Arc<Entry>, Refusal)>,
     /// For each bucket, the XOR of its entries' hashes.
     digest: Vec<u64>,
-    /// The size of the entries under each [`budget`].
-    bytes: [usize; 3],
-    next_expiry: u64,
+    /// The size of the entries under each budget.
+    bytes: [usize; Budget::ALL.len()],
+    /// The times at which the same entries have lapsed.
+    steady: Range<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -50,7 +48,7 @@ struct Held {
 }
 
 /// Why an entry is not taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Refusal {
     /// It exceeds a limit.
     #[error("the entry is too long or malformed")]
@@ -70,8 +68,8 @@ pub enum Refusal {
     /// It has expired, or the record has it or a newer one.
     #[error("the entry is outdated")]
     Outdated,
-    /// The record is at its limit.
-    #[error("the cluster's record is full; end large jobs or shares")]
+    /// The entries with earlier keys take all the capacity of its budget.
+    #[error("the cluster's record has too many entries of this kind")]
     Full,
 }
 
@@ -108,10 +106,10 @@ impl Record {
         Self {
             admins,
             entries: BTreeMap::new(),
-            dormant: BTreeMap::new(),
+            aside: BTreeMap::new(),
             digest: vec![0; BUCKETS],
-            bytes: [0; 3],
-            next_expiry: u64::MAX,
+            bytes: [0; Budget::ALL.len()],
+            steady: 0..u64::MAX,
         }
     }
 
@@ -120,9 +118,16 @@ impl Record {
         self.review(unix_ms, entries);
     }
 
+    /// Like [`Self::restore`], for the entries of a damaged file.
+    pub fn recover(&mut self, unix_ms: u64, mut entries: Vec<Arc<Entry>>) {
+        entries.retain(|entry| entry.is_well_formed() && entry.is_genuine());
+        self.review(unix_ms, entries);
+    }
+
     /// All entries that a node must keep on disk.
     pub fn stored(&self) -> impl Iterator<Item = &Arc<Entry>> {
-        self.starting_with("").chain(self.dormant())
+        let aside = self.aside.values().map(|(entry, _)| entry);
+        self.starting_with("").chain(aside)
     }
 
     /// The keys of the admins.
@@ -137,13 +142,47 @@ impl Record {
         }
     }
 
-    /// Forgets the entries whose time is over. Returns whether there may have been any.
+    /// Sets aside the entries whose time is over, and brings them back if the clock goes back. Returns whether there may
+    /// have been any.
     pub fn expire(&mut self, unix_ms: u64) -> bool {
-        let is_due = self.next_expiry <= unix_ms;
+        let is_due = !self.steady.contains(&unix_ms);
         if is_due {
             self.review(unix_ms, Vec::new());
         }
         is_due
+    }
+
+    /// Forgets those of the [lapsed](Self::lapsed) entries that `is_over` confirms, with their children.
+    pub fn forget(&mut self, unix_ms: u64, is_over: impl Fn(&Entry) -> bool) {
+        let before = self.aside.len();
+        self.aside
+            .retain(|_, (entry, why)| *why != Refusal::Outdated || !is_over(entry));
+        if self.aside.len() < before {
+            self.review(unix_ms, Vec::new());
+        }
+    }
+
+    /// The bytes that the entries of a budget take.
+    pub const fn used(&self, budget: Budget) -> usize {
+        self.bytes[budget as usize]
+    }
+
+    /// Checks that this host may write `entries`. What exists can always be changed or ended.
+    ///
+    /// # Errors
+    /// With the budget whose limit they would exceed.
+    pub fn check_room(&self, entries: &[Arc<Entry>]) -> Result<(), Budget> {
+        let mut bytes = self.bytes;
+        for entry in entries.iter().filter(|entry| entry.body.value.is_some()) {
+            let (key, budget) = (&entry.body.key, Budget::of(&entry.body.key));
+            if self.get(key).is_none_or(|old| old.body.value.is_none()) {
+                bytes[budget as usize] += entry.size();
+                if bytes[budget as usize] > budget.limit() {
+                    return Err(budget);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Takes those of `entries` that are genuine, allowed and newer.
@@ -159,12 +198,21 @@ impl Record {
             let delegate = self.get(key).and_then(|old| delegate_of(old));
             needs_review |= is_grant(key)
                 || delegate.is_some() && delegate != delegate_of(&entry)
-                || self.dormant.contains_key(key);
+                || self.aside.contains_key(key)
+                || self.is_full(key);
             self.insert(Arc::clone(&entry));
+            needs_review |= self.is_full(key);
             applied.accepted.push(entry);
         }
         if needs_review {
             self.review(unix_ms, Vec::new());
+            let is_surplus = |entry: &mut Arc<Entry>| {
+                matches!(self.aside.get(&entry.body.key), Some((_, Refusal::Full)))
+            };
+            let surplus = applied.accepted.extract_if(.., is_surplus);
+            applied
+                .refused
+                .extend(surplus.map(|it| (it, Refusal::Full)));
         }
         applied
     }
@@ -186,15 +234,24 @@ impl Record {
 
     /// The entries that an admin can sign again, to make them valid.
     pub fn dormant(&self) -> impl Iterator<Item = &Arc<Entry>> {
-        self.dormant.values()
+        self.aside_for(Refusal::NoRole)
+    }
+
+    /// The entries whose time is over by this host's clock, which may be wrong.
+    pub fn lapsed(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.aside_for(Refusal::Outdated)
+    }
+
+    /// The newest stored entry of a key, whether it is valid or not.
+    pub fn newest(&self, key: &str) -> Option<&Arc<Entry>> {
+        let aside = self.aside.get(key).map(|(entry, _)| entry);
+        aside.or_else(|| self.get(key))
     }
 
     /// The number for the next entry of a key.
     pub fn next_number(&self, unix_ms: u64, key: &str) -> u64 {
-        let earlier = self.get(key).into_iter().chain(self.dormant.get(key));
-        earlier
-            .map(|entry| entry.body.number + 1)
-            .fold(unix_ms, u64::max)
+        self.newest(key)
+            .map_or(unix_ms, |entry| unix_ms.max(entry.body.number + 1))
     }
 
     /// The grant of a key, even if it has ended.
@@ -249,6 +306,16 @@ impl Record {
         }
     }
 
+    fn aside_for(&self, reason: Refusal) -> impl Iterator<Item = &Arc<Entry>> {
+        let aside = self.aside.values();
+        aside.filter_map(move |(entry, why)| (*why == reason).then_some(entry))
+    }
+
+    fn is_full(&self, key: &str) -> bool {
+        let budget = Budget::of(key);
+        self.used(budget) >= budget.capacity()
+    }
+
     fn check(&self, unix_ms: u64, entry: &Entry) -> Result<(), Refusal> {
         if !entry.is_well_formed() {
             return Err(Refusal::Malformed);
@@ -264,17 +331,7 @@ impl Record {
         if !entry.is_genuine() {
             return Err(Refusal::Forged);
         }
-        self.judge(unix_ms, entry)?;
-        let growth = entry
-            .size()
-            .saturating_sub(old.map_or(0, |old| old.entry.size()));
-        let (index, limit) = budget(key);
-        let is_deletion =
-            entry.body.value.is_none() && old.is_some_and(|old| old.entry.body.value.is_some());
-        if growth > 0 && !is_deletion && self.bytes[index] + growth > limit {
-            return Err(Refusal::Full);
-        }
-        Ok(())
+        self.judge(unix_ms, entry)
     }
 
     /// The rule. It depends only on the admins and on entries whose keys sort earlier.
@@ -307,8 +364,8 @@ impl Record {
     fn insert(&mut self, entry: Arc<Entry>) {
         let key = entry.body.key.clone();
         let bucket = usize::from(first_word(&blake3::hash(key.as_bytes())).to_le_bytes()[0]);
-        let (hash, bytes) = (entry.hash(), &mut self.bytes[budget(&key).0]);
-        self.next_expiry = self.next_expiry.min(entry.body.until.unwrap_or(u64::MAX));
+        let (hash, bytes) = (entry.hash(), &mut self.bytes[Budget::of(&key) as usize]);
+        self.steady.end = self.steady.end.min(entry.body.until.unwrap_or(u64::MAX));
         self.digest[bucket] ^= hash;
         *bytes += entry.size();
         if let Some(old) = self.entries.insert(
@@ -335,27 +392,37 @@ impl Record {
                 .then_with(|| rank(a).cmp(&rank(b)))
         });
         *self = Self::new(std::mem::take(&mut self.admins));
-        let mut dormant_bytes = 0;
+        let mut aside_bytes = BTreeMap::<Refusal, usize>::new();
         for entry in candidates {
             let key = &entry.body.key;
             if self.entries.contains_key(key) {
                 continue;
             }
-            let may_return = match self.judge(unix_ms, &entry) {
+            let why = match self.judge(unix_ms, &entry) {
+                // Only earlier keys count, so all hosts leave out the same entries.
+                Ok(()) if self.is_full(key) => Some(Refusal::Full),
                 Ok(()) => {
                     self.insert(entry);
                     continue;
                 }
-                Err(Refusal::Orphan) => entry
-                    .body
-                    .parent()
-                    .is_some_and(|it| self.dormant.contains_key(it)),
-                Err(refusal) => refusal == Refusal::NoRole,
+                Err(Refusal::Orphan) => {
+                    let parent = entry.body.parent().and_then(|it| self.aside.get(it));
+                    parent.map(|(_, why)| *why)
+                }
+                Err(why @ (Refusal::NoRole | Refusal::Outdated)) => Some(why),
+                Err(_) => None,
             };
-            if may_return && !self.dormant.contains_key(key) && dormant_bytes < MAX_BYTES {
-                dormant_bytes += entry.size();
-                self.next_expiry = self.next_expiry.min(entry.body.until.unwrap_or(u64::MAX));
-                self.dormant.insert(key.clone(), entry);
+            let Some(why) = why.filter(|_| !self.aside.contains_key(key)) else {
+                continue;
+            };
+            let bytes = aside_bytes.entry(why).or_default();
+            if *bytes < MAX_ASIDE_BYTES {
+                *bytes += entry.size();
+                match entry.body.until.unwrap_or(u64::MAX) {
+                    until if until <= unix_ms => self.steady.start = self.steady.start.max(until),
+                    until => self.steady.end = self.steady.end.min(until),
+                }
+                self.aside.insert(key.clone(), (entry, why));
             }
         }
     }
@@ -363,17 +430,6 @@ impl Record {
 
 fn is_grant(key: &str) -> bool {
     key.starts_with(GRANT_PREFIX)
-}
-
-/// The number of the budget that an entry counts against, and its limit.
-fn budget(key: &str) -> (usize, usize) {
-    if is_grant(key) {
-        (1, MAX_GRANT_BYTES)
-    } else if key.starts_with(SHARE_PREFIX) {
-        (2, MAX_SHARE_BYTES)
-    } else {
-        (0, MAX_BYTES)
-    }
 }
 
 fn delegate_of(entry: &Entry) -> Option<PublicKey> {

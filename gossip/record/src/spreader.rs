@@ -21,7 +21,7 @@ const REST_PERIOD: Duration = Duration::from_secs(8);
 const SLOW_PULL: Duration = Duration::from_secs(1);
 const MAX_PULLS: usize = 4;
 /// The limit on the pages of one pull. An honest record has fewer.
-const MAX_PAGES: u32 = 1024;
+const MAX_PAGES: u32 = 4096;
 /// How long no pull is made from a record that is known to have nothing new.
 const KNOWN_FOR: Duration = Duration::from_mins(1);
 const MAX_KNOWN: usize = 64;
@@ -134,7 +134,7 @@ impl Spreader {
         }
     }
 
-    /// Forgets which records have nothing new, because other admin keys make other entries valid.
+    /// Forgets which records have nothing new, because other admin keys or another time make other entries valid.
     pub fn handle_new_admins(&mut self, now: Now, record: &Record) {
         self.handle_record(now, record);
         self.known.clear();

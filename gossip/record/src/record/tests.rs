@@ -223,9 +223,8 @@ fn entries_outlast_a_lost_admin_key() {
 #[test]
 fn a_full_record_still_takes_revocations() {
     let (mut record, long) = (with_operator(), "\"".repeat(MAX_VALUE_BYTES));
-    let fill = |index| draft(&format!("block/{index}"), 5, Some(&long)).sign(&ALICE);
-    let count = MAX_BYTES / (fill(1000).size());
-    record.restore(0, (1000..1000 + count).map(fill).collect());
+    let fill = |index| draft(&format!("setting/{index}"), 5, Some(&long)).sign(&ALICE);
+    record.restore(0, (1000..1130).map(fill).collect());
     assert_eq!(offer(&mut record, fill(9999)), Err(Refusal::Full));
     let page = record.page(&guarded().pull(None));
     assert!(page.has_more && serde_json::to_string(&page).unwrap().len() < 250 * 1024);
@@ -361,13 +360,62 @@ fn a_host_writes_only_its_own_expiring_shares() {
 }
 
 #[test]
-fn shares_leave_the_operators_their_room() {
+fn jobs_and_shares_leave_the_operators_their_room() {
     let (mut record, value) = (guarded(), "1".repeat(MAX_VALUE_BYTES));
-    let mut outcomes =
-        (0..).map(|slot| offer(&mut record, share_of(&NODE, slot, &value).sign(&NODE)));
-    assert_eq!(outcomes.find(Result::is_err), Some(Err(Refusal::Full)));
-    assert_eq!(
-        offer(&mut record, draft("block/a", 1, Some(&value)).sign(&ADMIN)),
-        Ok(())
-    );
+    let entry = |key: &str| draft(key, 1, Some(&value)).sign(&ADMIN);
+    for (kind, budget) in [("job", Budget::Jobs), ("share", Budget::Shares)] {
+        let model = entry(&format!("{kind}/new"));
+        let copy = |number| {
+            let mut copy = Arc::clone(&model);
+            Arc::make_mut(&mut copy).body.key = format!("{kind}/{number}");
+            copy
+        };
+        record.restore(0, (0..budget.limit() / MAX_VALUE_BYTES).map(copy).collect());
+        assert_eq!(record.check_room(&[copy(0)]), Ok(()));
+        assert_eq!(record.check_room(&[copy(9999)]), Err(budget));
+        assert_eq!(offer(&mut record, model), Ok(()), "a member has written it");
+    }
+    let others = ["access/a", "block/a", "removal/a", "setting/a"].map(entry);
+    assert_eq!(record.check_room(&others), Ok(()));
+}
+
+#[test]
+fn overfull_records_agree_and_lose_nothing() {
+    let value = "1".repeat(MAX_VALUE_BYTES);
+    let key = |number| format!("setting/{number:03}");
+    let [mut one, mut other] = [0, 1].map(|side| {
+        let mut record = guarded();
+        let entry = |it| draft(&key(2 * it + side), 1, Some(&value)).sign(&ADMIN);
+        record.restore(0, (0..70).map(entry).collect());
+        record
+    });
+    for is_over in [true, false] {
+        pull(&mut one, &other);
+        pull(&mut other, &one);
+        assert_eq!(one.hash(), other.hash());
+        assert_eq!(one.starting_with("").count() < 140, is_over);
+        let ends = (0..20).map(|it| draft(&key(it), 2, None).sign(&ADMIN));
+        other.apply(0, ends.collect());
+    }
+}
+
+#[test]
+fn a_wrong_clock_destroys_no_entry() {
+    let mut record = guarded();
+    let share = Draft {
+        delegate: Some(NODE.public()),
+        ..share_of(&NODE, 0, "1")
+    };
+    let child = draft(&child_key(&share.key, "feed"), 1, Some("1"));
+    record.apply(0, vec![share.sign(&NODE), child.sign(&NODE)]);
+    let before = record.hash();
+    assert!(record.expire(1000) && !record.expire(2000));
+    let mut restarted = guarded();
+    restarted.restore(2000, record.stored().cloned().collect());
+    assert_eq!(restarted.hash(), guarded().hash());
+    assert_eq!(restarted.dormant().count(), 0);
+    assert!(restarted.expire(8));
+    assert_eq!(restarted.hash(), before);
+    record.forget(2000, |entry| entry.body.until.is_some());
+    assert_eq!(record.stored().count(), 0);
 }
