@@ -53,6 +53,7 @@ impl ServicesConfig {
             upstreams: values.api_upstream.clone(),
             has_parent: !values.parent.is_empty(),
             child_limit: values.child_limit.as_ref().map(|rate| rate.bytes),
+            share_limit: values.share_limit.clone().unwrap_or_default(),
             registries: proxy_of(&listening)?
                 .ok_or_else(|| anyhow!("the proxy has no settings"))?
                 .client(),

@@ -156,18 +156,14 @@ impl Actor {
         record: &RecordStore,
         drafts: Vec<Draft>,
     ) -> Result<Vec<Arc<Entry>>, Error> {
-        let entries = self.sign(record, drafts)?;
-        record.save().await;
+        let entries = record.commit(|| Ok(self.sign(record, drafts))).await?;
+        record.audit.flush().await;
         Ok(entries)
     }
 
-    /// Like [`Self::write`], without the wait for the disk.
-    pub(crate) fn sign(
-        &self,
-        record: &RecordStore,
-        drafts: Vec<Draft>,
-    ) -> Result<Vec<Arc<Entry>>, Error> {
-        record.write(self.signer(record), &self.via(&record.cx), drafts)
+    /// Signs `drafts` in the actor's name.
+    pub(crate) fn sign(&self, record: &RecordStore, drafts: Vec<Draft>) -> Vec<Arc<Entry>> {
+        record.sign(self.signer(record), &self.via(&record.cx), drafts)
     }
 
     /// The principal whose tasks the actor may know of. A viewer sees the names of all jobs anyway.

@@ -12,6 +12,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::share_limit::ShareLimit;
+
 /// The host's own settings for steering. All may change while it runs.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -27,6 +29,8 @@ pub struct Config {
     pub has_parent: bool,
     /// The limit on all that it sends to children.
     pub child_limit: Option<ByteRate>,
+    /// What one user of this host may share.
+    pub share_limit: ShareLimit,
     /// The proxy's settings, with which images are read even if the proxy is off.
     pub registries: dfnode_content::upstream::ClientConfig,
     /// Checks the key and value of a setting for the cluster, and fails with a message for the user.

@@ -110,7 +110,8 @@ impl Steering {
         self.cx.tasks.close();
         let stopping = async {
             self.cx.tasks.wait().await;
-            self.parts.record.save().await;
+            // A failure is logged.
+            let _ = self.parts.record.save().await;
             self.parts.view.history.save().await;
         };
         let _ = timeout(STOP_TIMEOUT, stopping).await;

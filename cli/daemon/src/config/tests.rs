@@ -136,6 +136,7 @@ fn released_keys_are_read_and_written() {
         parent = ['https://hub.example:65002']
         parent-token-file = '/t'
         child-limit = '9M'
+        share-limit = 'size=1G'
         host-name = 'a'
         label = ['gpu=h100']
         admin-key = ['dfnode_public_0000000000000000000000000000000000000000000000000000000000000000']

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use dfnode_cluster::{Label, PublicKey};
+use dfnode_cluster::{Label, PublicKey, ShareLimit};
 use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
 use dfnode_node::parent::ParentUrl;
@@ -148,6 +148,11 @@ settings! {
     /// Revalidate a cached file with its source if the last check is older than this [default: 1m]
     #[arg(long, value_name = "TIME", env = "DFNODE_MAX_AGE")]
     max_age: Option<Span>, LiveInCluster;
+
+    /// Limit the shares of each user of this host, as in `size=100G,ttl=30d`; `off` refuses all new shares [default:
+    /// unlimited]
+    #[arg(long, value_name = "LIMITS", env = "DFNODE_SHARE_LIMIT")]
+    share_limit: Option<ShareLimit> = ShareLimit::default(), LiveInCluster;
 
     /// A PEM file of certificates to trust in addition to the system's
     #[arg(long, value_name = "FILE", env = "DFNODE_CACERT")]
@@ -339,6 +344,7 @@ mod tests {
                 "cache-ttl",
                 "drain-timeout",
                 "max-age",
+                "share-limit",
                 "registry",
                 "proxy-rule",
                 "store",

@@ -116,7 +116,7 @@ pub(crate) async fn reload(
 
 pub(crate) async fn stop(record: Arc<RecordStore>, actor: Actor, _: Stop) -> Result<Value, Error> {
     actor.log(&record, "stopped this host's node");
-    record.save().await;
+    record.audit.flush().await;
     perform(&record, "stop").await
 }
 

@@ -38,6 +38,7 @@ use crate::jobs::{
 use crate::parts::Parts;
 pub use crate::record::Written;
 use crate::record::audit::AuditLine;
+use crate::record::list_sync::{self, PullList};
 use crate::record::removals::Outcome;
 use crate::record::sync::{self, PullRecord};
 use crate::shares::{
@@ -91,6 +92,7 @@ dfnode_node::operations! {
         "obey-entry":   ObeyEntry       => Outcome,             Member, report::obey;
         "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
         "pull-record":  PullRecord      => Page,                Member, sync::page;
+        "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
         "jobs-here":    JobsHere        => BTreeMap<u32, Here>, Member, jobs::jobs_here;
         "summarize":    Summarize       => Summary,             Member, summarize;
     }

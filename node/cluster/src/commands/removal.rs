@@ -109,7 +109,7 @@ pub(crate) async fn remove_here(
 ) -> Result<RemovedHere, OpError> {
     let target = request.name.parse().map_err(OpError::failed)?;
     let target = with_owner(&record, &target, false).await.unwrap_or(target);
-    let removal = TargetRemoval::new(&record.lock(), target);
+    let removal = TargetRemoval::new(|| record.jobs(), target);
     let sight = Actor::local(who, None).sight(&record);
     let (removed, names) = Box::pin(removal.run(&record.cx.node, sight)).await?;
     let needed_by = names.into_iter().take(MAX_NAMED).collect();

@@ -9,19 +9,19 @@ use dfnode_base::ambient::seed;
 use dfnode_content::catalogue::Resolved;
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::{JobNote, ReplicaName};
-use dfnode_record::{Entry, MAX_VALUE_BYTES, Record, child_key};
+use dfnode_record::{Entry, Record, child_key};
 use dfnode_source::share::Address;
-use dfnode_tracker::{TaskId, VersionId};
 use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::files::{File, Files, bytes_of};
+use super::list::{FILES, List, ListId, Lists, NOTES};
 use super::share::{Share, in_effect};
 use crate::error::printable;
 
 pub(crate) const PREFIX: &str = "job/";
 const FEED: &str = "feed";
-const FILES: &str = "files/";
-const NOTES: &str = "notes/";
 
 /// The jobs of the record, by their ids.
 pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
@@ -69,8 +69,17 @@ pub(crate) struct Feed {
     pub(crate) bytes: u64,
     /// The number of files.
     pub(crate) files: usize,
-    /// The number of entries that list them, once all files are read.
+    /// The number of entries that their list takes or would take, once all files are read.
     pub(crate) lists: Option<usize>,
+    /// The list of the files so far, if it is outside the record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) file_list: Option<ListId>,
+    /// The first file in a share's `file_list`, by which an address finds the share before that list has arrived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first: Option<File>,
+    /// The list of its notes, if it is outside the record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) note_list: Option<ListId>,
     /// The number of entries with its notes for outages, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) notes: Option<usize>,
@@ -109,70 +118,6 @@ pub struct HostProgress {
     pub problem: Option<String>,
 }
 
-/// A file, which is listed as `[digest or task, version, length, URL]`, with the base after that if it has one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Listed", into = "Listed")]
-pub(crate) struct File {
-    pub(crate) name: ReplicaName,
-    pub(crate) task: TaskId,
-    pub(crate) version: VersionId,
-    pub(crate) length: u64,
-    /// Without login and query. It is for lists and blocks, and is never requested. Its fragment may mark it as public.
-    pub(crate) url: String,
-    /// The shared file of which it is the next version.
-    pub(crate) base: Option<Address>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Listed(
-    String,
-    String,
-    u64,
-    String,
-    #[serde(default, skip_serializing_if = "Option::is_none")] Option<Address>,
-);
-
-impl From<File> for Listed {
-    fn from(file: File) -> Self {
-        let name = match file.name {
-            ReplicaName::Task(task) => task.to_string(),
-            ReplicaName::Content(digest) => digest.to_string(),
-        };
-        Self(
-            name,
-            hex::encode(file.version.as_bytes()),
-            file.length,
-            file.url,
-            file.base,
-        )
-    }
-}
-
-impl TryFrom<Listed> for File {
-    type Error = &'static str;
-
-    fn try_from(Listed(name, version, length, url, base): Listed) -> Result<Self, Self::Error> {
-        let name = match bytes_of(&name) {
-            Some(task) => ReplicaName::Task(TaskId::from_bytes(task)),
-            None => ReplicaName::Content(name.parse().map_err(|_| "no digest")?),
-        };
-        let version = VersionId::from_bytes(bytes_of(&version).ok_or("no version")?);
-        Ok(Self {
-            task: name.task(),
-            name,
-            version,
-            length,
-            url,
-            base,
-        })
-    }
-}
-
-/// Reads 64 hex digits.
-pub(crate) fn bytes_of(digits: &str) -> Option<[u8; 32]> {
-    hex::decode(digits).ok()?.try_into().ok()
-}
-
 /// A job as the record has it.
 #[derive(Debug)]
 pub(crate) struct Job {
@@ -180,8 +125,10 @@ pub(crate) struct Job {
     pub(crate) spec: Spec,
     pub(crate) asking_host: PeerId,
     pub(crate) feed: Feed,
-    /// In the order of their listing. Of a file that was listed twice, this is the later version.
-    pub(crate) files: Vec<File>,
+    /// Those that this host knows of.
+    pub(crate) files: Files,
+    /// What this host has of the lists of its files and its notes that are outside the record.
+    pub(crate) outside: [Option<Arc<List>>; 2],
     /// Whether all files are read, and their lists have arrived.
     pub(crate) is_listed: bool,
     /// The length of all files, as far as it is known.
@@ -198,81 +145,66 @@ pub(crate) fn feed_key(job: &str) -> String {
     child_key(job, FEED)
 }
 
-pub(crate) fn list_key(job: &str, number: usize) -> String {
-    child_key(job, &format!("{FILES}{number:06}"))
+/// The values of a job's entries that list its files or its notes.
+fn listed_in<T: DeserializeOwned>(entries: &[Arc<Entry>], kind: &str) -> Vec<Vec<T>> {
+    let suffix = child_key("", kind);
+    let lists = entries.iter().filter(|it| it.body.key.contains(&suffix));
+    lists.filter_map(|entry| entry.value()).collect()
 }
 
-pub(crate) fn notes_key(job: &str, number: usize) -> String {
-    child_key(job, &format!("{NOTES}{number:06}"))
-}
-
-/// The entries with the notes of job `id`.
-fn notes_among(id: u32, entries: &[Arc<Entry>]) -> impl Iterator<Item = &Arc<Entry>> {
-    let prefix = child_key(&key_of(id), NOTES);
-    entries
-        .iter()
-        .filter(move |it| it.body.key.starts_with(&prefix))
-}
-
-/// A random id of nine digits.
-pub(crate) fn new_id(is_free: impl Fn(u32) -> bool) -> u32 {
+/// A random id of nine digits, which no job or share in the record has or had.
+pub(crate) fn new_id(record: &Record) -> u32 {
+    let shares = super::share::among(record.stored());
+    let is_free = |id: &u32| {
+        record.newest(&key_of(*id)).is_none() && shares.iter().all(|(_, share)| share.id != *id)
+    };
     let random = || u32::try_from(100_000_000 + seed() % 900_000_000).unwrap_or(0);
-    let mut ids = std::iter::repeat_with(random);
-    ids.find(|id| is_free(*id)).unwrap_or(0)
+    std::iter::repeat_with(random).find(is_free).unwrap_or(0)
 }
 
-/// Divides files or notes into lists that each fit an entry.
-pub(crate) fn in_lists<T: Serialize>(files: Vec<T>) -> Vec<Vec<T>> {
-    let (mut files, mut lists) = (files.into_iter().peekable(), Vec::new());
-    while files.peek().is_some() {
-        let mut room = MAX_VALUE_BYTES;
-        let mut fits = |file: &T| {
-            room = room.saturating_sub(serde_json::to_string(file).map_or(0, |it| it.len()) + 2);
-            room > 0
-        };
-        lists.push(std::iter::from_fn(|| files.next_if(&mut fits)).collect());
+/// The files that this host knows of, and whether they are all.
+fn files_of(feed: &Feed, entries: &[Arc<Entry>], outside: Option<&List>) -> (Files, bool) {
+    if let Some(list) = outside.filter(|it| Some(&it.id) == feed.file_list.as_ref()) {
+        return (list.files.clone(), feed.lists.is_some());
     }
-    lists
+    let inside = listed_in::<File>(entries, FILES);
+    let is_whole = feed.lists == Some(inside.len());
+    let files = if is_whole || feed.file_list.is_none() {
+        inside.into_iter().flatten().collect()
+    } else if let Some(first) = &feed.first {
+        vec![first.clone()].into()
+    } else {
+        // An earlier state of a job's list has only files of that job.
+        outside.map(|it| it.files.clone()).unwrap_or_default()
+    };
+    (files, is_whole)
 }
 
 impl Job {
-    fn of(id: u32, share: Option<Share>, entries: Vec<Arc<Entry>>) -> Option<Self> {
+    fn of(
+        id: u32,
+        share: Option<Share>,
+        entries: Vec<Arc<Entry>>,
+        outside: [Option<Arc<List>>; 2],
+    ) -> Option<Self> {
         let (own, children) = entries.split_first()?;
         let mut spec = share.map(Share::spec).or_else(|| own.value())?;
         spec.names = spec.names.iter().map(|name| printable(name)).collect();
-        let (feed_key, list_prefix) = (feed_key(&own.body.key), child_key(&own.body.key, FILES));
+        let feed_key = feed_key(&own.body.key);
         let feed = children.iter().find(|entry| entry.body.key == feed_key);
         let feed: Feed = feed.and_then(|entry| entry.value()).unwrap_or_default();
-        let lists = children
-            .iter()
-            .filter(|entry| entry.body.key.starts_with(&list_prefix));
-        let lists: Vec<Vec<File>> = lists.filter_map(|entry| entry.value()).collect();
-        let (is_listed, mut places, mut files) =
-            (feed.lists == Some(lists.len()), BTreeMap::new(), Vec::new());
-        let is_listed = is_listed && feed.notes <= Some(notes_among(id, children).count());
-        // Without a role, nobody may have other content copied.
-        let is_allowed = |file: &File| {
-            let is_task = matches!(file.name, ReplicaName::Task(_));
-            spec.share.is_none() || is_task && file.url.parse::<Address>().is_ok()
-        };
-        for file in lists.into_iter().flatten().filter(is_allowed) {
-            let place = *places.entry(file.task).or_insert(files.len());
-            match files.get_mut(place) {
-                Some(earlier) => *earlier = file,
-                None => files.push(file),
-            }
+        let (mut files, has_files) = files_of(&feed, children, outside[0].as_deref());
+        let is_listed = has_files
+            && feed.notes <= Some(listed_in::<JobNote>(children, NOTES).len())
+            && (feed.note_list.is_none() || outside[1].is_some());
+        if spec.share.is_some() {
+            // Without a role, nobody may have other content copied.
+            let is_allowed = |file: &&File| {
+                matches!(file.name, ReplicaName::Task(_)) && file.url.parse::<Address>().is_ok()
+            };
+            files = files.iter().filter(is_allowed).cloned().collect();
         }
-        // Content that has moved to the task of its own authority may never be complete in the common one.
-        let is_moved = |file: &&File| file.task == TaskId::of_authority(file.version);
-        let moved: BTreeSet<_> = files
-            .iter()
-            .filter(is_moved)
-            .map(|it| it.url.clone())
-            .collect();
-        files.retain(|it| matches!(it.name, ReplicaName::Task(_)) || !moved.contains(&it.url));
-        let listed = files
-            .iter()
-            .fold(0, |sum: u64, file| sum.saturating_add(file.length));
+        let listed = files.bytes();
         let bytes = if is_listed {
             listed
         } else {
@@ -284,16 +216,20 @@ impl Job {
             asking_host: own.body.delegate?.peer(),
             feed,
             files,
+            outside,
             is_listed,
             bytes,
             entries,
         })
     }
 
-    /// What its names stood for. A share has no notes, because its entries have other keys.
+    /// What its names stood for. A share has no notes, because it needs no role.
     pub(crate) fn notes(&self) -> Vec<JobNote> {
-        let lists = notes_among(self.id, &self.entries).filter_map(|it| it.value::<Vec<_>>());
-        lists.flatten().collect()
+        match &self.outside[1] {
+            _ if self.spec.share.is_some() => Vec::new(),
+            Some(list) => list.notes.clone(),
+            None => listed_in(&self.entries, NOTES).concat(),
+        }
     }
 
     /// Whether hosts still act on it.
@@ -324,7 +260,7 @@ impl Spec {
 }
 
 /// The record's jobs and shares. Those that have not changed are taken from `known`.
-pub(crate) fn read(record: &Record, known: &AllJobs, unix_ms: u64) -> AllJobs {
+pub(crate) fn read(record: &Record, lists: &Lists, known: &AllJobs, unix_ms: u64) -> AllJobs {
     let own = record
         .starting_with(PREFIX)
         .filter(|entry| entry.body.parent().is_none() && entry.body.value.is_some());
@@ -347,12 +283,15 @@ pub(crate) fn read(record: &Record, known: &AllJobs, unix_ms: u64) -> AllJobs {
         let is_current = |it: &&Arc<Entry>| share.is_none() || it.body.number == own.body.number;
         let children = record.starting_with(&prefix).filter(is_current);
         let entries: Vec<_> = [own].into_iter().chain(children).cloned().collect();
-        let is_same =
-            |job: &&Arc<Job>| job.entries == entries && job.spec.share.as_deref() == share.as_ref();
+        let outside = [FILES, NOTES].map(|it| lists.get(&child_key(&own.body.key, it)).cloned());
+        let is_same = |job: &&Arc<Job>| {
+            (&job.entries, &job.outside) == (&entries, &outside)
+                && job.spec.share.as_deref() == share.as_ref()
+        };
         let job = known.get(&id).filter(is_same).cloned();
         Some((
             id,
-            job.or_else(|| Job::of(id, share, entries).map(Arc::new))?,
+            job.or_else(|| Job::of(id, share, entries, outside).map(Arc::new))?,
         ))
     });
     all.collect()
@@ -399,7 +338,7 @@ impl fmt::Display for Selector {
 impl Job {
     /// A listed job of one file for all hosts, which host 2 has started at the time `id`.
     pub(crate) fn example(id: u32, is_pin: bool, file: u8, length: u64) -> Self {
-        let task = TaskId::from_bytes([file; 32]);
+        let task = dfnode_tracker::TaskId::from_bytes([file; 32]);
         Self {
             id,
             spec: Spec {
@@ -415,11 +354,13 @@ impl Job {
             files: vec![File {
                 name: ReplicaName::Task(task),
                 task,
-                version: VersionId::from_bytes([0; 32]),
+                version: dfnode_tracker::VersionId::from_bytes([0; 32]),
                 length,
                 url: String::new(),
                 base: None,
-            }],
+            }]
+            .into(),
+            outside: [None, None],
             is_listed: true,
             bytes: length,
             entries: Vec::new(),
@@ -493,7 +434,7 @@ mod tests {
             describe(&entries[0]).unwrap(),
             "started pin 7 of r/a:1 on 3 hosts with k=v in every zone"
         );
-        let job = Job::of(7, None, entries.clone()).unwrap();
+        let job = Job::of(7, None, entries.clone(), [None, None]).unwrap();
         assert_eq!((job.is_listed, job.bytes, job.files.len()), (true, 6, 2));
         assert_eq!(
             serde_json::to_string(&job.files[..1]).ok(),
@@ -501,7 +442,7 @@ mod tests {
         );
         assert!(matches!(job.files[1].name, ReplicaName::Content(_)));
         entries.remove(2);
-        let partial = Job::of(7, None, entries).unwrap();
+        let partial = Job::of(7, None, entries, [None, None]).unwrap();
         assert_eq!((partial.is_listed, partial.bytes), (false, 99));
     }
 }

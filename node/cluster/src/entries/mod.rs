@@ -1,8 +1,11 @@
 //! What each kind of entry in the record holds and means. Nothing here has state or does I/O.
 
 pub(crate) mod block;
+pub(crate) mod end;
+mod files;
 pub(crate) mod grant;
 pub(crate) mod job;
+pub(crate) mod list;
 pub(crate) mod removal;
 pub(crate) mod setting;
 pub(crate) mod share;
@@ -43,6 +46,12 @@ pub(crate) fn describe(entry: &Entry) -> String {
         _ => None,
     };
     crate::error::printable(&text.unwrap_or_else(|| format!("wrote {key}")))
+}
+
+/// Whether an entry frees room on the disks, so that it must take effect although it cannot be saved.
+pub(crate) fn makes_room(entry: &Entry) -> bool {
+    let is = |kind| entry.body.key.starts_with(kind);
+    is(removal::PREFIX) || entry.body.value.is_none() && (is(job::PREFIX) || is(SHARE_PREFIX))
 }
 
 /// A job's own entries follow it, and a removal would happen again.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::policy::{Blocked, Policy};
-use dfnode_record::{Entry, PublicKey, Record, SHARE_PREFIX};
+use dfnode_record::{Draft, Entry, PublicKey, Record, SHARE_PREFIX, shares_of};
 use dfnode_source::share::{Address, Name};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,9 @@ use crate::error::printable;
 pub const MAX_REPLICAS: usize = 32;
 /// How many versions a name keeps.
 pub(crate) const KEPT_VERSIONS: usize = 3;
+/// How long a name stays its owner's after its last version has expired.
+const RESERVED_MS: u64 = 90 * 24 * 3_600_000;
+const ENDED: &str = "ended a share";
 
 /// One version of a file or folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,12 +51,35 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
+    /// Whether both are one user. A host that has lost its record claims a name again, with a later time.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        (self.host, self.uid) == (other.host, other.uid)
+    }
+
     pub(crate) fn describe(&self) -> String {
         printable(&format!("user {} on {}", self.uid, self.host_name))
     }
 }
 
 impl Share {
+    /// The time until which its entry is needed: that of an expired version reserves the name.
+    pub(crate) const fn until(&self) -> u64 {
+        match self.name {
+            Some(_) => self.expires.saturating_add(RESERVED_MS),
+            None => self.expires,
+        }
+    }
+
+    /// The draft that ends it. Its number outranks this share's `entry`, but no later share under the same key.
+    pub(crate) fn end(&self, entry: &Entry) -> Draft {
+        Draft {
+            key: entry.body.key.clone(),
+            number: entry.body.number + 1,
+            until: entry.body.until.map(|until| until.max(self.until())),
+            ..Draft::default()
+        }
+    }
+
     /// Whether it is a later version of the same name, or the same user's renewal of a public share without one.
     pub(crate) fn follows(&self, earlier: &Self) -> bool {
         let what = |it: &Self| (it.owner.host, it.uid, it.address, it.is_secret);
@@ -88,21 +114,45 @@ impl Share {
     }
 }
 
-/// All shares whose time has not come, the newest first, even those that their name no longer keeps.
-pub(crate) fn unexpired(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
-    let own = record.starting_with(SHARE_PREFIX);
-    let own = own.filter(|entry| entry.body.parent().is_none());
-    let mut all: Vec<_> = own
+/// The shares among `entries`, the newest first.
+pub(crate) fn among<'a>(
+    entries: impl Iterator<Item = &'a Arc<Entry>>,
+) -> Vec<(&'a Arc<Entry>, Share)> {
+    let mut all: Vec<_> = entries
+        .filter(|entry| entry.body.key.starts_with(SHARE_PREFIX) && entry.body.parent().is_none())
         .filter_map(|entry| Some((entry, entry.value::<Share>()?)))
-        .filter(|(_, share)| unix_ms < share.expires && share.address.key.is_none())
+        .filter(|(_, share)| share.address.key.is_none())
         .collect();
     all.sort_by_key(|(_, share)| std::cmp::Reverse(share.created));
     all
 }
 
+/// The shares that have not expired or that reserve a name, the newest first, even those that their name does not keep.
+///
+/// The entries of release 2059bc71 lapse with their shares, so only the hosts that had them know of those names.
+pub(crate) fn remembered(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
+    let mut all = among(record.starting_with(SHARE_PREFIX).chain(record.lapsed()));
+    all.retain(|(_, share)| unix_ms < share.until());
+    all
+}
+
+/// The newest version by the owner of a name. It may have expired.
+pub(crate) fn claim(record: &Record, unix_ms: u64, name: &Name) -> Option<Share> {
+    let mut all = remembered(record, unix_ms);
+    all.retain(|(_, share)| share.name.as_ref() == Some(name));
+    let has_lapsed = |entry: &Entry| record.get(&entry.body.key).is_none();
+    let (_, owner) = all
+        .iter()
+        .map(|(entry, it)| (has_lapsed(entry), it.owner.clone()))
+        .min()?;
+    let (_, newest) = all.into_iter().find(|(_, it)| it.owner.is(&owner))?;
+    Some(Share { owner, ..newest })
+}
+
 /// The shares in effect, the newest first. One whose user has lost a race for its name has none.
 pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
-    let mut all = unexpired(record, unix_ms);
+    let mut all = among(record.starting_with(SHARE_PREFIX));
+    all.retain(|(_, share)| unix_ms < share.until());
     let mut names = BTreeMap::<Name, (Owner, usize)>::new();
     for (_, share) in &all {
         if let Some(name) = share.name.clone() {
@@ -112,9 +162,10 @@ pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Shar
             *owner = share.owner.clone().min(owner.clone());
         }
     }
+    all.retain(|(_, share)| unix_ms < share.expires);
     all.retain_mut(|(_, share)| {
         match share.name.as_ref().and_then(|name| names.get_mut(name)) {
-            Some((owner, count)) if *owner == share.owner => {
+            Some((owner, count)) if owner.is(&share.owner) => {
                 *count += 1;
                 return *count <= KEPT_VERSIONS;
             }
@@ -139,9 +190,15 @@ pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked
     urls.try_for_each(|url| policy.check_url(&url))
 }
 
+/// Whether a line of [`describe`] is one that any user can cause.
+pub(crate) fn needs_no_role(what: &str) -> bool {
+    what == ENDED || what.starts_with("shared ") || what.starts_with("moved the name ")
+}
+
 pub(crate) fn describe(entry: &Entry) -> String {
     match entry.value::<Share>() {
-        None => "ended a share".to_owned(),
+        None if entry.body.key.starts_with(&shares_of(&entry.author)) => ENDED.to_owned(),
+        None => format!("{ENDED} of another host"),
         Some(Share {
             is_secret: true, ..
         }) => "shared something under a secret address".to_owned(),
@@ -156,19 +213,21 @@ pub(crate) fn describe(entry: &Entry) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_record::{Draft, SecretKey, Signer as _, shares_of};
+    use dfnode_record::{SecretKey, Signer as _};
 
     use super::*;
 
     const HOST: SecretKey = SecretKey::from_bytes([1; 32]);
 
-    /// The shares in effect at the time 50, of versions `(since, created, expires)` of one name.
-    fn outcome(versions: &[(u64, u64, u64)]) -> Vec<(u64, bool)> {
+    /// The shares in effect at a time, of versions `(since, created, expires)` of one name. The last digit of `since` is
+    /// the user.
+    fn outcome(now: u64, versions: &[(u64, u64, u64)]) -> Vec<(u64, bool)> {
         let (mut record, host) = (Record::new([].into()), HOST.public());
         for (slot, (since, created, expires)) in versions.iter().enumerate() {
             let value = format!(
-                r#"{{"id":{slot},"address":"dfnode://blake3/{}/","is_secret":false,"name":"a/b","owner":{{"since":{since},"host":"{host}","uid":7,"host_name":"h"}},"uid":7,"replicas":2,"files":1,"created":{created},"expires":{expires}}}"#,
-                "ab".repeat(32)
+                r#"{{"id":{slot},"address":"dfnode://blake3/{}/","is_secret":false,"name":"a/b","owner":{{"since":{since},"host":"{host}","uid":{},"host_name":"h"}},"uid":7,"replicas":2,"files":1,"created":{created},"expires":{expires}}}"#,
+                "ab".repeat(32),
+                since % 10
             );
             let draft = Draft {
                 key: format!("{}{slot}", shares_of(&host)),
@@ -178,19 +237,32 @@ mod tests {
             };
             assert_eq!(record.apply(0, vec![draft.sign(&HOST)]).refused, []);
         }
-        let all = in_effect(&record, 50).into_iter();
+        let all = in_effect(&record, now).into_iter();
         all.map(|(_, it)| (it.created, it.name.is_some())).collect()
     }
 
     #[test]
     fn a_name_keeps_its_newest_versions() {
-        let kept = outcome(&[(1, 4, 60), (1, 1, 60), (1, 2, 60), (1, 3, 60)]);
+        let kept = outcome(50, &[(1, 4, 60), (1, 1, 60), (1, 2, 60), (1, 3, 60)]);
         assert_eq!(kept, [(4, true), (3, true), (2, true)]);
     }
 
     #[test]
-    fn the_earlier_owner_has_a_name_until_it_expires() {
-        assert_eq!(outcome(&[(1, 1, 60), (2, 2, 60)]), [(2, false), (1, true)]);
-        assert_eq!(outcome(&[(1, 1, 50), (2, 2, 60)]), [(2, true)]);
+    fn the_earlier_owner_keeps_a_name_90_days() {
+        assert_eq!(
+            outcome(50, &[(1, 1, 60), (2, 2, 60)]),
+            [(2, false), (1, true)]
+        );
+        let lapsed = [(1, 1, 50), (2, 2, u64::MAX)];
+        assert_eq!(outcome(RESERVED_MS + 49, &lapsed), [(2, false)]);
+        assert_eq!(outcome(RESERVED_MS + 50, &lapsed), [(2, true)]);
+    }
+
+    #[test]
+    fn a_restored_owner_still_moves_the_name() {
+        assert_eq!(
+            outcome(50, &[(1, 1, 60), (11, 11, 60)]),
+            [(11, true), (1, true)]
+        );
     }
 }

@@ -4,7 +4,8 @@
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
 //! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
-//! - `request` checks a new job, `resolve` finds its files, `describe` their versions, and `source` reads them.
+//! - `request` checks a new job, `resolve` finds its files, `describe` their versions, `source` reads them, and
+//!   `listing` writes their list.
 //! - `placement` chooses the hosts, `plan` decides what this one holds, and `ending` when something ends. All are pure.
 //! - `holdings` carries out the plan, `copy` fetches the files, and `catalogue` remembers their names.
 //! - `survey` asks the chosen hosts how far they are. `view` sums that up, with a `forecast`.
@@ -15,6 +16,7 @@ mod describe;
 pub(crate) mod ending;
 mod forecast;
 mod holdings;
+pub(crate) mod listing;
 mod manage;
 mod names;
 mod placement;
@@ -71,7 +73,7 @@ pub(crate) fn unsurveyed(
             &progress::Survey::default(),
         )
     };
-    read(record, &AllJobs::new(), 0)
+    read(record, &[].into(), &AllJobs::new(), 0)
         .values()
         .map(view)
         .collect()
@@ -84,6 +86,8 @@ pub(crate) fn start(record: &Arc<RecordStore>) -> Arc<Jobs> {
     holdings::start(&jobs);
     catalogue::start(&jobs);
     source::resume(&jobs);
+    jobs.cx
+        .spawn(listing::serve_older_members(Arc::clone(&jobs)));
     let (own, mut changes) = (Arc::clone(&jobs), record.subscribe());
     jobs.cx.spawn(async move {
         while changes.changed().await.is_ok() {

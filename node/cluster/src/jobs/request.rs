@@ -17,11 +17,11 @@ use super::Jobs;
 use super::ending::replaces;
 use super::placement::place;
 use super::resolve::{Found, resolve};
-use super::source::{self, JobSource};
+use super::source::JobSource;
 use super::view::JobView;
 use crate::actor::Actor;
 use crate::entries::draft;
-use crate::entries::job::{Feed, Selector, Spec, key_of, new_id};
+use crate::entries::job::{Feed, Selector, Spec, feed_key, key_of, new_id};
 use crate::error::{Error, printable};
 use crate::members::roster::{Label, Roster};
 
@@ -205,9 +205,9 @@ pub(crate) async fn start_job(
     let resolved = super::describe::describe(&jobs, actor.caller(), &request, &files).await;
     let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
     // Nothing waits between these two steps, so a client that leaves cannot part a job from its reads.
-    let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed())?;
+    let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed()).await?;
     jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
-    jobs.record.save().await;
+    jobs.record.audit.flush().await;
     let view = super::manage::view_of(&jobs, id).await?;
     Ok(JobView {
         skipped,
@@ -231,13 +231,18 @@ pub(crate) async fn record_failure(
         error: Some(printable(&why.to_string())),
         ..Feed::default()
     };
-    let (id, _) = write(jobs, actor, &spec, &feed)?;
+    let (id, _) = write(jobs, actor, &spec, &feed).await?;
     super::manage::view_of(jobs, id).await
 }
 
 /// Returns the job's id, and those of the pins that it replaces.
-fn write(jobs: &Jobs, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<(u32, Vec<u32>), Error> {
-    let id = new_id(|id| jobs.record.lock().get(&key_of(id)).is_none());
+async fn write(
+    jobs: &Jobs,
+    actor: &Actor,
+    spec: &Spec,
+    feed: &Feed,
+) -> Result<(u32, Vec<u32>), Error> {
+    let id = new_id(&jobs.record.lock());
     let lifetime = u64::try_from(PREHEAT_LIFETIME.as_millis())
         .ok()
         .filter(|_| !spec.is_pin);
@@ -246,16 +251,24 @@ fn write(jobs: &Jobs, actor: &Actor, spec: &Spec, feed: &Feed) -> Result<(u32, V
         delegate: Some(jobs.record.identity.public()),
         ..draft(key_of(id), Some(spec))?
     };
-    // The old pin ends only once the record has taken the new one.
-    actor.sign(&jobs.record, vec![own])?;
     let all = jobs.all();
     let replaced = all
         .values()
         .filter(|job| job.id != id && replaces(spec, &job.spec));
     let replaced: Vec<_> = replaced.map(|job| job.id).collect();
     let ends = replaced.iter().map(|id| draft(key_of(*id), None::<&()>));
-    actor.sign(&jobs.record, ends.collect::<Result<_, _>>()?)?;
-    source::write_feed(jobs, id, feed)?;
+    let record = &jobs.record;
+    let mut entries = actor.sign(record, ends.chain([Ok(own)]).collect::<Result<_, _>>()?);
+    let first = draft(feed_key(&key_of(id)), Some(feed))?;
+    entries.extend(record.sign(&record.identity, "", vec![first]));
+    jobs.reading
+        .lock()
+        .extend(feed.error.is_none().then_some(id));
+    if let Err(error) = record.commit(|| Ok(entries)).await {
+        jobs.reading.lock().remove(&id);
+        return Err(error);
+    }
+    jobs.refresh();
     Ok((id, replaced))
 }
 

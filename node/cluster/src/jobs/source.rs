@@ -12,6 +12,7 @@ use dfnode_content::catalogue::{Resolved, notes};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Started, WaitReason};
 use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_node::store::Pin;
+use dfnode_record::Draft;
 use dfnode_source::share::Address;
 use dfnode_source::{Pause, is_web};
 use dfnode_tracker::TaskId;
@@ -22,9 +23,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::copy::FILES_AT_ONCE;
+use super::listing::{Listing, write_notes};
 use super::{Jobs, ending, region, survey};
 use crate::entries::draft;
-use crate::entries::job::{Feed, File, feed_key, in_lists, key_of, list_key, notes_key};
+use crate::entries::job::{Feed, File, Job, feed_key, key_of};
 use crate::error::{Error, printable};
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
@@ -59,7 +61,7 @@ struct Begun {
 #[derive(Default)]
 struct Known {
     unlisted: Vec<File>,
-    lists: usize,
+    listing: Listing,
     notes: Vec<JobNote>,
     /// The files stay here until the hosts have them.
     pins: BTreeMap<TaskId, Pin>,
@@ -102,25 +104,39 @@ impl JobSource {
     pub(super) async fn run(mut self, jobs: Arc<Jobs>, id: u32, permit: OwnedSemaphorePermit) {
         let (first, mut changes) = (self.first.take(), jobs.subscribe());
         let outcome = tokio::select! {
-            outcome = Box::pin(self.read_all(&jobs, first)) => outcome.and_then(|()| self.list(&jobs, id)),
+            outcome = Box::pin(self.read_all(&jobs, first)) => outcome,
             error = self.keep_listing(&jobs, id) => Err(error),
-            _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => return,
+            _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => {
+                jobs.reading.lock().remove(&id);
+                return;
+            }
         };
         let mut feed = self.feed();
         feed.resolved = std::mem::take(&mut self.resolved);
         super::catalogue::add_commits(&jobs, &mut feed.resolved).await;
         // The credentials are not needed any longer.
         drop((std::mem::take(&mut self.files), permit));
-        match outcome {
-            Ok(()) => {
-                let known = self.known.get_mut();
-                feed.lists = Some(known.lists);
-                feed.notes = write_notes(&jobs, id, std::mem::take(&mut known.notes));
-            }
-            Err(error) => feed.error = Some(printable(&error.to_string())),
+        if let Err(error) = outcome.and_then(|()| self.finish(&jobs, id, &mut feed)) {
+            feed.error = Some(printable(&error.to_string()));
         }
         conclude(&jobs, id, &feed);
+        jobs.reading.lock().remove(&id);
         supervise(jobs, id).await;
+    }
+
+    /// Ends the list of the files, and writes the notes. The files are worth having without those.
+    fn finish(&mut self, jobs: &Jobs, id: u32, feed: &mut Feed) -> Result<(), Error> {
+        let (known, record, key) = (self.known.get_mut(), &jobs.record, key_of(id));
+        let mut listing = std::mem::take(&mut known.listing);
+        listing.add(record, &key, feed, &known.unlisted)?;
+        listing.finish(record, &key, feed)?;
+        if let Err(error) = write_notes(record, &key, feed, &std::mem::take(&mut known.notes)) {
+            warn!(
+                job = id,
+                "a job's names will not work during an outage: {error}"
+            );
+        }
+        Ok(())
     }
 
     async fn read_all(&self, jobs: &Jobs, mut first: Option<Begun>) -> Result<(), Error> {
@@ -228,7 +244,7 @@ impl JobSource {
             started.task,
         );
         let mut known = self.known.lock();
-        known.pins.entry(task).or_insert_with(|| store.pin(task));
+        known.pins.entry(task).or_insert_with(|| store.shield(task));
         let stored = store
             .summary(task)
             .filter(|stored| stored.meta.version == started.version);
@@ -259,22 +275,22 @@ impl JobSource {
             if let Err(error) = self.list(jobs, id) {
                 return error;
             }
-            let lists = u32::try_from(self.known.lock().lists).unwrap_or(u32::MAX);
+            let lists = self.known.lock().listing.additions;
             sleep(LIST_PAUSE.saturating_mul(1 + lists / 8).min(MAX_LIST_PAUSE)).await;
         }
     }
 
     /// Writes the files that have begun since the last call.
     fn list(&self, jobs: &Jobs, id: u32) -> Result<(), Error> {
-        let (mut known, mut drafts) = (self.known.lock(), Vec::new());
-        for list in in_lists(std::mem::take(&mut known.unlisted)) {
-            drafts.push(draft(list_key(&key_of(id), known.lists), Some(&list))?);
-            known.lists += 1;
+        let (mut known, mut feed) = (self.known.lock(), self.feed());
+        let files = std::mem::take(&mut known.unlisted);
+        if known
+            .listing
+            .add(&jobs.record, &key_of(id), &mut feed, &files)?
+        {
+            write_feed(jobs, id, &feed)?;
         }
-        drop(known);
-        jobs.record
-            .write(&jobs.record.identity, "", drafts)
-            .map(drop)
+        Ok(())
     }
 }
 
@@ -329,31 +345,13 @@ async fn start_of(download: &mut Download) -> Result<Started, GetError> {
     }
 }
 
-/// Returns the number of entries that hold the notes, if there are any. The files are worth having without them.
-fn write_notes(jobs: &Jobs, id: u32, notes: Vec<JobNote>) -> Option<usize> {
-    let lists = Some(in_lists(notes)).filter(|lists| !lists.is_empty())?;
-    let drafts = lists.iter().enumerate();
-    let drafts: Result<_, _> = drafts
-        .map(|(at, list)| draft(notes_key(&key_of(id), at), Some(list)))
-        .collect();
-    if let Err(error) = drafts.and_then(|it| jobs.record.write(&jobs.record.identity, "", it)) {
-        warn!(
-            job = id,
-            "a job's names will not work during an outage: {error}"
-        );
-        return None;
-    }
-    Some(lists.len())
-}
-
-pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {
-    let written = jobs.record.write(
-        &jobs.record.identity,
-        "",
-        vec![draft(feed_key(&key_of(id)), Some(feed))?],
-    );
+fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {
+    let mut next = draft(feed_key(&key_of(id)), Some(feed))?;
+    // The number after each feed's stays free for `give_up`.
+    next.number = jobs.record.lock().next_number(unix_millis(), &next.key) + 1;
+    let written = jobs.record.write(vec![next]);
     jobs.refresh();
-    written.map(drop)
+    written
 }
 
 fn conclude(jobs: &Jobs, id: u32, feed: &Feed) {
@@ -391,34 +389,58 @@ async fn supervise(jobs: Arc<Jobs>, id: u32) {
     }
 }
 
-/// Takes up this host's jobs after a restart. Their credentials are gone.
+/// Takes up this host's jobs after a restart. Their credentials are gone, so those that it had not read fail.
 pub(super) fn resume(jobs: &Arc<Jobs>) {
-    for job in jobs
-        .all()
-        .values()
-        .filter(|job| job.asking_host == jobs.cx.node.peer() && job.is_active())
-        .filter(|job| job.spec.share.is_none())
-    {
+    for job in unattended(jobs).iter().filter(|it| it.feed.lists.is_some()) {
         let (own, id) = (Arc::clone(jobs), job.id);
-        if job.feed.lists.is_some() {
-            jobs.cx.spawn(async move {
-                // The members must be known first.
-                sleep(super::placement::GRACE).await;
-                supervise(own, id).await;
-            });
-        } else {
-            let error = Some(
-                "the asking host restarted before it had read everything; start the job again"
-                    .to_owned(),
+        jobs.cx.spawn(async move {
+            // The members must be known first.
+            sleep(super::placement::GRACE).await;
+            supervise(own, id).await;
+        });
+    }
+    let (own, mut changes) = (Arc::clone(jobs), jobs.subscribe());
+    give_up(jobs);
+    // The members may know of jobs and feeds that this host's disk lacks.
+    jobs.cx.spawn(async move {
+        while changes.changed().await.is_ok() {
+            give_up(&own);
+        }
+    });
+}
+
+/// This host's active jobs whose source it does not read.
+fn unattended(jobs: &Jobs) -> Vec<Arc<Job>> {
+    let (reading, all) = (jobs.reading.lock(), jobs.all());
+    let own = all
+        .values()
+        .filter(|job| job.asking_host == jobs.cx.node.peer() && job.is_active());
+    own.filter(|job| job.spec.share.is_none() && !reading.contains(&job.id))
+        .cloned()
+        .collect()
+}
+
+/// Fails the jobs that an earlier process has not read to the end.
+///
+/// The failure outranks only the feed that this host knows. If that is from a backup, the job may have succeeded since.
+fn give_up(jobs: &Jobs) {
+    let why = "the asking host restarted before it had read everything; start the job again";
+    for job in unattended(jobs).iter().filter(|it| it.feed.lists.is_none()) {
+        let key = feed_key(&key_of(job.id));
+        let known = job.entries.iter().find(|entry| entry.body.key == key);
+        let number = known.map_or(0, |entry| entry.body.number) + 1;
+        let feed = Feed {
+            error: Some(why.to_owned()),
+            ..job.feed.clone()
+        };
+        let failure = draft(key, Some(&feed)).map(|it| Draft { number, ..it });
+        if failure.and_then(|it| jobs.record.write(vec![it])).is_ok() {
+            warn!(
+                job = job.id,
+                "the job for {} has failed: {why}",
+                job.name().for_node()
             );
-            conclude(
-                jobs,
-                id,
-                &Feed {
-                    error,
-                    ..job.feed.clone()
-                },
-            );
+            jobs.refresh();
         }
     }
 }

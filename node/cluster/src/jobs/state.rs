@@ -1,6 +1,6 @@
 //! Owns the record's jobs in parsed form, and what this host knows of their progress.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
@@ -33,6 +33,8 @@ pub(crate) struct Jobs {
     pub(super) catalogued: Arc<tokio::sync::Mutex<BTreeMap<u32, bool>>>,
     pub(super) copies: Semaphore,
     pub(super) fed: Arc<Semaphore>,
+    /// The jobs whose source this process reads.
+    pub(super) reading: Mutex<BTreeSet<u32>>,
 }
 
 impl Jobs {
@@ -51,6 +53,7 @@ impl Jobs {
             catalogued: Arc::default(),
             copies: Semaphore::new(MAX_COPIES),
             fed: Arc::new(Semaphore::new(MAX_FED)),
+            reading: Mutex::default(),
         }
     }
 
@@ -58,7 +61,7 @@ impl Jobs {
     pub(crate) fn refresh(&self) {
         // The lock keeps an older state from overtaking a newer one.
         let (record, before) = (self.record.lock(), self.all());
-        let all = job::read(&record, &before, unix_millis());
+        let all = job::read(&record, &self.record.lists.all(), &before, unix_millis());
         let mut pairs = all.values().zip(before.values());
         if all.len() != before.len() || pairs.any(|(new, old)| !Arc::ptr_eq(new, old)) {
             self.carry_notes(&before, &all);

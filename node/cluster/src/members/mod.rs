@@ -94,6 +94,7 @@ impl Members {
                 name: config.name.clone(),
                 labels: config.labels.clone(),
                 since,
+                record_format: Some(1),
                 declined: declined.iter().copied().take(MAX_DECLINED).collect(),
                 version: Some(VERSION.to_owned()),
             }

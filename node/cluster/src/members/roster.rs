@@ -31,6 +31,9 @@ pub(crate) struct MemberInfo {
     /// When its identity was made, in milliseconds since 1970.
     #[serde(rename = "s")]
     pub(crate) since: u64,
+    /// 1 if it fetches long lists from outside the record, which release 2059bc71 does not.
+    #[serde(rename = "r", skip_serializing_if = "Option::is_none")]
+    pub(crate) record_format: Option<u8>,
     /// The jobs that do not fit its cache.
     #[serde(rename = "d", skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) declined: BTreeSet<u32>,
@@ -117,6 +120,8 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
         name: name.to_owned(),
         labels: labels.clone(),
         since: 1 << 42,
+        // It fits because real ids are a digit shorter.
+        record_format: None,
         declined,
         version: Some(VERSION.to_owned()),
     };
@@ -149,6 +154,12 @@ impl Host {
         self.card
             .as_ref()
             .map_or_else(|| self.address(), |card| card.name.clone())
+    }
+
+    pub(crate) fn needs_lists_in_record(&self) -> bool {
+        self.card
+            .as_ref()
+            .is_some_and(|card| card.record_format.is_none())
     }
 
     pub(crate) fn address(&self) -> String {

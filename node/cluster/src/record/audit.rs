@@ -7,7 +7,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_record::{Applied, Entry, PublicKey, Record, Refusal};
+use dfnode_base::private_file;
+use dfnode_record::{Applied, Entry, PublicKey, Record, Refusal, shares_of};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,18 +16,18 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use crate::entries::describe;
+use crate::entries::{describe, share};
 use crate::error::printable;
 
 const FILE: &str = "audit.log";
 const OLDER_FILE: &str = "audit.log.1";
-/// The length at which the file replaces the older one.
-const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
-/// The limit on lines that wait for the disk. It is above the entries of a full record.
+/// The length at which the file moves into the older one, which keeps as many bytes of each kind of line.
+const MAX_FILE_BYTES: usize = 8 * 1024 * 1024;
+/// The limit on lines that wait for the disk. Those that anybody can cause get half of it.
 const MAX_WAITING: usize = 100_000;
 /// Anybody can cause refusals, which must not push the changes out.
 const MAX_REFUSALS_PER_MINUTE: usize = 10;
-/// How many lines a reader gets.
+/// How many lines of each kind a reader gets.
 const MAX_READ: usize = 1000;
 
 /// One change or refusal.
@@ -42,6 +43,13 @@ pub struct AuditLine {
     pub what: String,
     /// Why it was refused, if it was.
     pub refused: Option<String>,
+}
+
+impl AuditLine {
+    /// Its kind. The lines that anybody can cause have their own limits, so they never push out an operator's change.
+    fn needs_no_role(&self) -> bool {
+        self.refused.is_some() || share::needs_no_role(&self.what)
+    }
 }
 
 #[derive(Debug)]
@@ -75,9 +83,14 @@ impl Audit {
         }
     }
 
-    /// Logs what operators wrote. A job's own entries are left out.
+    /// Logs what people wrote. A job's own entries are left out, and the ends that a new share brings with it.
     pub(crate) fn note(&self, record: &Record, applied: &Applied, sender: &str) {
-        let is_own = |entry: &Entry| entry.body.parent().is_none();
+        let is_own = |Entry { body, author, .. }: &Entry| {
+            let is_implied = body.via.is_empty()
+                && body.value.is_none()
+                && body.key.starts_with(&shares_of(author));
+            body.parent().is_none() && !is_implied
+        };
         for entry in applied.accepted.iter().filter(|entry| is_own(entry)) {
             self.add(
                 name_of(record, &entry.author),
@@ -119,15 +132,16 @@ impl Audit {
         } else {
             info!(who, via, "{what}");
         }
+        let line = AuditLine {
+            unix_ms,
+            who,
+            via,
+            what,
+            refused,
+        };
         let mut waiting = self.waiting.lock();
-        if waiting.len() < MAX_WAITING {
-            waiting.push(AuditLine {
-                unix_ms,
-                who,
-                via,
-                what,
-                refused,
-            });
+        if waiting.len() < MAX_WAITING / if line.needs_no_role() { 2 } else { 1 } {
+            waiting.push(line);
             self.added.notify_one();
         }
     }
@@ -141,7 +155,8 @@ impl Audit {
         let folder = self.folder.lock().await;
         let (path, lines) = (folder.clone(), std::mem::take(&mut *self.waiting.lock()));
         if !lines.is_empty()
-            && let Ok(Err(error)) = spawn_blocking(move || append(&path, &lines)).await
+            && let Ok(Err(error)) =
+                spawn_blocking(move || append(&path, &lines, MAX_FILE_BYTES)).await
         {
             warn!(%error, "cannot write the audit log");
         }
@@ -150,34 +165,46 @@ impl Audit {
     /// The last lines, the oldest first.
     pub(crate) async fn read(&self) -> Vec<AuditLine> {
         self.flush().await;
-        let folder = self.folder.lock().await.clone();
-        let read = move || {
-            let bytes =
-                [OLDER_FILE, FILE].map(|name| std::fs::read(folder.join(name)).unwrap_or_default());
-            let lines = bytes
-                .iter()
-                .flat_map(|bytes| bytes.split(|byte| *byte == b'\n'));
-            let lines = lines
-                .rev()
-                .filter_map(|line| serde_json::from_slice(line).ok());
-            let mut lines: Vec<_> = lines.take(MAX_READ).collect();
-            lines.reverse();
-            lines
-        };
+        let turn = self.folder.lock().await;
+        let folder = turn.clone();
+        let read = move || last_lines(&folder, MAX_READ, |_| 1);
         spawn_blocking(read).await.unwrap_or_default()
     }
 }
 
-fn append(folder: &Path, lines: &[AuditLine]) -> io::Result<()> {
-    let path = folder.join(FILE);
-    if path.metadata().is_ok_and(|it| it.len() >= MAX_FILE_BYTES) {
-        std::fs::rename(&path, folder.join(OLDER_FILE))?;
-    }
+/// The last lines of each kind whose `cost` is within `limit`, the oldest first.
+fn last_lines(folder: &Path, limit: usize, cost: fn(&[u8]) -> usize) -> Vec<AuditLine> {
+    let files = [OLDER_FILE, FILE].map(|name| std::fs::read(folder.join(name)).unwrap_or_default());
+    let texts = files.iter().flat_map(|it| it.split(|byte| *byte == b'\n'));
+    let mut spent = [0; 2];
+    let lines = texts.rev().filter_map(|text| {
+        let line: AuditLine = serde_json::from_slice(text).ok()?;
+        let spent = &mut spent[usize::from(line.needs_no_role())];
+        *spent += cost(text);
+        (*spent <= limit).then_some(line)
+    });
+    let mut lines: Vec<_> = lines.collect();
+    lines.reverse();
+    lines
+}
+
+fn bytes_of(lines: &[AuditLine]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for line in lines {
         serde_json::to_writer(&mut bytes, line)?;
         bytes.push(b'\n');
     }
+    Ok(bytes)
+}
+
+fn append(folder: &Path, lines: &[AuditLine], limit: usize) -> io::Result<()> {
+    let path = folder.join(FILE);
+    if path.metadata().is_ok_and(|it| it.len() >= limit as u64) {
+        let kept = last_lines(folder, limit, <[u8]>::len);
+        private_file::replace(&folder.join(OLDER_FILE), &bytes_of(&kept)?)?;
+        std::fs::remove_file(&path)?;
+    }
+    let bytes = bytes_of(lines)?;
     let mut file = OpenOptions::new()
         .append(true)
         .create(true)
@@ -190,6 +217,32 @@ fn append(folder: &Path, lines: &[AuditLine]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn users_cannot_push_out_an_operators_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |what: &str, refused: Option<&str>, count| {
+            let line = AuditLine {
+                unix_ms: 1,
+                who: String::new(),
+                via: String::new(),
+                what: what.to_owned(),
+                refused: refused.map(str::to_owned),
+            };
+            append(folder.path(), &vec![line; count], 10_000).unwrap();
+        };
+        write("blocked a", None, 1);
+        write("blocked b", Some("no"), MAX_READ);
+        for what in ["shared a", "moved the name a to b", "ended a share"] {
+            write(what, None, MAX_READ);
+        }
+        let lines = Audit::new(folder.path()).read().await;
+        assert_eq!(
+            (lines[0].what.as_str(), lines.len()),
+            ("blocked a", 1 + MAX_READ)
+        );
+        assert!(folder.path().join(OLDER_FILE).metadata().unwrap().len() < 20_000);
+    }
 
     #[tokio::test]
     async fn refusals_cannot_flood_the_log() {

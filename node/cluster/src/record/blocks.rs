@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskName};
@@ -20,7 +19,6 @@ use super::RecordStore;
 use super::removals::Outcome;
 use super::sweep::{self, Covered};
 use crate::entries::block::{MAX_ALSO, PREFIX, blocks, in_effect};
-use crate::entries::job::{self, AllJobs};
 
 /// The pause before another attempt at files whose callers or pins have yet to let go.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -135,7 +133,7 @@ async fn find(record: &RecordStore, servers: BTreeSet<String>) -> BTreeMap<Arc<s
         }
     }
     let groups = Catalogue::of(&node).groups(true).await;
-    let jobs = job::read(&record.lock(), &AllJobs::new(), unix_millis());
+    let jobs = record.jobs();
     let find = move || sweep::find(node.hooks().policy(), &stored, &groups, &jobs);
     spawn_blocking(find).await.unwrap_or_default()
 }

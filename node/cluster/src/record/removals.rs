@@ -4,13 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dfnode_node::ops::{OpError, Principal, Removed};
-use dfnode_record::{Entry, Record};
+use dfnode_record::Entry;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::target_removal::TargetRemoval;
 use crate::context::Context;
+use crate::entries::job::AllJobs;
 use crate::entries::removal::{PREFIX, Removal};
 
 /// The limit on removals whose outcome is remembered for the asking node.
@@ -39,7 +40,7 @@ pub(crate) struct Removals {
 
 impl Removals {
     /// Starts the removals among entries that are new.
-    pub(super) fn obey(&self, cx: &Context, record: &Record, accepted: &[Arc<Entry>]) {
+    pub(super) fn obey(&self, cx: &Context, jobs: impl Fn() -> AllJobs, accepted: &[Arc<Entry>]) {
         for entry in accepted.iter().filter(|it| it.body.key.starts_with(PREFIX)) {
             let Some(Removal { name, copies }) = entry.value() else {
                 continue;
@@ -49,7 +50,7 @@ impl Removals {
             removals.push_front((entry.body.key.clone(), awaited));
             removals.truncate(MAX_REMEMBERED);
             let (node, turn) = (cx.node.clone(), Arc::clone(&self.turn));
-            let target = name.parse().map(|it| TargetRemoval::new(record, it));
+            let target = name.parse().map(|it| TargetRemoval::new(&jobs, it));
             cx.spawn(async move {
                 let _turn = turn.lock().await;
                 outcome.send_replace(Some(match (copies, target) {

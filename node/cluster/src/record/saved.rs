@@ -1,18 +1,19 @@
-//! The record on disk: one entry on each line, then a hash of those lines.
+//! The record on disk: one entry on each line, a line with a time that has passed, and a hash of those lines.
 //!
 //! The file's name derives from the cluster key, so that a host that moves to another cluster brings nothing along.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dfnode_api::policy::Policy;
 use dfnode_base::ambient::unix_millis;
-use dfnode_base::private_file;
+use dfnode_base::{private_file, text};
 use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_record::{Entry, PublicKey, Record};
-use parking_lot::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -22,25 +23,32 @@ use crate::entries::setting::{self, ClusterSettings};
 const FILE_PREFIX: &str = "record-";
 const NAME_PURPOSE: &str = "dfnode 1 record file";
 /// Above what a full record takes with its dormant entries.
-const MAX_FILE_BYTES: u64 = 256 * 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 1024 * 1024 * 1024;
+/// How far the time in the file may fall behind, while there are entries that can lapse.
+const MAX_LAG_MS: u64 = 3_600_000;
 
 /// The record as a daemon finds it, before its node starts.
 #[derive(Debug)]
 pub struct Saved {
     pub(crate) data: PathBuf,
     pub(crate) record: Record,
-    pub(crate) file: RecordFile,
+    pub(super) file: Arc<Mutex<RecordFile>>,
+    /// The time in the file.
+    pub(super) passed: u64,
+    /// Whether the file was there, and undamaged.
+    pub(super) is_intact: bool,
+    /// Whether it was there, but damaged or unreadable.
+    pub(super) is_damaged: bool,
     zone: String,
     policy: Arc<Policy>,
 }
 
+/// The file, with what it holds.
 #[derive(Debug)]
-pub(crate) struct RecordFile {
+pub(super) struct RecordFile {
     path: PathBuf,
-    /// The entries in the file. The lock keeps two writes in order.
-    written: tokio::sync::Mutex<Vec<Arc<Entry>>>,
-    /// Why the last write failed.
-    pub(crate) failure: Mutex<Option<String>>,
+    entries: Vec<Arc<Entry>>,
+    passed: u64,
 }
 
 impl Saved {
@@ -61,25 +69,35 @@ impl Saved {
             warn_of_other_records(data, &path);
         }
         let mut record = Record::new(admins);
-        match private_file::read(&path, MAX_FILE_BYTES) {
-            Ok(text) => read_into(&mut record, &text),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
+        let read = File::open(&path).and_then(|file| text::read_bytes(file, MAX_FILE_BYTES));
+        let passed = match read.map(|it| read_into(&mut record, &String::from_utf8_lossy(&it))) {
+            Ok(None) => {
+                warn!(path = %path.display(), intact = record.stored().count(), "the cluster's record is damaged; keeping its intact entries, and taking the rest from the members");
+                None
+            }
+            Ok(passed) => passed,
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => {
                 warn!(%error, path = %path.display(), "cannot read the cluster's record; taking it from the members");
+                None
             }
-        }
+        };
+        let (is_intact, passed) = (passed.is_some(), passed.unwrap_or(0));
         let policy = Arc::new(Policy::default());
         policy.set_removals_need_role(!record.admins().is_empty());
         policy.set_blocks(block::in_effect(&record));
-        let written = tokio::sync::Mutex::new(record.stored().cloned().collect());
+        let entries = record.stored().cloned().collect();
         Self {
+            is_damaged: !is_intact && path.exists(),
             data: data.to_owned(),
             record,
-            file: RecordFile {
+            file: Arc::new(Mutex::new(RecordFile {
                 path,
-                written,
-                failure: Mutex::default(),
-            },
+                entries,
+                passed,
+            })),
+            passed,
+            is_intact,
             zone: zone.to_owned(),
             policy,
         }
@@ -108,50 +126,53 @@ fn warn_of_other_records(data: &Path, own: &Path) {
     }
 }
 
-/// The signatures are checked again only if the hash is wrong.
-pub(crate) fn read_into(record: &mut Record, text: &str) {
+/// Returns the time in the file, or `None` if the hash is wrong. Only then are the signatures checked again.
+pub(crate) fn read_into(record: &mut Record, text: &str) -> Option<u64> {
     let entries = text
         .lines()
         .filter_map(|line| serde_json::from_str(line).ok())
         .collect();
     let parts = text.trim_end().rsplit_once('\n');
     if parts.is_none_or(|(lines, hash)| blake3::hash(lines.as_bytes()).to_hex().as_str() != hash) {
-        record.apply(unix_millis(), entries);
-    } else {
-        record.restore(unix_millis(), entries);
+        record.recover(unix_millis(), entries);
+        return None;
     }
+    record.restore(unix_millis(), entries);
+    // Release 2059bc71 does not write that line, and skips it.
+    Some(text.lines().nth_back(1)?.parse().unwrap_or(0))
 }
 
-fn text_of(entries: &[Arc<Entry>]) -> String {
+fn text_of(entries: &[Arc<Entry>], passed: u64) -> String {
     let lines: Vec<_> = entries
         .iter()
         .filter_map(|it| serde_json::to_string(it).ok())
+        .chain([passed.to_string()])
         .collect();
     let lines = lines.join("\n");
     format!("{lines}\n{}\n", blake3::hash(lines.as_bytes()))
 }
 
 impl RecordFile {
-    /// Replaces the file with the current entries, unless it has them.
-    pub(crate) async fn save(&self, current: impl FnOnce() -> Vec<Arc<Entry>>) {
-        let mut written = self.written.lock().await;
-        let (entries, path) = (current(), self.path.clone());
-        if *written == entries {
-            return;
+    /// Replaces the file, unless it has these entries. It stays locked until that has ended, even if the caller leaves.
+    pub(super) async fn save(
+        mut file: OwnedMutexGuard<Self>,
+        entries: Vec<Arc<Entry>>,
+        passed: u64,
+    ) -> io::Result<OwnedMutexGuard<Self>> {
+        let is_same = file.entries == entries;
+        let can_lapse = || entries.iter().any(|entry| entry.body.until.is_some());
+        if is_same && (passed.abs_diff(file.passed) < MAX_LAG_MS || !can_lapse()) {
+            return Ok(file);
         }
-        let write =
-            move || private_file::replace(&path, text_of(&entries).as_bytes()).map(|()| entries);
-        let outcome = spawn_blocking(write)
-            .await
-            .unwrap_or_else(|error| Err(error.into()));
-        let failure = outcome
-            .map(|entries| *written = entries)
-            .err()
-            .map(|it| it.to_string());
-        if let Some(error) = &failure {
-            warn!(error, path = %self.path.display(), "cannot save the cluster's record");
-        }
-        *self.failure.lock() = failure;
+        let write = move || {
+            match private_file::replace(&file.path, text_of(&entries, passed).as_bytes()) {
+                Ok(()) => (file.entries, file.passed) = (entries, passed),
+                Err(_) if is_same => {}
+                Err(error) => return Err(error),
+            }
+            Ok(file)
+        };
+        spawn_blocking(write).await?
     }
 }
 
@@ -181,7 +202,9 @@ mod tests {
             ClusterKeys::new(Token::generate()),
         );
         let load = |keys| Saved::load(folder.path(), keys, BTreeSet::new(), "");
-        load(&keys).file.save(entries).await;
+        let file = load(&keys).file.lock_owned().await;
+        RecordFile::save(file, entries(), 9).await.unwrap();
+        assert_eq!(load(&keys).passed, 9);
         assert_eq!(load(&keys).record.stored().count(), 2);
         let other = ClusterKeys::new(Token::generate());
         assert_eq!(load(&other).record.stored().count(), 0);
@@ -193,10 +216,8 @@ mod tests {
     #[test]
     fn a_damaged_file_keeps_its_genuine_entries() {
         let mut record = Record::new(BTreeSet::new());
-        read_into(
-            &mut record,
-            &text_of(&entries()).replace("name/a", "name/c"),
-        );
+        let damaged = text_of(&entries(), 9).replace("name/a", "name/c");
+        assert_eq!(read_into(&mut record, &damaged), None);
         assert!(record.stored().eq(&entries()[1..]));
     }
 }

@@ -1,22 +1,32 @@
 //! Owns this host's copy of the record. Every change passes here, and so reaches the audit log and the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_node::hooks::JobNote;
 use dfnode_node::identity::Identity;
-use dfnode_record::{Applied, Draft, Entry, PublicKey, Record, Signer};
+use dfnode_record::{Applied, Budget, Draft, Entry, PublicKey, Record, Signer};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+use tracing::warn;
 
 use super::audit::Audit;
+use super::lists::{ListStore, Wanted};
 use super::removals::{Outcome, Removals};
 use super::saved::{RecordFile, Saved};
+use super::witness::Witness;
 use crate::context::Context;
-use crate::entries::describe;
+use crate::entries::job::{self, AllJobs, File};
+use crate::entries::list::{List, ListId};
+use crate::entries::share::Share;
+use crate::entries::{describe, makes_room};
 use crate::error::Error;
 use crate::members::Members;
 
@@ -32,7 +42,12 @@ pub(crate) struct RecordStore {
     pub(super) swept: watch::Sender<BTreeMap<String, (u64, Outcome)>>,
     /// The entries of which the policy has the rules.
     pub(super) in_policy: Mutex<Option<Vec<Arc<Entry>>>>,
-    pub(super) file: RecordFile,
+    pub(crate) lists: Arc<ListStore>,
+    /// Why the last attempt to save has failed.
+    pub(super) failure: Mutex<Option<String>>,
+    file: Arc<tokio::sync::Mutex<RecordFile>>,
+    was_damaged: bool,
+    witness: Mutex<Witness>,
     record: Mutex<Record>,
     changes: watch::Sender<()>,
 }
@@ -61,7 +76,14 @@ impl RecordStore {
             blocks_changed: Notify::new(),
             swept: watch::Sender::default(),
             in_policy: Mutex::default(),
+            lists: Arc::new(ListStore::load(&saved.data, &saved.record, saved.is_intact)),
+            failure: Mutex::default(),
             file: saved.file,
+            was_damaged: saved.is_damaged,
+            witness: Mutex::new(Witness {
+                passed: saved.passed,
+                last: (Instant::now(), unix_millis()),
+            }),
             record: Mutex::new(saved.record),
             changes: watch::Sender::new(()),
         })
@@ -72,7 +94,26 @@ impl RecordStore {
         self.record.lock()
     }
 
-    /// Signals that the record may have changed.
+    /// Reads the jobs and shares, for the parts that stand below their owner.
+    pub(crate) fn jobs(&self) -> AllJobs {
+        self.jobs_in(&self.lock())
+    }
+
+    fn jobs_in(&self, record: &Record) -> AllJobs {
+        job::read(record, &self.lists.all(), &AllJobs::new(), unix_millis())
+    }
+
+    /// Whether the file was damaged or unreadable when the daemon started.
+    pub(crate) const fn was_damaged(&self) -> bool {
+        self.was_damaged
+    }
+
+    /// Tells the subscribers.
+    pub(super) fn tell(&self) {
+        self.changes.send_replace(());
+    }
+
+    /// Signals that the record or its lists may have changed.
     pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
@@ -81,37 +122,56 @@ impl RecordStore {
         let policy = self.cx.node.hooks().policy();
         policy.set_removals_need_role(!admins.is_empty());
         self.record.lock().set_admins(unix_millis(), admins);
-        self.changes.send_replace(());
+        self.tell();
     }
 
-    /// Forgets the entries whose time has come.
-    pub(super) fn expire(&self) {
-        if self.record.lock().expire(unix_millis()) {
-            self.changes.send_replace(());
+    /// A time that has passed even if the clock is wrong, in milliseconds since 1970.
+    pub(crate) fn passed(&self) -> u64 {
+        self.witness.lock().passed.min(unix_millis())
+    }
+
+    /// Sets entries aside by the clock, and forgets them when the witness agrees. Returns whether the clock has jumped.
+    pub(super) fn expire(&self) -> bool {
+        let (mut record, now) = (self.record.lock(), unix_millis());
+        let expiring = record.stored().filter(|it| it.body.until.is_some());
+        let oldest = expiring.map(|it| it.body.number).min();
+        let has_jumped = self.witness.lock().advance(Instant::now(), now, oldest);
+        let (has_changed, passed) = (record.expire(now), self.passed());
+        record.forget(now, |entry| {
+            entry.body.until.is_some_and(|until| until <= passed)
+                && entry.value().is_none_or(|it: Share| it.until() <= passed)
+        });
+        drop(record);
+        if has_changed || has_jumped {
+            self.tell();
         }
+        has_jumped
     }
 
     /// Takes entries, whether this node wrote them or `sender` sent them.
     pub(crate) fn apply(&self, entries: Vec<Arc<Entry>>, sender: &str) -> Applied {
-        let mut record = self.record.lock();
-        let applied = record.apply(unix_millis(), entries);
+        let (mut record, now) = (self.record.lock(), unix_millis());
+        // An entry that returns with the clock is not new.
+        let has_changed = record.expire(now);
+        let applied = record.apply(now, entries);
         self.audit.note(&record, &applied, sender);
         // Under the lock, so that whoever finds a removal in the record also finds its outcome.
-        self.removals.obey(&self.cx, &record, &applied.accepted);
+        self.removals
+            .obey(&self.cx, || self.jobs_in(&record), &applied.accepted);
         drop(record);
-        if !applied.accepted.is_empty() {
-            self.changes.send_replace(());
+        if has_changed || !applied.accepted.is_empty() {
+            self.tell();
         }
         applied
     }
 
-    /// Signs and takes `drafts`. Those without a number get the next one of their key.
-    pub(crate) fn write(
+    /// Signs `drafts`. Those without a number get the next one of their key.
+    pub(crate) fn sign(
         &self,
         signer: &(dyn Signer + Sync),
         via: &str,
         mut drafts: Vec<Draft>,
-    ) -> Result<Vec<Arc<Entry>>, Error> {
+    ) -> Vec<Arc<Entry>> {
         let (record, now) = (self.lock(), unix_millis());
         for draft in &mut drafts {
             via.clone_into(&mut draft.via);
@@ -120,20 +180,112 @@ impl RecordStore {
             }
         }
         drop(record);
-        let entries = drafts.into_iter().map(|draft| draft.sign(signer));
-        let applied = self.apply(entries.collect(), via);
-        match applied.refused.first() {
-            Some((_, refusal)) => Err(Error::Failed(refusal.to_string())),
-            None => Ok(applied.accepted),
+        drafts.into_iter().map(|draft| draft.sign(signer)).collect()
+    }
+
+    /// Takes this node's own entries about a job. They reach the disk within seconds.
+    pub(crate) fn write(&self, drafts: Vec<Draft>) -> Result<(), Error> {
+        let entries = self.sign(&self.identity, "", drafts);
+        self.lock().check_room(&entries).map_err(no_room)?;
+        all_of(self.apply(entries, "")).map(drop)
+    }
+
+    /// Saves the entries of a command, and only then takes them: all or none. Commands take turns, in which they `sign`.
+    ///
+    /// # Cancel safety
+    /// Nothing waits after the entries have taken effect.
+    pub(crate) async fn commit(
+        &self,
+        sign: impl FnOnce() -> Result<Vec<Arc<Entry>>, Error>,
+    ) -> Result<Vec<Arc<Entry>>, Error> {
+        let file = Arc::clone(&self.file).lock_owned().await;
+        let (entries, mut next) = (sign()?, Record::clone(&self.lock()));
+        next.check_room(&entries).map_err(no_room)?;
+        let entries = all_of(next.apply(unix_millis(), entries))?;
+        match RecordFile::save(file, next.stored().cloned().collect(), self.passed()).await {
+            Ok(_turn) => {
+                self.apply(entries.clone(), "");
+                Ok(entries)
+            }
+            Err(error) if entries.iter().all(|entry| makes_room(entry)) => {
+                self.apply(entries, "");
+                Err(unsaved(
+                    &error,
+                    "the change is in effect, but a restart may undo it",
+                ))
+            }
+            Err(error) => Err(unsaved(&error, "nothing has changed")),
         }
     }
 
-    /// Brings the record and the audit log to the disk.
-    pub(crate) async fn save(&self) {
-        self.file
-            .save(|| self.lock().stored().cloned().collect())
-            .await;
+    /// Makes a long list of an `earlier` one and further items. `key` is its key among the [`ListStore`]'s lists.
+    pub(crate) fn make_list(
+        &self,
+        key: String,
+        earlier: Option<ListId>,
+        items: (&[File], &[JobNote]),
+    ) -> Result<Arc<List>, Error> {
+        let wanted = Wanted::of(&self.lock());
+        self.lists.make(&wanted, key, earlier, items)
+    }
+
+    /// Brings the record, its lists and the audit log to the disk.
+    pub(crate) async fn save(&self) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        if !self.lists.is_saved() {
+            let lists = Arc::clone(&self.lists);
+            let saving = spawn_blocking(move || lists.save());
+            outcome = saving.await.unwrap_or_else(|error| Err(error.into()));
+        }
+        let file = Arc::clone(&self.file).lock_owned().await;
+        let entries = self.lock().stored().cloned().collect();
+        let outcome = RecordFile::save(file, entries, self.passed())
+            .await
+            .and(outcome);
         self.audit.flush().await;
+        let failure = outcome.err().map(|error| error.to_string());
+        let before = std::mem::replace(&mut *self.failure.lock(), failure.clone());
+        let Some(error) = failure else {
+            return Ok(());
+        };
+        if before.is_none() {
+            warn!(error, "cannot save the cluster's record");
+        }
+        Err(Error::Failed(format!(
+            "cannot save the cluster's record: {error}"
+        )))
+    }
+}
+
+fn all_of(applied: Applied) -> Result<Vec<Arc<Entry>>, Error> {
+    match applied.refused.first() {
+        Some((_, refusal)) => Err(Error::Failed(refusal.to_string())),
+        None => Ok(applied.accepted),
+    }
+}
+
+fn unsaved(error: &io::Error, outcome: &str) -> Error {
+    Error::Failed(format!(
+        "this host cannot save the cluster's record: {error}; {outcome}; check the disk of the node's data folder"
+    ))
+}
+
+fn no_room(budget: Budget) -> Error {
+    Error::Failed(format!(
+        "the cluster's record has no room for more {budget}; {}",
+        remedy(budget)
+    ))
+}
+
+/// What makes room in a budget.
+pub(super) const fn remedy(budget: Budget) -> &'static str {
+    match budget {
+        Budget::Jobs => "end pins with `dfnode unpin`, or wait: a preheat is forgotten after a day",
+        Budget::Shares => "end some with `dfnode unshare`",
+        Budget::Blocks => "lift some with `dfnode unblock`",
+        Budget::Settings => "take some back with `dfnode config unset`",
+        Budget::Grants => "use the keys that have a role",
+        Budget::Other => "wait: a removal is forgotten after a day",
     }
 }
 

@@ -7,7 +7,7 @@ use dfnode_base::ambient::{self, Clock};
 use dfnode_gossip::PeerId;
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::{Warning, WarningKind};
-use dfnode_record::{Hint, Output, Page, Pull, Spreader};
+use dfnode_record::{Budget, Hint, Output, Page, Pull, Spreader};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
 use super::RecordStore;
+use super::lists::Wanted;
+use super::store::remedy;
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -55,7 +57,9 @@ pub(super) async fn run(record: Arc<RecordStore>) {
                 spreader.handle_page(Clock::now(), &record.lock(), from, Option::as_ref(&page));
             }
             () = sleep_until(Clock::instant(spreader.poll_timeout())) => {
-                record.expire();
+                if record.expire() {
+                    spreader.handle_new_admins(Clock::now(), &record.lock());
+                }
                 spreader.handle_timeout(Clock::now(), &members);
             }
         }
@@ -109,11 +113,37 @@ pub(crate) fn warnings(record: &RecordStore) -> Vec<Warning> {
             "give all hosts the same admin-key, and run `dfnode access adopt` with that key",
         )
     });
-    let unsaved = record.file.failure.lock().clone().map(|error| {
+    let unsaved = record.failure.lock().clone().map(|error| {
         warning(
             format!("the cluster's record cannot be saved: {error}"),
             "make room in the data folder",
         )
     });
-    dormant.into_iter().chain(unsaved).collect()
+    let record = record.lock();
+    let full = Budget::ALL
+        .into_iter()
+        .filter(|it| record.used(*it) > it.limit());
+    let full = full.map(|budget| {
+        let is_cut = record.used(budget) >= budget.capacity();
+        let effect = if is_cut {
+            "some may have no effect"
+        } else {
+            "takes no new ones"
+        };
+        warning(
+            format!("the cluster's record has too many {budget}, and {effect}"),
+            remedy(budget),
+        )
+    });
+    let unlisted = (Wanted::of(&record).left_out > 0).then(|| {
+        warning(
+            "the jobs and shares in the cluster's record have too many files, so the newest are not copied".to_owned(),
+            "end some of those that `dfnode jobs` lists",
+        )
+    });
+    [dormant, unsaved, unlisted]
+        .into_iter()
+        .flatten()
+        .chain(full)
+        .collect()
 }

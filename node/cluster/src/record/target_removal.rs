@@ -4,20 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::policy::block_rule;
-use dfnode_base::ambient::unix_millis;
 use dfnode_content::Target;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_content::image::ImageName;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskView};
 use dfnode_node::ops::{OpError, Principal, Removed};
-use dfnode_record::Record;
 use dfnode_source::hubs::Place;
 use dfnode_source::share::{self, is_share};
 use dfnode_tracker::TaskId;
 use url::Url;
 
-use crate::entries::job::{self, AllJobs};
+use crate::entries::job::AllJobs;
 
 /// A removal that is about to happen.
 pub(crate) struct TargetRemoval {
@@ -30,13 +28,13 @@ pub(crate) struct TargetRemoval {
 
 impl TargetRemoval {
     /// The record lists the files of a share, and the catalogue all others.
-    pub(crate) fn new(record: &Record, target: Target) -> Self {
+    pub(crate) fn new(jobs: impl Fn() -> AllJobs, target: Target) -> Self {
         let (mut of_share, mut other_shares) = (BTreeSet::new(), Vec::new());
         if let Some(Ok(named)) = target
             .url()
             .map(|url| url.as_str().parse::<share::Target>())
         {
-            for job in job::read(record, &AllJobs::new(), unix_millis()).values() {
+            for job in jobs().values() {
                 let Some(share) = &job.spec.share else {
                     continue;
                 };

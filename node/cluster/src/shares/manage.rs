@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::ambient::unix_millis;
 use dfnode_record::{Role, Signer as _};
 use dfnode_source::share::{Address, Name, Target};
 use schemars::JsonSchema;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::actor::Actor;
 use crate::entries::job::Job;
-use crate::entries::share::Share;
+use crate::entries::share::{Share, claim};
 use crate::error::Error;
 use crate::jobs::shares::{
     all, catch_up, is_meant, lookup, not_found, parse, versions_of, wait_for_other,
@@ -113,6 +114,14 @@ pub(super) fn check_owner(
     let (name, owner) = (share.clone().spec().name(), share.owner.describe());
     let name = share.name.as_ref().map_or(name, Name::to_string);
     let allowed = actor.require(&jobs.record, Role::Operator, &format!("{verb} {name}"));
+    let (now, mut owner) = (unix_millis(), owner);
+    if share.expires <= now {
+        let days = share.until().saturating_sub(now).div_ceil(24 * 3_600_000);
+        owner = format!(
+            "{owner} for {} more, although it has expired",
+            dfnode_view::counted(days, "day")
+        );
+    }
     allowed
         .map_err(|why| Error::Forbidden(format!("{name} belongs to {owner}; to {verb} it, {why}")))
 }
@@ -130,11 +139,11 @@ pub(crate) async fn find(
         }
         FindShare::Move(name) => {
             catch_up(&jobs, &name).await;
-            let versions = versions_of(&jobs, &name);
-            if let Some((_, newest)) = versions.first() {
-                check_owner(&jobs, &actor, newest, "move")?;
+            let claim = claim(&jobs.record.lock(), unix_millis(), &name);
+            if let Some(newest) = claim {
+                check_owner(&jobs, &actor, &newest, "move")?;
             }
-            versions
+            versions_of(&jobs, &name)
         }
     };
     let store = jobs.cx.node.hooks().store();

@@ -2,13 +2,14 @@
 //!
 //! A share is a [pin](crate::jobs) that needs no role. The sharer's host is its asking host, and always holds it.
 //!
-//! - `offer` takes a user's open files, and `publish` writes the share that they make up.
+//! - `offer` takes a user's open files, and `publish` writes the share that they make up, under a key from `slots`.
 //! - `manage` finds and lists shares, and `unshare` ends them.
 //! - `upkeep` removes the files of shares that have ended or are blocked.
 
 mod manage;
 mod offer;
 mod publish;
+mod slots;
 mod unshare;
 mod upkeep;
 
@@ -30,6 +31,7 @@ pub(crate) fn start(jobs: &Arc<Jobs>) -> Arc<Shares> {
     let shares = Arc::new(Shares {
         jobs: Arc::clone(jobs),
         offers: offer::Offers::default(),
+        run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });
     jobs.cx.spawn(upkeep::run(Arc::clone(&shares)));

@@ -52,8 +52,24 @@ pub struct OfferedFile {
 pub(crate) struct Shares {
     pub(super) jobs: Arc<Jobs>,
     pub(super) offers: Offers,
+    /// A random name for this run of the daemon.
+    pub(super) run: String,
     /// Held while a share is written.
     pub(super) publishing: tokio::sync::Mutex<()>,
+}
+
+impl Shares {
+    /// Checks that a user may have `bytes` shared on this host, and make a share that lasts for `ttl`.
+    pub(super) fn check(&self, bytes: u64, ttl: Duration) -> Result<(), String> {
+        let (cx, roster) = (&self.jobs.cx, self.jobs.members.roster());
+        if roster
+            .get(&cx.node.peer())
+            .is_some_and(|own| own.member.labels.leech)
+        {
+            return Err("this host never uploads; run the command on another".to_owned());
+        }
+        cx.config.borrow().share_limit.check(bytes, ttl)
+    }
 }
 
 /// The files that wait for their shares, by user.
@@ -107,6 +123,7 @@ pub(crate) async fn offer_file(
     let (uid, offers) = (Actor::local(who, None).caller().uid, &shares.offers);
     let file = request.file;
     let file = file.ok_or_else(|| OpError::failed("the request must come with the open file"))?;
+    shares.check(0, Duration::ZERO).map_err(OpError::failed)?;
     let reads = offers.of_user(uid, |waiting| {
         (waiting.pins.len() < MAX_WAITING).then(|| Arc::clone(&waiting.reads))
     });

@@ -1,5 +1,6 @@
 //! Writes a share whose files this host has, and moves its name.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,24 +8,27 @@ use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
 use dfnode_node::hooks::ReplicaName;
-use dfnode_record::{Draft, Entry, Record, Signer as _, shares_of};
+use dfnode_record::{Draft, SHARE_PREFIX, Signer as _, shares_of};
 use dfnode_source::share::{Address, Name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Shares;
 use super::manage::check_owner;
+use super::slots::{displaced, slot};
 use crate::actor::Actor;
 use crate::entries::draft;
-use crate::entries::job::{Feed, File, feed_key, in_lists, list_key, new_id};
-use crate::entries::share::{KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, in_effect};
+use crate::entries::job::{Feed, File, Files, feed_key, new_id};
+use crate::entries::share::{MAX_REPLICAS, Owner, Share, among, claim, in_effect};
 use crate::error::Error;
-use crate::jobs::{self, Jobs};
+use crate::jobs::{self, Jobs, listing};
 
 /// The limits on the shares of one host, and of one of its users. Each version counts.
 const MAX_SHARES: usize = 512;
 const MAX_SHARES_PER_USER: usize = 128;
 const MAX_TTL: Duration = Duration::from_hours(3650 * 24);
+/// An entry lasts at least this long, so that it does not lapse while it is written.
+const MIN_ENTRY_MS: u64 = 60_000;
 
 /// Shares files that were [offered](super::OfferFile).
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -87,29 +91,43 @@ pub(crate) async fn publish(
     actor: Actor,
     request: Publish,
 ) -> Result<Published, Error> {
-    let jobs = &shares.jobs;
+    let outcome = Box::pin(write(&shares, &actor, &request)).await;
+    let tasks = request.parts.iter().map(|part| part.address.task());
+    drop(shares.offers.take(actor.caller().uid, tasks));
+    outcome
+}
+
+/// Everything that can refuse the share comes before its entry, with which the name moves.
+async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Published, Error> {
+    let (jobs, record) = (&shares.jobs, &shares.jobs.record);
     let address = request.check().map_err(Error::Invalid)?;
     let files = files_of(jobs, &request.parts)?;
-    let (uid, tasks) = (actor.caller().uid, files.iter().map(|file| file.task));
+    if let Some(store) = jobs.cx.node.hooks().store() {
+        store.try_flush().await.map_err(|error| {
+            Error::Failed(format!(
+                "this host cannot save the share: {error}; nothing has changed; check the disk of the node's data folder"
+            ))
+        })?;
+    }
     // Two commands must not take one slot, or one name.
     let turn = shares.publishing.lock().await;
-    let share = next_version(jobs, &actor, &request, address)?;
-    let drafts = drafts(&jobs.record.lock(), jobs, &share, files.clone())?;
-    jobs.record
-        .write(&jobs.record.identity, &actor.via(&jobs.cx), drafts)?;
+    let share = next_version(jobs, actor, request, address)?;
+    let (ended, ends) = ends(jobs, &share);
+    check_limits(shares, (&share, &files), request.ttl, &ended)?;
+    let drafts = drafts(shares, &share, &files)?;
+    // A long list must be on the disk before the entry that names it.
+    record.save().await?;
+    let sign = |via: &str, drafts| record.sign(&record.identity, via, drafts);
+    let entries = [sign(&actor.via(&jobs.cx), drafts), sign("", ends)];
+    record.commit(|| Ok(entries.concat())).await?;
     jobs.refresh();
     drop(turn);
-    let problem = jobs::own_problem(jobs, share.id).await;
-    drop(shares.offers.take(uid, tasks));
-    if let Some(store) = jobs.cx.node.hooks().store() {
-        store.flush().await;
-    }
-    jobs.record.save().await;
-    let id = share.id;
+    let (id, problem) = (share.id, jobs::own_problem(jobs, share.id).await);
+    record.audit.flush().await;
     Ok(Published { id, problem })
 }
 
-fn files_of(jobs: &Jobs, parts: &[SharedPart]) -> Result<Vec<File>, Error> {
+fn files_of(jobs: &Jobs, parts: &[SharedPart]) -> Result<Files, Error> {
     let store = jobs.cx.node.hooks().store();
     let file = |SharedPart { address, base }: &SharedPart| {
         let (task, stored) = (address.task(), store.as_ref()?.summary(address.task())?);
@@ -135,7 +153,7 @@ fn next_version(
     let (now, uid) = (unix_millis(), actor.caller().uid);
     let ttl_ms = u64::try_from(request.ttl.as_millis()).unwrap_or(0);
     let mut share = Share {
-        id: new_id(|id| jobs.get(id).is_none()),
+        id: new_id(&jobs.record.lock()),
         address: address.without_key(),
         is_secret: address.key.is_some(),
         name: request.name.clone(),
@@ -152,8 +170,12 @@ fn next_version(
         expires: now + ttl_ms,
     };
     let record = jobs.record.lock();
-    let mut all = in_effect(&record, now).into_iter().map(|(_, it)| it);
-    let newest = all.find(|it| share.follows(it));
+    let newest = if let Some(name) = &share.name {
+        claim(&record, now, name)
+    } else {
+        let mut all = in_effect(&record, now).into_iter().map(|(_, it)| it);
+        all.find(|it| share.follows(it))
+    };
     drop(record);
     if let Some(newest) = newest {
         check_owner(jobs, actor, &newest, "move")?;
@@ -165,59 +187,76 @@ fn next_version(
     Ok(share)
 }
 
-/// The entries of `share`. They all have one number, by which they are told from the slot's earlier ones.
-fn drafts(
-    record: &Record,
-    jobs: &Jobs,
-    share: &Share,
-    files: Vec<File>,
-) -> Result<Vec<Draft>, Error> {
-    let (now, host) = (unix_millis(), jobs.record.identity.public());
-    let key = slot(&in_effect(record, now), &shares_of(&host), share)?;
-    let (count, lists) = (files.len(), in_lists(files));
-    let feed = Feed {
-        files: count,
-        lists: Some(lists.len()),
-        ..Feed::default()
-    };
-    let own = Draft {
-        delegate: Some(host),
-        ..draft(key.clone(), Some(share))?
-    };
-    let mut drafts = vec![own, draft(feed_key(&key), Some(&feed))?];
-    for (number, list) in lists.iter().enumerate() {
-        drafts.push(draft(list_key(&key, number), Some(list))?);
-    }
-    // An earlier entry must not outlast the one that replaces it.
-    let earlier = record.get(&key).and_then(|entry| entry.body.until);
-    let until = Some(share.expires).max(earlier);
-    let number = record.next_number(now, &key);
-    for draft in &mut drafts {
-        (draft.number, draft.until) = (number, until);
-    }
-    Ok(drafts)
+/// The ids of the shares that end with a new one, and their ends.
+fn ends(jobs: &Jobs, share: &Share) -> (BTreeSet<u32>, Vec<Draft>) {
+    let (record, here) = (
+        jobs.record.lock(),
+        shares_of(&jobs.record.identity.public()),
+    );
+    let soon = Some(unix_millis() + MIN_ENTRY_MS);
+    let all = record.starting_with(SHARE_PREFIX);
+    let ended = displaced(among(all), &here, share, jobs.record.passed());
+    let ends = ended.iter().map(|(entry, old)| {
+        let end = old.end(entry);
+        (
+            old.id,
+            Draft {
+                until: end.until.max(soon),
+                ..end
+            },
+        )
+    });
+    ends.unzip()
 }
 
-/// The *slot* for `share`: one of the numbered keys below this host's `prefix`.
-///
-/// It takes that of the same content, or of the version that its name drops, so that versions leave no deletions behind.
-fn slot(live: &[(&Arc<Entry>, Share)], prefix: &str, share: &Share) -> Result<String, Error> {
-    let is_here = |(entry, _): &&(&Arc<Entry>, Share)| entry.body.key.starts_with(prefix);
-    let versions = || live.iter().filter(|(_, it)| share.follows(it));
-    let same = versions()
-        .filter(is_here)
-        .find(|it| it.1.address == share.address);
-    let oldest = versions().nth(KEPT_VERSIONS - 1);
-    if let Some((entry, _)) = same.or_else(|| oldest.filter(is_here)) {
-        return Ok(entry.body.key.clone());
-    }
-    let here: Vec<_> = live.iter().filter(is_here).collect();
-    let of_user = here.iter().filter(|(_, it)| it.uid == share.uid).count();
-    let mut keys = (0..MAX_SHARES).map(|number| format!("{prefix}{number}"));
-    let free = keys.find(|key| here.iter().all(|(entry, _)| entry.body.key != *key));
-    free.filter(|_| of_user < MAX_SHARES_PER_USER).ok_or_else(|| {
-        Error::Failed(format!(
+/// Checks the shares that this host would have with a new one. A file that several of them have counts once.
+fn check_limits(
+    shares: &Shares,
+    (new, files): (&Share, &Files),
+    ttl: Duration,
+    ended: &BTreeSet<u32>,
+) -> Result<(), Error> {
+    let mut all = jobs::shares::all(&shares.jobs);
+    all.retain(|(job, _)| {
+        job.asking_host == shares.jobs.cx.node.peer() && !ended.contains(&job.id)
+    });
+    let on_host = all.len();
+    all.retain(|(_, share)| share.uid == new.uid);
+    if on_host >= MAX_SHARES || all.len() >= MAX_SHARES_PER_USER {
+        return Err(Error::Failed(format!(
             "a user has at most {MAX_SHARES_PER_USER} shares on a host, and a host {MAX_SHARES}; end some with `dfnode unshare`"
-        ))
-    })
+        )));
+    }
+    let files = all.iter().flat_map(|(job, _)| &job.files).chain(files);
+    let lengths: BTreeMap<_, _> = files.map(|file| (file.task, file.length)).collect();
+    let bytes = lengths.into_values().fold(0, u64::saturating_add);
+    shares.check(bytes, ttl).map_err(Error::Failed)
+}
+
+/// The entries of `share`. They all have one number, by which they are told from the slot's earlier ones.
+fn drafts(shares: &Shares, share: &Share, files: &Files) -> Result<Vec<Draft>, Error> {
+    let (record, host) = (&shares.jobs.record, shares.jobs.record.identity.public());
+    let (run, now) = (
+        format!("{}{}-", shares_of(&host), shares.run),
+        unix_millis(),
+    );
+    let mut own = Draft {
+        value: Some(serde_json::to_string(share)?),
+        delegate: Some(host),
+        ..slot(&record.lock(), &run, share, now)
+    };
+    let mut feed = Feed {
+        files: files.len(),
+        ..Feed::default()
+    };
+    let mut drafts = listing::of_files(record, &own.key, &mut feed, files)?;
+    feed.first = files.first().filter(|_| feed.file_list.is_some()).cloned();
+    drafts.push(draft(feed_key(&own.key), Some(&feed))?);
+    let until = Some(share.expires.max(now + MIN_ENTRY_MS));
+    for draft in &mut drafts {
+        (draft.number, draft.until) = (own.number, until);
+    }
+    own.until = own.until.max(until);
+    drafts.push(own);
+    Ok(drafts)
 }

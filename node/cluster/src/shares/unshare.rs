@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
-use dfnode_record::{Draft, Entry, Signer as _, shares_of};
+use dfnode_record::{Entry, Signer as _, shares_of};
 use dfnode_source::share::{Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::manage::{check_owner, is_owner, visible};
 use crate::actor::Actor;
-use crate::entries::draft;
-use crate::entries::share::{Share, unexpired};
+use crate::entries::share::{Share, remembered};
 use crate::error::Error;
 use crate::jobs::Jobs;
 use crate::jobs::shares::{is_meant, not_found};
@@ -44,23 +43,27 @@ pub(crate) async fn unshare(
     for (_, share) in &found {
         check_owner(&jobs, &actor, share, "end")?;
     }
-    let here = shares_of(&jobs.record.identity.public());
-    for (entry, _) in &found {
-        let end = vec![Draft {
-            until: entry.body.until,
-            ..draft(entry.body.key.clone(), None::<&()>)?
-        }];
-        if entry.body.key.starts_with(&here) {
-            jobs.record
-                .write(&jobs.record.identity, &actor.via(&jobs.cx), end)?;
-        } else {
-            actor.sign(&jobs.record, end)?;
-        }
-    }
+    let (record, via) = (&jobs.record, actor.via(&jobs.cx));
+    let here = shares_of(&record.identity.public());
+    let ends = found.iter().map(|(entry, share)| share.end(entry));
+    let (own, others): (Vec<_>, _) = ends.partition(|end| end.key.starts_with(&here));
+    let is_logged = !others.is_empty();
+    let ends = [
+        record.sign(&record.identity, &via, own),
+        actor.sign(record, others),
+    ];
+    record.commit(|| Ok(ends.concat())).await?;
     jobs.refresh();
-    jobs.record.save().await;
+    let owner = &found[0].1.owner;
+    if !is_logged && owner.uid != actor.caller().uid {
+        actor.log(record, &format!("ended a share of {}", owner.describe()));
+    }
+    record.audit.flush().await;
     let url = plain(&target.url());
     let what = match (&target, &found[0].1.name) {
+        (_, Some(name)) if found[0].1.expires <= unix_millis() => {
+            format!("released the name {name}, whose share had expired")
+        }
         (Target::Address(_), Some(name)) => format!("ended the version {url} of {name}"),
         _ => format!("ended the share {url}"),
     };
@@ -75,9 +78,10 @@ fn choose(
     target: &Target,
     name: Option<&Name>,
 ) -> Result<Vec<Found>, Error> {
-    let record = jobs.record.lock();
+    let (record, now) = (jobs.record.lock(), unix_millis());
     // Versions beyond the kept ones would come into effect again.
-    let all = unexpired(&record, unix_millis()).into_iter();
+    let all = remembered(&record, now).into_iter();
+    let all = all.filter(|(_, it)| now < it.expires || matches!(target, Target::Name(_)));
     let all = all.map(|(entry, it)| (Arc::clone(entry), it)).collect();
     drop(record);
     let mut found = visible(jobs, actor, all);

@@ -1,0 +1,43 @@
+//! Finds the signed evidence that a pin or share has ended. It reads no clock.
+
+use std::sync::Arc;
+
+use dfnode_record::{Entry, Record, SHARE_PREFIX};
+
+use super::share::{KEPT_VERSIONS, Share, among};
+
+/// Whether the job `id`, whose entry had this key and number, has ended. A missing entry is no evidence.
+pub(crate) fn has_ended(record: &Record, key: &str, number: u64, id: u32) -> bool {
+    let Some(entry) = record.newest(key).filter(|it| it.body.number >= number) else {
+        return false;
+    };
+    let share = entry
+        .value::<Share>()
+        .filter(|_| key.starts_with(SHARE_PREFIX));
+    entry.body.value.is_none() || share.is_some_and(|it| it.id != id || is_dropped(record, &it))
+}
+
+/// Whether its name has enough later versions. Their hosts cannot sign an end for a share of another host.
+fn is_dropped(record: &Record, share: &Share) -> bool {
+    let Some(name) = share.name.as_ref().map(|name| format!("\"{name}\"")) else {
+        return false;
+    };
+    // This spares parsing all shares for each hold.
+    let mentions = |entry: &&Arc<Entry>| {
+        entry
+            .body
+            .value
+            .as_ref()
+            .is_some_and(|it| it.contains(&name))
+    };
+    let all = among(record.starting_with(SHARE_PREFIX).filter(mentions));
+    let versions = all
+        .iter()
+        .map(|(_, it)| it)
+        .filter(|it| it.name == share.name);
+    let owner = versions.clone().map(|it| &it.owner).min();
+    let later = versions.filter(|it| {
+        it.owner.is(&share.owner) && it.created > share.created && it.expires >= share.expires
+    });
+    owner.is_some_and(|it| it.is(&share.owner)) && later.count() >= KEPT_VERSIONS
+}
