@@ -14,6 +14,7 @@ mod holds;
 mod outages;
 mod pins;
 mod preheat;
+mod record;
 mod removal;
 mod roles;
 mod settings;

@@ -3,6 +3,7 @@
 mod api;
 mod blocks;
 mod full_tables;
+mod many_files;
 mod preheat;
 mod private_names;
 mod settings;

@@ -99,13 +99,28 @@ fn users_share_and_move_only_their_own() {
         assert_eq!((done.code, &*done.stdout), (Some(2), ""), "{done:#?}");
     }
     host.ask("alice", "dfnode share model --name team/model");
-    for attempt in ["share model --name team/model", "unshare team/model"] {
+    // On a slow machine it expires before the command ends.
+    host.run("alice", "dfnode share model --name lapsed --ttl 1");
+    wait_until("the name's expiry", || {
+        host.run("bob", "dfnode shares lapsed").code == Some(4)
+    });
+    for attempt in [
+        "share model --name team/model",
+        "unshare team/model",
+        "share model --name lapsed",
+        "unshare lapsed",
+    ] {
         let done = host.run("bob", &format!("dfnode {attempt}"));
         assert!(
             done.code == REFUSED && done.stderr.contains("belongs to user"),
             "{done:#?}"
         );
     }
+    host.ask("alice", "dfnode unshare lapsed");
+    host.ask(
+        "bob",
+        "dfnode share model --name lapsed && dfnode unshare lapsed",
+    );
     let read = format!("dfnode get -o - {NAME}");
     assert_eq!(host.ask("bob", &read), "one");
     host.ask("root", "dfnode share /home/bob/model --name team/model");
