@@ -89,7 +89,7 @@ impl Watcher<'_> {
         let downloading = download(self.args, *address, versions, self.output.to_owned());
         // A first attempt runs to its end. Otherwise no version would arrive of a name that moves faster than that.
         tokio::select! {
-            outcome = Box::pin(downloading) => _ = outcome?,
+            outcome = Box::pin(downloading) => outcome.map(drop)?,
             () = self.next_version(), if was_seen => {
                 // The output may have been replaced at the last moment.
                 self.delivered = None;
