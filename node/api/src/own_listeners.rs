@@ -48,7 +48,7 @@ impl OwnListeners {
     }
 
     /// The URL of the hub behind the endpoint `/hf`.
-    pub(crate) fn hugging_face(&self) -> Option<String> {
+    pub fn hugging_face(&self) -> Option<String> {
         let all = self.0.lock();
         let found = all.values().flatten().find(|(path, _)| *path == "/hf");
         found.map(|(_, hub)| hub.clone())

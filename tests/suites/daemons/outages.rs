@@ -291,7 +291,8 @@ fn a_pin_answers_once_a_later_part_is_lost() {
         node.pull(&image, &[]).is_ok_and(|it| it == [layer])
             && node.load_model("team/model", &[]).as_ref() == Ok(model)
     };
-    assert!(loads(b"new", &new));
+    node.pull(&image, &[]).unwrap();
+    node.ok(&["get", "hf://team/model", "-o", "later"]);
     source.registry.fail_with(429);
     source.hub.fail_with(503);
     wait_until("the later versions", || loads(b"new", &new));

@@ -160,8 +160,15 @@ async fn restore_endpoint(node: &Handle, task: &mut TaskSummary, server: &str) -
 
 async fn describe(node: &Handle, rule: &str, covered: &Covered) -> Outcome {
     let mut outcome = Outcome::default();
-    if let Ok(target) = rule.parse() {
-        outcome.versions = Catalogue::of(node).versions_of(&target).await;
+    // A rule names no hub, so it means the usual one and this node's.
+    let hub = node.sources().own_listeners().hugging_face();
+    let at_hub = hub.filter(|_| rule.starts_with("hf://"));
+    let at_hub = at_hub.map(|hub| format!("{rule}?endpoint={hub}"));
+    for name in [rule.to_owned()].into_iter().chain(at_hub) {
+        let Ok(target) = name.parse() else { continue };
+        let mut found = Catalogue::of(node).versions_of(&target).await;
+        found.retain(|it| !outcome.versions.contains(it));
+        outcome.versions.extend(found);
         outcome.versions.truncate(MAX_ALSO);
     }
     outcome
