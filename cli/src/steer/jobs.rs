@@ -46,7 +46,7 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
     print::warnings(job.skipped.iter().map(|it| format!("skipped {it}")));
     for id in &job.replaced {
         print::note(format!(
-            "this replaces pin {id} of the same names; files that only that pin had can be evicted"
+            "this replaces pin {id} of the same names once it is ready; files that only that pin has can then be evicted"
         ));
     }
     warn_of_old_hosts(&job.too_old);

@@ -1,4 +1,4 @@
-//! What the cluster's operators have decided for this node: blocks, pins, and who may remove files.
+//! What the cluster's operators have decided for this node: blocks, and who may remove files.
 
 mod hub_name;
 mod rules;
@@ -6,9 +6,7 @@ mod spellings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-
-use dfnode_tracker::{Digest, TaskId};
+use dfnode_tracker::Digest;
 use parking_lot::RwLock;
 use url::Url;
 
@@ -25,7 +23,6 @@ struct Decisions {
     removals_need_role: bool,
     blocks: Rules,
     servers: Vec<Server>,
-    pinned: BTreeSet<TaskId>,
 }
 
 impl From<Blocked> for GetError {
@@ -44,16 +41,6 @@ impl Policy {
     /// Sets [`Self::removals_need_role`].
     pub fn set_removals_need_role(&self, need_role: bool) {
         self.0.write().removals_need_role = need_role;
-    }
-
-    /// Whether only a block may remove the task.
-    pub fn is_pinned(&self, task: &TaskId) -> bool {
-        self.0.read().pinned.contains(task)
-    }
-
-    /// Replaces the pinned tasks.
-    pub fn set_pinned(&self, tasks: BTreeSet<TaskId>) {
-        self.0.write().pinned = tasks;
     }
 
     /// Replaces the blocks. Returns whether that changed anything.

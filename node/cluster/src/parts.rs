@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::jobs::Jobs;
+use crate::members::Members;
 use crate::parent::Children;
 use crate::record::RecordStore;
 use crate::shares::Shares;
@@ -20,6 +21,12 @@ pub(crate) struct Parts {
 /// The first argument of a handler.
 pub(crate) trait Part: Send + Sync + 'static {
     fn of(parts: &Parts) -> Arc<Self>;
+}
+
+impl Part for Members {
+    fn of(parts: &Parts) -> Arc<Self> {
+        Arc::clone(&parts.record.members)
+    }
 }
 
 impl Part for RecordStore {

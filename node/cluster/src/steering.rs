@@ -60,6 +60,8 @@ impl Steering {
             jobs,
             record,
         });
+        // The shares' upkeep must have seen the holds that the first plan ends.
+        Box::pin(jobs::keeping::start(&parts.jobs)).await;
         cx.node.offer_rows(commands::rows(&Arc::downgrade(&parts)));
         Ok(Self {
             cx,
@@ -104,7 +106,7 @@ impl Steering {
         }
     }
 
-    /// Ends all jobs' work on this host, and saves the record and the history of traffic.
+    /// Ends all jobs' work on this host, and saves the record and the history of traffic. The holds stay.
     pub async fn stop(self) {
         self.cx.stop.cancel();
         self.cx.tasks.close();

@@ -11,6 +11,7 @@ mod blocks;
 mod catalogue;
 mod fixture;
 mod holds;
+mod keeping;
 mod outages;
 mod pins;
 mod preheat;

@@ -193,6 +193,9 @@ fn the_end_of_a_pin_is_told_truly() {
     let expected = format!("replaces pin {}", node.json(&pin)["id"]);
     let second = node.run(&pin);
     assert!(second.stderr.contains(&expected), "{second:#?}");
+    wait_until("the replacement", || {
+        node.json(&["jobs"]).as_array().unwrap().len() == 1
+    });
     let said = node.ok(&["unpin", &file]);
     assert!(said.contains("none of its hosts"), "{said}");
 }

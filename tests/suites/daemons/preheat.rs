@@ -197,6 +197,10 @@ fn an_ended_preheat_does_not_speak_for_the_cache() {
         node.tasks() == 0
     });
     assert!(!node.has(&image));
+    node.wait_for_line(&["jobs", &image], &["only 0 of 1 hosts", "removed"]);
+    node.ok(&["block", &image]);
+    node.wait_for_line(&["jobs", &image], &["short", "refuses it"]);
+    node.ok(&["unblock", &image]);
     registry.push("team/app:1", &[b"new"]);
     node.pull(&image, &[]).unwrap();
     wait_until("the later image", || node.has(&image));

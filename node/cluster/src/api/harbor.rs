@@ -145,6 +145,8 @@ impl Job {
         let (state, error) = match view.state {
             JobState::Running => ("PENDING", ""),
             JobState::Ready => ("SUCCESS", ""),
+            // Harbor asks how the preheat went, and not what has become of its files.
+            JobState::Short if !view.pin => ("SUCCESS", ""),
             JobState::Cancelled => ("FAILURE", "an operator has cancelled the preheat"),
             JobState::Short | JobState::Lost | JobState::Failed => {
                 ("FAILURE", view.error.as_deref().unwrap_or_default())

@@ -11,7 +11,7 @@ pub mod report;
 pub mod settings;
 pub mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 
 use dfnode_node::ops::row::Row;
@@ -33,8 +33,9 @@ use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowClu
 use crate::api::{self, harbor, openapi};
 use crate::error::Error;
 use crate::jobs::{
-    self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, ShowJob, StartJob,
+    self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, ReadClock, ShowJob, StartJob,
 };
+use crate::members::declined::{self, ListDeclined};
 use crate::parts::Parts;
 pub use crate::record::Written;
 use crate::record::audit::AuditLine;
@@ -94,6 +95,8 @@ dfnode_node::operations! {
         "pull-record":  PullRecord      => Page,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
         "jobs-here":    JobsHere        => BTreeMap<u32, Here>, Member, jobs::jobs_here;
+        "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
+        "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;
         "summarize":    Summarize       => Summary,             Member, summarize;
     }
     fronts::http_only {

@@ -41,6 +41,12 @@ pub(crate) struct Spec {
     pub(crate) hosts: Selector,
     /// In milliseconds since 1970.
     pub(crate) created: u64,
+    /// When the newest member was set up, if its clock puts that after `created`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) newest_member: Option<u64>,
+    /// The signed ends of the pins that this one replaces. They enter the record once it is ready.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ends: Vec<Arc<Entry>>,
     /// Only a preheat is marked so. A pin is deleted.
     pub(crate) is_cancelled: bool,
     /// The user's share that this pin keeps. Then no operator has written it.

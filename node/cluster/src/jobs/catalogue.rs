@@ -63,7 +63,14 @@ pub(crate) async fn enter_jobs(jobs: &Jobs) {
             .rev()
             .all(|it| it.length == 0 || store.has_all(it.task));
         drop(store);
-        if is_whole || was_whole.is_none() && jobs.local.lock().contains_key(&job.id) {
+        if is_whole
+            || was_whole.is_none()
+                && jobs
+                    .local
+                    .lock()
+                    .get(&job.id)
+                    .is_some_and(|it| !it.is_leaving)
+        {
             let files = job
                 .files
                 .iter()

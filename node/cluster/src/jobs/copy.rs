@@ -1,20 +1,19 @@
 //! Copies a job's files from peers to this host.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
 use dfnode_node::get::GetError;
-use dfnode_node::hooks::{Replica, ReplicaName};
+use dfnode_node::hooks::{HoldError, Keeping, Replica, ReplicaName};
 use dfnode_node::store::Store;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::sleep;
 use tracing::warn;
 
 use super::Jobs;
@@ -31,7 +30,8 @@ const MAX_FAILURES: usize = 16;
 /// How often a host looks whether it still has all of a job. Files can be damaged, or lie in outputs that are deleted.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
-const JUDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The outcome of the last attempt to write a pin's hold, if there was one.
+pub(super) type HoldOutcome = Option<Result<(), Problem>>;
 
 /// Sets or clears this host's problem with a job.
 pub(super) fn report(jobs: &Jobs, job: &Job, problem: Option<Problem>) {
@@ -47,21 +47,9 @@ pub(super) fn report(jobs: &Jobs, job: &Job, problem: Option<Problem>) {
             job.name().for_node()
         );
     }
-    local.problem = problem;
-}
-
-/// Waits until this host has judged a job for which it is chosen, and returns its problem with it.
-pub(crate) async fn own_problem(jobs: &Jobs, id: u32) -> Option<String> {
-    let judged = async {
-        loop {
-            let problem = jobs.local.lock().get(&id).map(|it| it.problem.clone());
-            match problem {
-                Some(problem) => return problem.map(|it| it.to_string()),
-                None => sleep(Duration::from_millis(5)).await,
-            }
-        }
-    };
-    timeout(JUDGEMENT_TIMEOUT, judged).await.ok()?
+    if std::mem::replace(&mut local.problem, problem) != local.problem {
+        jobs.needs_plan.notify_one();
+    }
 }
 
 /// How much of a file this host has.
@@ -73,7 +61,7 @@ pub(super) enum Held {
     Older,
 }
 
-pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<TaskId>) -> Held {
+pub(super) fn held(store: &Store, began_ms: u64, file: &File, changed: &BTreeSet<TaskId>) -> Held {
     // Every node can make an empty share by itself, and any other empty file may have no holder to copy it from.
     if file.length == 0 && (changed.contains(&file.task) || file.url.parse::<Address>().is_ok()) {
         return Held::All;
@@ -83,7 +71,7 @@ pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<Tas
     };
     let is_right = stored.meta.version == file.version
         || matches!(file.name, ReplicaName::Content(_))
-        || stored.about.validated_at_ms >= job.spec.created
+        || stored.about.validated_at_ms >= began_ms
         || changed.contains(&file.task);
     if !is_right {
         Held::Older
@@ -95,23 +83,28 @@ pub(super) fn held(store: &Store, job: &Job, file: &File, changed: &BTreeSet<Tas
 }
 
 /// Copies the files as they are listed. It ends when this host has all of a preheat.
-pub(super) async fn run(jobs: Arc<Jobs>, id: u32) {
-    let mut failed_passes = 0;
-    // A share has no source to go back to.
-    let is_replica =
-        |job: Arc<Job>| job.spec.share.is_some() && job.asking_host != jobs.cx.node.peer();
-    let mut is_unsynced = jobs.get(id).is_some_and(is_replica);
-    let tell = |it| jobs.local.lock().entry(id).or_default().is_unsynced = it;
-    tell(is_unsynced);
-    while let Some((job, mut problem)) = Box::pin(pass(&jobs, id)).await {
-        if is_unsynced && problem.is_none() {
-            let synced = sync(&jobs, &job).await;
-            problem = synced
-                .err()
-                .map(|it| Problem::Other(format!("has failed: {it}")));
-            is_unsynced = problem.is_some();
-            tell(is_unsynced);
+pub(super) async fn run(jobs: Arc<Jobs>, id: u32, mut hold: watch::Receiver<HoldOutcome>) {
+    let (mut failed_passes, mut changes) = (0, jobs.subscribe());
+    // The plan ends this task. A job that leaves the record may be back before the plan has noticed.
+    while changes.wait_for(|all| all.contains_key(&id)).await.is_ok() {
+        let Some((job, mut problem)) = Box::pin(pass(&jobs, id)).await else {
+            continue;
+        };
+        if job.spec.is_pin && problem.is_none() {
+            let Some(written) = hold
+                .wait_for(Option::is_some)
+                .await
+                .ok()
+                .and_then(|it| it.clone())
+            else {
+                return;
+            };
+            problem = match written {
+                Ok(()) => Box::pin(secure(&jobs, &job)).await.err(),
+                Err(problem) => Some(problem),
+            };
         }
+        jobs.local.lock().entry(id).or_default().is_secured = problem.is_none();
         super::catalogue::enter_jobs(&jobs).await;
         let has_failed = problem.is_some();
         // While the asking host still reads, a missing copy is no loss.
@@ -130,26 +123,36 @@ pub(super) async fn run(jobs: Arc<Jobs>, id: u32) {
     }
 }
 
-/// Brings a job's files to the disk.
-async fn sync(jobs: &Jobs, job: &Job) -> io::Result<()> {
-    let store = jobs
-        .cx
-        .node
-        .hooks()
-        .store()
-        .ok_or(io::ErrorKind::Interrupted)?;
-    for task in job
+/// Makes a pin's files this node's own, verified and synced copies. Only a sharer's may stay in the user's files.
+async fn secure(jobs: &Jobs, job: &Job) -> Result<(), Problem> {
+    let hooks = jobs.cx.node.hooks();
+    let is_replica = job.spec.share.is_none() || job.asking_host != jobs.cx.node.peer();
+    let how = if is_replica {
+        Keeping::OwnCopy
+    } else {
+        Keeping::MayRefer
+    };
+    let is_stored =
+        |file: &&File| file.length > 0 || hooks.store().is_some_and(|it| it.has_all(file.task));
+    let tasks: Vec<_> = job
         .files
         .iter()
-        .filter(|it| it.length > 0)
+        .filter(is_stored)
         .map(|it| it.task)
-    {
-        let store = store.clone();
-        spawn_blocking(move || store.open_file(task).map_err(io::Error::other)?.sync_data())
-            .await??;
+        .collect();
+    let mut outcome = hooks.secure(&tasks, how).await;
+    for attempt in 0..ATTEMPTS {
+        // A user has changed the output in which a file lay.
+        if !matches!(outcome, Err(HoldError::Missing(_))) {
+            break;
+        }
+        sleep(BACKOFF.delay(attempt)).await;
+        if let Some((_, Some(problem))) = Box::pin(pass(jobs, job.id)).await {
+            return Err(problem);
+        }
+        outcome = hooks.secure(&tasks, how).await;
     }
-    store.flush().await;
-    Ok(())
+    outcome.map_err(|error| Problem::of_store(&error))
 }
 
 /// Tries each file. Returns `None` if the job is gone.
@@ -171,7 +174,11 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
             return Some((job, failures.pop()));
         }
         tokio::select! {
-            Some(outcome) = running.next() => failures.extend(outcome.err()),
+            Some(outcome) = running.next() => match outcome {
+                // Another host is to take its place at once.
+                Err(problem @ Problem::NoRoom(_)) => return Some((job, Some(problem))),
+                outcome => failures.extend(outcome.err()),
+            },
             _ = changes.changed() => {
                 // Lists may arrive in any order.
                 let current = changes.borrow_and_update().get(&id).cloned()?;
@@ -188,13 +195,14 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
         let (store, mut all) = (hooks.store()?, jobs.local.lock());
         Some(held(
             &store,
-            &job,
+            jobs.began_ms(&job),
             file,
             &all.entry(job.id).or_default().changed,
         ))
     };
     let mut attempt = 0;
     while let Some(before) = held_now().filter(|held| *held != Held::All) {
+        jobs.local.lock().entry(job.id).or_default().is_secured = false;
         let url = file
             .url
             .parse()
@@ -222,13 +230,13 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
                 }
                 break;
             }
+            Err(GetError::NoSpace) => return Err(Problem::no_space()),
             Err(_) if attempt < ATTEMPTS => sleep(BACKOFF.delay(attempt - 1)).await,
             Err(GetError::NoSource) if file.length == 0 => {
                 let mut all = jobs.local.lock();
                 all.entry(job.id).or_default().changed.insert(file.task);
             }
             Err(GetError::NoSource | GetError::SourceFailed { .. }) => return Err(Problem::NoCopy),
-            Err(GetError::NoSpace) => return Err(Problem::NoRoom("has no space left".to_owned())),
             Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),
         }
     }

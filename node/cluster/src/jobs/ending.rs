@@ -1,18 +1,23 @@
-//! Decides when a preheat, a pin and the files of a share end. It does no I/O and reads no clock.
+//! Decides when a preheat ends, a pin stalls or replaces another, and a share's cached files go. It does no I/O and reads no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_record::Entry;
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
 use super::names::key;
 use super::view::{JobState, JobView};
-use crate::entries::job::{AllJobs, End, Feed, Job, Spec};
+use crate::entries::job::{AllJobs, End, Feed, Job, PREFIX, Spec};
 use crate::entries::share::Share;
 
 /// A preheat fails if all is read and its hosts gain nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_mins(2);
+/// A pin is short if its hosts gain nothing for this long, or for that long while each that lacks it names a problem.
+const PIN_STALL_TIMEOUT: Duration = Duration::from_mins(10);
+const PROBLEM_TIMEOUT: Duration = Duration::from_mins(1);
 /// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.
 const GRACE: Duration = Duration::from_secs(3);
 
@@ -31,7 +36,41 @@ pub(super) fn of_preheat(job: &Job, view: JobView, idle: Duration, unix_ms: u64)
     })
 }
 
-/// Whether a new job ends an old one: both are operators' pins of the same names, labels and zone.
+/// Whether nobody should wait any longer for a pin whose hosts have gained nothing for `idle`. They keep trying.
+pub(super) fn has_stalled(job: &Job, view: &JobView, idle: Duration) -> bool {
+    let is_explained = view.hosts.iter().all(|it| it.ready || it.problem.is_some());
+    let limit = if is_explained {
+        PROBLEM_TIMEOUT
+    } else {
+        PIN_STALL_TIMEOUT
+    };
+    job.spec.is_pin && job.feed.lists.is_some() && view.state == JobState::Running && idle > limit
+}
+
+fn ended_by(end: &Entry) -> Option<u32> {
+    let id = end.body.key.strip_prefix(PREFIX)?.parse().ok();
+    id.filter(|_| end.body.value.is_none())
+}
+
+/// The pins that a new one ends once it is ready.
+pub(super) fn replaced_by(new: &Spec) -> Vec<u32> {
+    new.ends.iter().filter_map(|end| ended_by(end)).collect()
+}
+
+/// Those of them that are still there, each with its end.
+pub(super) fn due_ends(new: &Spec, all: &AllJobs) -> Vec<(Arc<Job>, Arc<Entry>)> {
+    let with_pin =
+        |end: &Arc<Entry>| Some((Arc::clone(all.get(&ended_by(end)?)?), Arc::clone(end)));
+    new.ends.iter().filter_map(with_pin).collect()
+}
+
+/// Whether a pin has come far enough to end the one that it replaces. One that is short must have as many copies.
+pub(super) fn may_replace(new: &JobView, old: &JobView) -> bool {
+    let needed = old.ready.max(usize::from(old.wanted > 0));
+    new.state == JobState::Ready || new.state == JobState::Short && new.ready >= needed
+}
+
+/// Whether a new job replaces an old one: both are operators' pins of the same names, labels and zone.
 pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
     let keys = |it: &Spec| {
         it.names
@@ -44,7 +83,7 @@ pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
         && (&new.hosts.labels, &new.hosts.zone) == (&old.hosts.labels, &old.hosts.zone)
 }
 
-/// Notes in `known` when each file of a share was last wanted, and returns those to remove.
+/// Notes in `known` when each file of a share was last wanted, and returns those to remove. The store spares held ones.
 pub(crate) fn unwanted_files(
     known: &mut BTreeMap<TaskId, Instant>,
     all: &AllJobs,
@@ -68,8 +107,6 @@ pub(crate) fn unwanted_files(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::jobs::placement::place;
     use crate::jobs::progress::{Here, Problem, Survey};
@@ -90,14 +127,36 @@ mod tests {
         ] {
             let mut survey = Survey::default();
             let here = Here {
-                bytes: 0,
                 is_ready,
                 problem,
+                ..Here::default()
             };
             survey.replies.insert(job.asking_host, here);
             let view = JobView::of(&job, String::new(), &roster, &placement, &survey);
             let error = of_preheat(&job, view, idle, 0).map(|it| it.error.unwrap_or_default());
             assert_eq!(error.as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn nobody_waits_for_ever_for_a_pin() {
+        let (job, now) = (Job::example(1, true, 1, 10), Instant::now());
+        let roster = Roster::default().next(now, vec![example(2, |_| {})]);
+        let placement = place(job.id, &job.spec, job.asking_host, &roster, now);
+        let silent = Some(Problem::Other("does not answer".to_owned()));
+        for (problem, limit) in [(None, PIN_STALL_TIMEOUT), (silent, PROBLEM_TIMEOUT)] {
+            let mut survey = Survey::default();
+            let stalled = [(0, 1), (1, 1), (2, 1), (3, 2)].map(|(step, bytes)| {
+                let here = Here {
+                    bytes,
+                    problem: problem.clone(),
+                    ..Here::default()
+                };
+                survey.replies.insert(job.asking_host, here);
+                let view = JobView::of(&job, String::new(), &roster, &placement, &survey);
+                has_stalled(&job, &view, survey.idle(now + limit * step))
+            });
+            assert_eq!(stalled, [false, false, true, false]);
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::names::{Relation, Wanted, named};
 use super::view::JobView;
-use super::{Jobs, survey};
+use super::{Jobs, keeping, survey};
 use crate::actor::Actor;
 use crate::entries::draft;
 use crate::entries::job::{Job, Spec, key_of};
@@ -169,6 +169,18 @@ pub(crate) async fn cancel(
     actor: Actor,
     request: CancelJob,
 ) -> Result<Written, Error> {
+    if let Some(id) = request
+        .job
+        .parse()
+        .ok()
+        .filter(|id| keeping::is_orphan(&jobs, *id))
+    {
+        let entries = actor
+            .write(&jobs.record, vec![draft(key_of(id), None::<&()>)?])
+            .await?;
+        keeping::wait_for_release(&jobs, id).await;
+        return Ok(Written::of(&jobs.record, &entries));
+    }
     let (found, kind) = if request.only_pins {
         (find(&jobs, &actor, &request.job, is_pin).await, "pin")
     } else {
@@ -205,6 +217,9 @@ pub(crate) async fn cancel(
     }
     let entries = actor.write(&jobs.record, drafts).await?;
     jobs.refresh();
+    for job in &pins {
+        keeping::wait_for_release(&jobs, job.id).await;
+    }
     let mut written = Written::of(&jobs.record, &entries);
     if !pins.is_empty() {
         let ends = pins

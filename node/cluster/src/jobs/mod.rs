@@ -6,21 +6,24 @@
 //! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
 //! - `request` checks a new job, `resolve` finds its files, `describe` their versions, `source` reads them, and
 //!   `listing` writes their list.
-//! - `placement` chooses the hosts, `plan` decides what this one holds, and `ending` when something ends. All are pure.
-//! - `holdings` carries out the plan, `copy` fetches the files, and `catalogue` remembers their names.
-//! - `survey` asks the chosen hosts how far they are. `view` sums that up, with a `forecast`.
+//! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
+//! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
+//! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
+//!   up, with a `forecast`.
 
+mod blocked;
 mod catalogue;
 mod copy;
 mod describe;
 pub(crate) mod ending;
+mod follow;
 mod forecast;
-mod holdings;
+mod here;
+pub(crate) mod keeping;
 pub(crate) mod listing;
 mod manage;
 mod names;
 mod placement;
-mod plan;
 mod presence;
 mod progress;
 mod region;
@@ -35,7 +38,8 @@ mod view;
 use std::sync::Arc;
 
 pub(crate) use self::catalogue::enter_jobs;
-pub(crate) use self::copy::own_problem;
+pub(crate) use self::here::{JobsHere, jobs_here};
+pub(crate) use self::keeping::{ReadClock, check_share, own_problem, read_clock};
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
 pub(crate) use self::presence::has;
@@ -44,7 +48,7 @@ pub(crate) use self::progress::Here;
 pub use self::request::{Prepared, StartJob};
 pub(crate) use self::request::{record_failure, start_job};
 pub(crate) use self::state::Jobs;
-pub(crate) use self::survey::{JobsHere, jobs_here, views};
+pub(crate) use self::survey::views;
 pub use self::view::{Forecast, JobState, JobView};
 pub use crate::entries::job::HostProgress;
 use crate::record::RecordStore;
@@ -79,11 +83,13 @@ pub(crate) fn unsurveyed(
         .collect()
 }
 
-/// Starts this host's work on all jobs. What it has of pins is safe from eviction when this returns.
+/// Starts this host's work on all jobs. The [`keeping`] has a start of its own.
 pub(crate) fn start(record: &Arc<RecordStore>) -> Arc<Jobs> {
     let jobs = Arc::new(Jobs::new(record));
+    keeping::restore_entries(&jobs);
     jobs.refresh();
-    holdings::start(&jobs);
+    jobs.arrivals.lock().clear();
+    jobs.cx.spawn(follow::run(Arc::clone(&jobs)));
     catalogue::start(&jobs);
     source::resume(&jobs);
     jobs.cx

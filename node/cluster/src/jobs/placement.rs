@@ -7,7 +7,7 @@ use dfnode_gossip::PeerId;
 use tokio::time::Instant;
 
 use crate::entries::job::{Job, Spec};
-use crate::members::roster::{Host, MemberInfo, Roster};
+use crate::members::roster::{Host, Roster};
 
 /// A host that is down keeps its pins for this long, so that a restart copies nothing.
 pub(super) const GRACE: Duration = Duration::from_secs(35);
@@ -17,7 +17,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(35);
 pub(super) struct Placement<'a> {
     /// Those that hold it, the best rank first.
     pub(super) chosen: Vec<&'a Host>,
-    /// Those that would, if it fitted their caches.
+    /// Those that would, if they could.
     pub(super) declining: Vec<&'a Host>,
     /// How many there should be.
     pub(super) wanted: usize,
@@ -30,10 +30,7 @@ pub(super) fn place<'a>(
     roster: &'a Roster,
     now: Instant,
 ) -> Placement<'a> {
-    let is_first = |host: &&Host| {
-        let declines = |card: &MemberInfo| card.declined.contains(&id);
-        is_eligible(spec, host, now) && !host.card.as_deref().is_some_and(declines)
-    };
+    let is_first = |host: &&Host| is_eligible(spec, host, now) && !roster.declines(host, id);
     // Most shares have no replica, and there may be many.
     if let Some(host) = roster.get(&asking_host).filter(is_first)
         && spec.share.as_ref().is_some_and(|it| it.replicas == 0)
@@ -72,11 +69,7 @@ pub(super) fn place<'a>(
         if spec.hosts.count.is_some_and(|count| *chosen >= count) {
             continue;
         }
-        if host
-            .card
-            .as_ref()
-            .is_some_and(|card| card.declined.contains(&id))
-        {
+        if roster.declines(host, id) {
             placement.declining.push(host);
         } else {
             placement.chosen.push(host);
@@ -111,7 +104,8 @@ fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
         can_serve && host.down_since.is_none_or(|since| now - since < GRACE)
     } else {
         // Neither a new host nor a dead one holds a preheat up, unless it is named.
-        !wanted.names.is_empty() || host.down_since.is_none() && card.since <= spec.created
+        !wanted.names.is_empty()
+            || host.down_since.is_none() && card.since <= spec.newest_member.unwrap_or(spec.created)
     };
     is_there
         && (wanted.names.is_empty() || wanted.names.iter().any(|name| host.is_named(name)))
@@ -140,7 +134,7 @@ const fn mix(mut word: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::entries::job::Selector;
-    use crate::members::roster::example;
+    use crate::members::roster::{MemberInfo, example};
 
     fn roster(
         before: &Roster,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::catalogue::enter_jobs;
 use super::names::named;
 use super::resolve::JobAccess;
-use super::{Jobs, survey};
+use super::{Jobs, here};
 use crate::actor::Actor;
 use crate::entries::job::Job;
 use crate::error::Error;
@@ -64,7 +64,7 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
         if !node.hooks().may_see(who, tasks).await {
             break;
         }
-        let is_ready = survey::here(jobs, &job).is_ready;
+        let is_ready = here::here(jobs, &job).is_ready;
         if !is_id && is_for_other_platform(jobs, &job, &target).await {
             continue;
         }

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use dfnode_gossip::PeerId;
+use dfnode_node::hooks::HoldError;
 use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -17,8 +19,11 @@ pub(super) struct Local {
     pub(super) problem: Option<Problem>,
     /// The files of which the cluster has another version than the listed one, and empty ones that no member offers.
     pub(super) changed: BTreeSet<TaskId>,
-    /// Whether files of a share may not have reached the disk.
-    pub(super) is_unsynced: bool,
+    /// Whether the files, the entry and the hold of a pin are on the disk.
+    pub(super) is_secured: bool,
+    /// Whether this host only waits for the chosen hosts to have it, and whether they do.
+    pub(super) is_leaving: bool,
+    pub(super) is_taken_over: bool,
 }
 
 /// Why a host does not get a job's files. It reads as a sentence about that host.
@@ -36,6 +41,19 @@ pub(super) enum Problem {
 }
 
 impl Problem {
+    pub(super) fn no_space() -> Self {
+        Self::NoRoom("has no space left".to_owned())
+    }
+
+    pub(super) fn of_store(error: &HoldError) -> Self {
+        match error {
+            HoldError::NoRoom => Self::no_space(),
+            HoldError::Missing(_) | HoldError::Io(_) => {
+                Self::Other(format!("cannot keep it: {error}"))
+            }
+        }
+    }
+
     /// The sentence for those who may not see the job's name. A block or an error may quote that name.
     pub(super) fn without_names(&self) -> String {
         match self {
@@ -63,6 +81,10 @@ impl fmt::Display for Problem {
 pub(crate) struct Here {
     pub(super) bytes: u64,
     pub(super) is_ready: bool,
+    /// Whether it is about to give up its copy.
+    pub(super) is_leaving: bool,
+    /// Whether it knows a file of which it has no whole version.
+    pub(super) lacks_files: bool,
     pub(super) problem: Option<Problem>,
 }
 
@@ -71,4 +93,21 @@ pub(super) struct Survey {
     pub(super) ended: Option<Instant>,
     pub(super) replies: BTreeMap<PeerId, Here>,
     pub(super) history: History,
+    /// The hosts' bytes and readiness, and since when they have been so.
+    standstill: Option<(Gains, Instant)>,
+}
+
+type Gains = Vec<(PeerId, u64, bool)>;
+
+impl Survey {
+    /// For how long the same hosts have gained nothing.
+    pub(super) fn idle(&mut self, now: Instant) -> Duration {
+        let gains: Gains = self
+            .replies
+            .iter()
+            .map(|(peer, it)| (*peer, it.bytes, it.is_ready))
+            .collect();
+        self.standstill.take_if(|it| it.0 != gains);
+        now - self.standstill.get_or_insert((gains, now)).1
+    }
 }

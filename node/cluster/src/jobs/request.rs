@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Jobs;
-use super::ending::replaces;
+use super::ending::{replaced_by, replaces};
 use super::placement::place;
 use super::resolve::{Found, resolve};
 use super::source::JobSource;
@@ -98,8 +98,7 @@ impl StartJob {
             is_exported: self.export,
             hosts: self.selector()?,
             created: unix_millis(),
-            is_cancelled: false,
-            share: None,
+            ..Spec::default()
         };
         check_length(&spec)?;
         Ok(spec)
@@ -188,7 +187,13 @@ pub(crate) async fn start_job(
     mut request: StartJob,
 ) -> Result<JobView, Error> {
     let mut spec = request.spec().map_err(Error::Invalid)?;
-    check_hosts(&jobs, &spec, &jobs.members.roster()).map_err(Error::Invalid)?;
+    let roster = jobs.members.roster();
+    let newest = roster
+        .live()
+        .filter_map(|host| Some(host.card.as_ref()?.since))
+        .max();
+    spec.newest_member = newest.filter(|since| *since > spec.created);
+    check_hosts(&jobs, &spec, &roster).map_err(Error::Invalid)?;
     let permit = Arc::clone(&jobs.fed).try_acquire_owned();
     let permit = permit.map_err(|_| {
         Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
@@ -246,19 +251,33 @@ async fn write(
     let lifetime = u64::try_from(PREHEAT_LIFETIME.as_millis())
         .ok()
         .filter(|_| !spec.is_pin);
+    let (all, record) = (jobs.all(), &jobs.record);
+    let replaced: Vec<_> = all
+        .values()
+        .filter(|job| replaces(spec, &job.spec))
+        .collect();
+    let ends = |is_active| {
+        let pins = replaced.iter().filter(|job| job.is_active() == is_active);
+        let ends: Result<_, _> = pins.map(|job| draft(key_of(job.id), None::<&()>)).collect();
+        ends.map(|ends| actor.sign(record, ends))
+    };
+    // A failed pin ends at once. The others end when the new one is ready.
+    let (mut entries, spec) = (
+        ends(false)?,
+        Spec {
+            ends: ends(true)?,
+            ..spec.clone()
+        },
+    );
+    check_length(&spec).map_err(|_| {
+        Error::Invalid("the job is too long together with the pins that it replaces; end some with `dfnode unpin ID`".to_owned())
+    })?;
     let own = Draft {
         until: lifetime.map(|lifetime| spec.created + lifetime),
-        delegate: Some(jobs.record.identity.public()),
-        ..draft(key_of(id), Some(spec))?
+        delegate: Some(record.identity.public()),
+        ..draft(key_of(id), Some(&spec))?
     };
-    let all = jobs.all();
-    let replaced = all
-        .values()
-        .filter(|job| job.id != id && replaces(spec, &job.spec));
-    let replaced: Vec<_> = replaced.map(|job| job.id).collect();
-    let ends = replaced.iter().map(|id| draft(key_of(*id), None::<&()>));
-    let record = &jobs.record;
-    let mut entries = actor.sign(record, ends.chain([Ok(own)]).collect::<Result<_, _>>()?);
+    entries.extend(actor.sign(record, vec![own]));
     let first = draft(feed_key(&key_of(id)), Some(feed))?;
     entries.extend(record.sign(&record.identity, "", vec![first]));
     jobs.reading
@@ -269,7 +288,7 @@ async fn write(
         return Err(error);
     }
     jobs.refresh();
-    Ok((id, replaced))
+    Ok((id, replaced_by(&spec)))
 }
 
 #[cfg(test)]

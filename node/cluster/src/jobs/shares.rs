@@ -119,6 +119,12 @@ async fn versions_from(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Sh
         Target::Address(address) => {
             let Some((job, share)) = all(jobs).into_iter().find(|(job, _)| is_at(job, address))
             else {
+                if super::keeping::has_expired(jobs, address.task()) {
+                    return Err(Error::NotFound(format!(
+                        "{} has expired, by this host's clock",
+                        plain(&target.url())
+                    )));
+                }
                 return Ok(Vec::new());
             };
             let earlier = share.name.iter().flat_map(|it| versions_of(jobs, it));

@@ -8,7 +8,8 @@ use dfnode_content::catalogue::notes::Notes;
 use dfnode_node::ops::Principal;
 use dfnode_node::{Warning, WarningKind};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::Instant;
 
 use super::progress::{Local, Survey};
 use crate::context::Context;
@@ -27,7 +28,16 @@ pub(crate) struct Jobs {
     pub(crate) record: Arc<RecordStore>,
     pub(super) notes: Arc<Notes>,
     all: watch::Sender<Arc<AllJobs>>,
+    /// When each job that came after the start has arrived, by this host's clock.
+    pub(super) arrivals: Mutex<BTreeMap<u32, u64>>,
     pub(super) local: Mutex<BTreeMap<u32, Local>>,
+    /// Signals that a new plan is needed although no job has changed.
+    pub(super) needs_plan: Notify,
+    /// The jobs that a member has and this host's record does not accept, with the time of the last question.
+    pub(super) unaccepted: Mutex<BTreeMap<u32, Instant>>,
+    /// Taken while such a member's record is pulled.
+    pub(super) learning: Semaphore,
+    pub(super) hold_warnings: Mutex<Vec<Warning>>,
     pub(super) surveys: Mutex<BTreeMap<u32, Survey>>,
     /// The jobs that are in the catalogue, and whether all their files were here then.
     pub(super) catalogued: Arc<tokio::sync::Mutex<BTreeMap<u32, bool>>>,
@@ -48,7 +58,12 @@ impl Jobs {
             members: Arc::clone(&record.members),
             record: Arc::clone(record),
             all: watch::Sender::default(),
+            arrivals: Mutex::default(),
             local: Mutex::default(),
+            needs_plan: Notify::new(),
+            unaccepted: Mutex::default(),
+            learning: Semaphore::new(1),
+            hold_warnings: Mutex::default(),
             surveys: Mutex::default(),
             catalogued: Arc::default(),
             copies: Semaphore::new(MAX_COPIES),
@@ -65,6 +80,13 @@ impl Jobs {
         let mut pairs = all.values().zip(before.values());
         if all.len() != before.len() || pairs.any(|(new, old)| !Arc::ptr_eq(new, old)) {
             self.carry_notes(&before, &all);
+            let (mut arrivals, new) = (
+                self.arrivals.lock(),
+                all.keys().filter(|id| !before.contains_key(id)),
+            );
+            arrivals.retain(|id, _| all.contains_key(id));
+            arrivals.extend(new.map(|id| (*id, unix_millis())));
+            drop(arrivals);
             self.all.send_replace(Arc::new(all));
         }
     }
@@ -85,6 +107,12 @@ impl Jobs {
         }
     }
 
+    /// A time at which a job had begun, even if the asking host's clock is behind this host's.
+    pub(super) fn began_ms(&self, job: &Job) -> u64 {
+        let arrival = self.arrivals.lock().get(&job.id).copied();
+        arrival.unwrap_or(0).max(job.spec.created)
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<AllJobs>> {
         self.all.subscribe()
     }
@@ -97,7 +125,7 @@ impl Jobs {
         self.all.borrow().get(&id).cloned()
     }
 
-    /// The pins that this host should hold and cannot, in the words that `who` may see.
+    /// The pins that this host should hold and cannot, and the problems of its holds, in the words that `who` may see.
     pub(crate) fn warnings(&self, who: Principal) -> Vec<Warning> {
         let (all, local) = (self.all(), self.local.lock());
         let pins = all.values().filter(|job| job.spec.is_pin);
@@ -120,6 +148,6 @@ impl Jobs {
                 remedy: format!("see `dfnode {command}`"),
             })
         });
-        warnings.collect()
+        warnings.chain(self.hold_warnings.lock().clone()).collect()
     }
 }

@@ -1,91 +1,35 @@
-//! Asks the chosen hosts how far they are. That costs nothing while nobody looks.
+//! Asks the chosen hosts how far they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
-use dfnode_node::ops::{OpError, Principal};
 use futures::{FutureExt as _, StreamExt as _, stream};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Jobs;
-use super::copy::{Held, held};
+use super::blocked::first_block;
+use super::ending::{due_ends, has_stalled, may_replace};
+use super::here::{JobsHere, MAX_JOBS};
 use super::placement::{Placement, place};
 use super::progress::{Here, Problem};
-use super::view::JobView;
+use super::view::{JobState, JobView};
 use crate::entries::job::Job;
 use crate::members::roster::{Host, Roster};
 
-/// The limit on hosts that are asked at once, and on the jobs in one question.
+/// The limit on hosts that are asked at once.
 const MAX_ASKED: usize = 64;
-const MAX_JOBS: usize = 256;
 /// How long a host has to reply, and all together.
 const HOST_TIMEOUT: Duration = Duration::from_secs(2);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Replies are used again for this long, and for that much longer with each host.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 const FRESH_PER_HOST: Duration = Duration::from_millis(5);
-/// How many of the chosen hosts must have a pin before another lets go of it.
-const MAX_WITNESSES: usize = 8;
 
-/// Asks a member how far it is with these jobs.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct JobsHere(Vec<u32>);
-
-pub(crate) async fn jobs_here(
-    jobs: Arc<Jobs>,
-    _: Principal,
-    JobsHere(ids): JobsHere,
-) -> Result<BTreeMap<u32, Here>, OpError> {
-    let known = ids.into_iter().take(MAX_JOBS).filter_map(|id| jobs.get(id));
-    let reply = known.map(|job| (job.id, here(&jobs, &job))).collect();
-    // A host that is ready knows the job's files by name.
-    super::catalogue::enter_jobs(&jobs).await;
-    Ok(reply)
-}
-
-pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
-    let Some(store) = jobs.cx.node.hooks().store() else {
-        return Here::default();
-    };
-    let local = jobs
-        .local
-        .lock()
-        .get(&job.id)
-        .map(|it| (it.problem.clone(), it.changed.clone(), it.is_unsynced));
-    let (problem, changed, is_unsynced): (_, BTreeSet<_>, bool) = local.unwrap_or_default();
-    let mut here = Here {
-        bytes: 0,
-        is_ready: job.is_listed && !is_unsynced,
-        problem,
-    };
-    for file in &job.files {
-        let held = held(&store, job, file, &changed);
-        here.is_ready &= held == Held::All;
-        here.bytes = here.bytes.saturating_add(match held {
-            Held::All => file.length,
-            Held::Bytes(bytes) => bytes,
-            Held::Older => 0,
-        });
-    }
-    here
-}
-
-/// Whether enough of the chosen hosts have a pin.
-pub(super) async fn is_handed_over(jobs: &Jobs, job: &Job) -> bool {
-    let roster = jobs.members.roster();
-    let Placement { chosen, .. } =
-        place(job.id, &job.spec, job.asking_host, &roster, Instant::now());
-    for host in chosen.iter().take(MAX_WITNESSES) {
-        let replies = ask(jobs, host, vec![job.id], HOST_TIMEOUT).await;
-        if host.member.peer == jobs.cx.node.peer() || !replies.iter().all(|(_, here)| here.is_ready)
-        {
-            return false;
-        }
-    }
-    !chosen.is_empty()
+pub(super) async fn ask_one(jobs: &Jobs, host: &Host, id: u32) -> Here {
+    let reply = ask(jobs, host, vec![id], HOST_TIMEOUT).await.pop();
+    reply.unwrap_or_default().1
 }
 
 async fn ask(jobs: &Jobs, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u32, Here)> {
@@ -113,16 +57,50 @@ async fn ask(jobs: &Jobs, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u
     ids.into_iter().map(reply).collect()
 }
 
-/// Describes jobs, with one question to each host that has a part in any.
+/// Describes jobs. A pin that is found ready ends those that it replaces, before anybody is told.
 pub(crate) async fn views(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
+    let views = Box::pin(look(jobs, asked.clone())).await;
+    for (job, new) in asked.iter().zip(&views) {
+        if !job.is_listed || !matches!(new.state, JobState::Ready | JobState::Short) {
+            continue;
+        }
+        for (old, end) in due_ends(&job.spec, &jobs.all()) {
+            if Box::pin(look(jobs, vec![old]))
+                .await
+                .iter()
+                .all(|old| may_replace(new, old))
+            {
+                // If this host stops before it has saved the end, the next survey finds it due again.
+                jobs.record.apply(vec![end], "this host");
+                jobs.refresh();
+            }
+        }
+    }
+    views
+}
+
+/// The hosts to ask about a job. For a preheat that has succeeded, they are the live ones that had it then.
+fn hosts_of<'a>(job: &Job, roster: &'a Roster, now: Instant) -> Placement<'a> {
+    let placed = || place(job.id, &job.spec, job.asking_host, roster, now);
+    match job.feed.end.as_ref().filter(|_| job.feed.error.is_none()) {
+        Some(end) if end.ready <= end.hosts.len() => {
+            let had_it = |host: &&Host| end.hosts.iter().any(|it| it.name == host.name());
+            Placement {
+                chosen: roster.live().filter(had_it).collect(),
+                ..Placement::default()
+            }
+        }
+        None if !job.is_active() => Placement::default(),
+        Some(_) | None => placed(),
+    }
+}
+
+/// Describes jobs, with one question to each host that has a part in any.
+async fn look(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
     let (roster, began) = (jobs.members.roster(), Instant::now());
-    let placed = |job: &Job| {
-        job.is_active()
-            .then(|| place(job.id, &job.spec, job.asking_host, &roster, began))
-    };
     let placements: Vec<_> = asked
         .iter()
-        .map(|job| placed(job).unwrap_or_default())
+        .map(|job| hosts_of(job, &roster, began))
         .collect();
     let mut asks = Vec::new();
     for (peer, ids) in questions(jobs, &roster, &asked, &placements) {
@@ -162,13 +140,23 @@ pub(crate) async fn views(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
     }
     let all = asked.iter().zip(&placements).zip(record_names);
     let views = all.map(|((job, placement), by)| {
-        JobView::of(
-            job,
-            by,
-            &roster,
-            placement,
-            surveys.entry(job.id).or_default(),
-        )
+        let survey = surveys.entry(job.id).or_default();
+        let mut view = JobView::of(job, by, &roster, placement, survey);
+        if has_stalled(job, &view, survey.idle(now)) {
+            (view.state, view.error, view.forecast) =
+                (JobState::Short, Some(view.shortfall()), None);
+        }
+        // Checking a long list at each step of its progress would take too long.
+        let is_open = job.feed.error.is_none() && !job.spec.is_cancelled;
+        let is_moving =
+            view.state == JobState::Running && view.hosts.iter().all(|it| it.problem.is_none());
+        if is_open
+            && !is_moving
+            && let Some(block) = first_block(jobs.cx.node.hooks().policy(), job)
+        {
+            view.set_blocked(&block);
+        }
+        view
     });
     let (views, current) = (views.collect(), jobs.all());
     surveys.retain(|id, _| current.get(id).is_some_and(|job| job.is_active()));
@@ -191,18 +179,16 @@ fn questions(
     placements: &[Placement<'_>],
 ) -> BTreeMap<PeerId, Vec<u32>> {
     let (mut questions, mut surveys) = (BTreeMap::<_, Vec<_>>::new(), jobs.surveys.lock());
-    for (job, placement) in asked
-        .iter()
-        .zip(placements)
-        .filter(|(job, _)| job.is_active())
-    {
+    for (job, placement) in asked.iter().zip(placements) {
         let survey = surveys.entry(job.id).or_default();
         let fresh_for =
             FRESH_FOR + FRESH_PER_HOST * u32::try_from(placement.chosen.len()).unwrap_or(0);
         let is_fresh = survey
             .ended
             .is_some_and(|ended| ended.elapsed() < fresh_for);
-        let asking_host = roster.get(&job.asking_host).filter(|_| !job.is_listed);
+        let asking_host = roster
+            .get(&job.asking_host)
+            .filter(|_| !job.is_listed && job.is_active());
         let hosts = placement
             .chosen
             .iter()
@@ -213,9 +199,12 @@ fn questions(
         survey.replies.retain(|peer, _| peers.contains(peer));
         survey.history.retain(&peers);
         for peer in peers {
+            // A host's reason for declining may be newer than its last reply.
+            let declines = placement.declining.iter().any(|it| it.member.peer == peer);
+            let is_fresh = is_fresh && !declines;
             // A preheat is done for a host that has had it.
             let is_known = |here: &Here| is_fresh || here.is_ready && !job.spec.is_pin;
-            if !survey.replies.get(&peer).is_some_and(is_known) {
+            if !job.is_active() || !survey.replies.get(&peer).is_some_and(is_known) {
                 questions.entry(peer).or_default().push(job.id);
             }
         }

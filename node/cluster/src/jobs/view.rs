@@ -76,7 +76,7 @@ pub enum JobState {
     Running,
     /// All its hosts have it.
     Ready,
-    /// A pin has too few hosts, or too few with room.
+    /// Too few hosts can hold a pin, or still have an ended preheat.
     Short,
     /// No host has a copy of a pin any more.
     Lost,
@@ -150,8 +150,62 @@ impl JobView {
             view.state = JobState::Failed;
         } else if job.is_active() {
             view.add_survey(job, roster, placement, survey);
+        } else {
+            view.check_end(placement, survey);
         }
         view
+    }
+
+    /// Takes from a preheat's end the hosts that are gone, or say that they have lost files since.
+    fn check_end(&mut self, placement: &Placement<'_>, survey: &Survey) {
+        let loss = |host: &Host| {
+            survey
+                .replies
+                .get(&host.member.peer)
+                .filter(|it| it.lacks_files)
+        };
+        let whole = placement
+            .chosen
+            .iter()
+            .filter(|it| loss(it).is_none())
+            .count();
+        if whole >= self.ready {
+            return;
+        }
+        for shown in &mut self.hosts {
+            let named = placement.chosen.iter().filter(|it| it.name() == shown.name);
+            let (bytes, problem) = match named
+                .max_by_key(|it| it.address() == shown.address)
+                .map(|it| loss(it))
+            {
+                Some(None) => continue,
+                Some(Some(here)) => (
+                    here.bytes,
+                    "has removed or evicted files since the preheat ended",
+                ),
+                None => (0, "is down"),
+            };
+            (shown.ready, shown.bytes, shown.problem) = (false, bytes, Some(problem.to_owned()));
+        }
+        self.hosts.sort_by_key(|host| host.ready);
+        (self.ready, self.done_bytes) = (whole, self.bytes.saturating_mul(whole as u64));
+        (self.state, self.error) = (JobState::Short, Some(self.shortfall()));
+    }
+
+    /// Says that no host is ready, because of this block.
+    pub(super) fn set_blocked(&mut self, block: &str) {
+        let problem = printable(&format!("refuses it, because {block}"));
+        for host in &mut self.hosts {
+            (host.ready, host.problem) = (false, Some(problem.clone()));
+        }
+        let is_preheating = !self.pin && self.ended_unix_ms.is_none();
+        self.state = if is_preheating {
+            JobState::Failed
+        } else {
+            JobState::Short
+        };
+        (self.ready, self.forecast) = (0, None);
+        self.error = Some(format!("every host {problem}"));
     }
 
     fn add_survey(

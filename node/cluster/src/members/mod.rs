@@ -1,5 +1,6 @@
 //! Tells the members about this host, and keeps the `roster` of them current. `log` reports who comes and goes.
 
+pub(crate) mod declined;
 mod log;
 pub(crate) mod roster;
 
@@ -14,7 +15,7 @@ use dfnode_node::ops::{Operation, Principal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::roster::{Host, MAX_DECLINED, MemberInfo, Roster, VERSION};
+use self::roster::{Host, LongLists, MemberInfo, Roster, VERSION};
 use crate::context::Context;
 
 /// The pause between two readings of the members, and its growth with each member.
@@ -25,6 +26,7 @@ pub(crate) struct Members {
     pub(crate) cx: Arc<Context>,
     roster: watch::Sender<Arc<Roster>>,
     declined: watch::Sender<BTreeSet<u32>>,
+    long_lists: watch::Sender<LongLists>,
 }
 
 impl Members {
@@ -38,16 +40,20 @@ impl Members {
             cx,
             roster: watch::Sender::default(),
             declined: watch::Sender::default(),
+            long_lists: watch::Sender::default(),
         });
         let own = Arc::clone(&members);
         let (mut config, mut declined) = (own.cx.config.subscribe(), own.declined.subscribe());
+        let mut long_lists = own.long_lists.subscribe();
         members.refresh(since).await;
+        members.cx.spawn(declined::follow(Arc::clone(&members)));
         members.cx.spawn(async move {
             loop {
                 tokio::select! {
                     () = own.cx.node.hooks().mesh().members_changed() => {}
                     _ = config.changed() => {}
                     _ = declined.changed() => {}
+                    _ = long_lists.changed() => {}
                 }
                 let count = own.refresh(since).await;
                 sleep(PAUSE + PAUSE_PER_MEMBER * u32::try_from(count).unwrap_or(0)).await;
@@ -65,7 +71,7 @@ impl Members {
         self.roster.subscribe()
     }
 
-    /// Tells the members for which jobs this host would be chosen if they fitted its cache.
+    /// Tells the members for which jobs this host would be chosen if it could hold them.
     pub(crate) fn decline(&self, jobs: BTreeSet<u32>) {
         self.declined
             .send_if_modified(|known| std::mem::replace(known, jobs) != *known);
@@ -95,7 +101,7 @@ impl Members {
                 labels: config.labels.clone(),
                 since,
                 record_format: Some(1),
-                declined: declined.iter().copied().take(MAX_DECLINED).collect(),
+                declined: declined::for_card(&declined),
                 version: Some(VERSION.to_owned()),
             }
         };
@@ -106,7 +112,8 @@ impl Members {
         }
         let members = mesh.members().await;
         let count = members.len();
-        let next = before.next(Instant::now(), members);
+        let mut next = before.next(Instant::now(), members);
+        next.long_lists.clone_from(&self.long_lists.borrow());
         if count > 0 && next != *before {
             self.roster.send_replace(Arc::new(next));
         }

@@ -34,7 +34,7 @@ pub(crate) struct MemberInfo {
     /// 1 if it fetches long lists from outside the record, which release 2059bc71 does not.
     #[serde(rename = "r", skip_serializing_if = "Option::is_none")]
     pub(crate) record_format: Option<u8>,
-    /// The jobs that do not fit its cache.
+    /// The jobs that it [cannot hold](super::declined).
     #[serde(rename = "d", skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) declined: BTreeSet<u32>,
     /// The version of its node. A node without one cannot answer for the cluster's view.
@@ -56,7 +56,11 @@ pub(crate) struct Host {
 pub(crate) struct Roster {
     me: Option<PeerId>,
     hosts: BTreeMap<PeerId, Host>,
+    pub(super) long_lists: LongLists,
 }
+
+/// The declined jobs of the members whose cards have no room for them all.
+pub(super) type LongLists = BTreeMap<PeerId, Arc<BTreeSet<u32>>>;
 
 /// A label as users write it: `KEY=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,6 +196,17 @@ impl Roster {
         self.hosts.values()
     }
 
+    /// Whether a host has said that it cannot hold a job.
+    pub(crate) fn declines(&self, host: &Host, job: u32) -> bool {
+        host.card
+            .as_ref()
+            .is_some_and(|it| it.declined.contains(&job))
+            || self
+                .long_lists
+                .get(&host.member.peer)
+                .is_some_and(|it| it.contains(&job))
+    }
+
     /// The hosts with these ids, in order.
     pub(crate) fn range(&self, ids: RangeInclusive<PeerId>) -> impl Iterator<Item = &Host> {
         self.hosts.range(ids).map(|(_, host)| host)
@@ -271,7 +286,11 @@ impl Roster {
                 },
             );
         }
-        Self { me, hosts }
+        Self {
+            me,
+            hosts,
+            long_lists: LongLists::new(),
+        }
     }
 }
 

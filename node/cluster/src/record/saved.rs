@@ -31,6 +31,7 @@ const MAX_LAG_MS: u64 = 3_600_000;
 #[derive(Debug)]
 pub struct Saved {
     pub(crate) data: PathBuf,
+    pub(crate) name: String,
     pub(crate) record: Record,
     pub(super) file: Arc<Mutex<RecordFile>>,
     /// The time in the file.
@@ -88,6 +89,7 @@ impl Saved {
         policy.set_blocks(block::in_effect(&record));
         let entries = record.stored().cloned().collect();
         Self {
+            name: path.file_name().unwrap_or_default().display().to_string(),
             is_damaged: !is_intact && path.exists(),
             data: data.to_owned(),
             record,

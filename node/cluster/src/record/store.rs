@@ -46,6 +46,8 @@ pub(crate) struct RecordStore {
     /// Why the last attempt to save has failed.
     pub(super) failure: Mutex<Option<String>>,
     file: Arc<tokio::sync::Mutex<RecordFile>>,
+    /// The name of its file, which differs between clusters.
+    pub(crate) name: String,
     was_damaged: bool,
     witness: Mutex<Witness>,
     record: Mutex<Record>,
@@ -79,6 +81,7 @@ impl RecordStore {
             lists: Arc::new(ListStore::load(&saved.data, &saved.record, saved.is_intact)),
             failure: Mutex::default(),
             file: saved.file,
+            name: saved.name,
             was_damaged: saved.is_damaged,
             witness: Mutex::new(Witness {
                 passed: saved.passed,

@@ -19,6 +19,8 @@ use super::lists::Wanted;
 use super::store::remedy;
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(10);
+/// More pages than a full record has.
+const MAX_PAGES: usize = 2048;
 
 /// Asks a member for the entries that differ.
 #[derive(Debug, Serialize, Deserialize)]
@@ -93,6 +95,22 @@ pub(crate) async fn pull_from(record: &Arc<RecordStore>, from: PeerId, pull: Pul
         .await
         .ok()?;
     Some(page)
+}
+
+/// Takes all that a member has. Returns whether it has sent everything.
+pub(crate) async fn pull_all(record: &Arc<RecordStore>, from: PeerId) -> bool {
+    let mut after = None;
+    for _ in 0..MAX_PAGES {
+        let pull = record.lock().pull(after);
+        let Some(page) = pull_from(record, from, pull).await else {
+            return false;
+        };
+        let Some(last) = page.entries.last() else {
+            return true;
+        };
+        after = Some(last.body.key.clone());
+    }
+    false
 }
 
 /// The problems of this host's record.

@@ -34,6 +34,6 @@ pub(crate) fn start(jobs: &Arc<Jobs>) -> Arc<Shares> {
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });
-    jobs.cx.spawn(upkeep::run(Arc::clone(&shares)));
+    upkeep::start(&shares);
     shares
 }

@@ -63,7 +63,7 @@ pub struct SharedPart {
 pub struct Published {
     /// Its id among the jobs.
     pub id: u32,
-    /// Why this host does not keep it from eviction, as the end of a sentence about the host.
+    /// Why a host of release 2059bc71 does not keep it from eviction, as the end of a sentence about the host.
     pub problem: Option<String>,
 }
 
@@ -114,6 +114,13 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     let share = next_version(jobs, actor, request, address)?;
     let (ended, ends) = ends(jobs, &share);
     check_limits(shares, (&share, &files), request.ttl, &ended)?;
+    Box::pin(jobs::check_share(
+        jobs,
+        &share,
+        &files,
+        &Vec::from_iter(ended),
+    ))
+    .await?;
     let drafts = drafts(shares, &share, &files)?;
     // A long list must be on the disk before the entry that names it.
     record.save().await?;
@@ -124,7 +131,12 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     drop(turn);
     let (id, problem) = (share.id, jobs::own_problem(jobs, share.id).await);
     record.audit.flush().await;
-    Ok(Published { id, problem })
+    if let Some(problem) = problem {
+        return Err(Error::Failed(format!(
+            "the share is listed but not safe, because this host {problem}; keep your files, and share them again"
+        )));
+    }
+    Ok(Published { id, problem: None })
 }
 
 fn files_of(jobs: &Jobs, parts: &[SharedPart]) -> Result<Files, Error> {

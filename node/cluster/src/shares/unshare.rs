@@ -54,6 +54,9 @@ pub(crate) async fn unshare(
     ];
     record.commit(|| Ok(ends.concat())).await?;
     jobs.refresh();
+    for (_, share) in &found {
+        crate::jobs::keeping::wait_for_release(&jobs, share.id).await;
+    }
     let owner = &found[0].1.owner;
     if !is_logged && owner.uid != actor.caller().uid {
         actor.log(record, &format!("ended a share of {}", owner.describe()));

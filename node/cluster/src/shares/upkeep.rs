@@ -1,10 +1,13 @@
 //! Ends shares at their time, and removes the files of those that have ended or are blocked.
+//!
+//! It ends no hold, so a file goes only after the rule for [keeping](crate::jobs::keeping) has released it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_node::get::{Caller, RemoveError, RemoveRequest, TaskName};
+use dfnode_node::hooks::HoldKind;
 use dfnode_node::store::Store;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
@@ -17,20 +20,32 @@ use crate::jobs::ending::unwanted_files;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(shares: Arc<Shares>) {
+pub(super) fn start(shares: &Arc<Shares>) {
+    let hooks = shares.jobs.cx.node.hooks();
+    let mut tasks = hooks
+        .store()
+        .map(|store| store.references())
+        .unwrap_or_default();
+    for hold in hooks.holds().iter().filter(|it| it.kind == HoldKind::Share) {
+        tasks.extend(hold.tasks.iter());
+    }
+    let known = tasks.into_iter().map(|task| (task, Instant::now()));
+    shares
+        .jobs
+        .cx
+        .spawn(run(Arc::clone(shares), known.collect()));
+}
+
+/// `known` has the tasks of shares, and when each was last wanted.
+async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
     let jobs = &shares.jobs;
     let (mut changes, hooks) = (jobs.subscribe(), jobs.cx.node.hooks());
-    let references = hooks.store().map(|store| store.references());
-    // The tasks of shares, and when each was last wanted.
-    let mut known: BTreeMap<_, _> = (references.into_iter().flatten())
-        .map(|task| (task, Instant::now()))
-        .collect();
     while let Some(store) = hooks.store() {
         let (all, now) = (changes.borrow_and_update().clone(), Instant::now());
         known.extend(shares.offers.tasks().into_iter().map(|task| (task, now)));
         let is_blocked = |share: &_| check_blocks(hooks.policy(), share).is_err();
         for task in unwanted_files(&mut known, &all, is_blocked, now) {
-            if remove(jobs, &store, task).await {
+            if !store.is_held(task) && remove(jobs, &store, task).await {
                 known.remove(&task);
             }
         }

@@ -250,3 +250,54 @@ fn old_and_new_programs_steer_each_other() {
         });
     }
 }
+
+#[test]
+fn a_rolling_upgrade_protects_shares_and_pins() {
+    let Some((_turn, released)) = share_turn(&["nginx"]).zip(Released::find(THIRD)) else {
+        return;
+    };
+    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let mut origin = Origin::start(lab.source());
+    let mut cluster = Cluster::prepare(&lab, &Options::default());
+    for (place, name) in ["sharer", "replica"].into_iter().enumerate() {
+        cluster.node_mut(place).set_env("DFNODE_HOST_NAME", name);
+        cluster.node_mut(place).set_program(released.program());
+    }
+    cluster.start_all();
+    let (sharer, model) = (&cluster.nodes()[0], noise(1, 2_000_000));
+    sharer.wait_until_printed(&["hosts"], "replica");
+    let (entries, path) = (
+        Entries::write(sharer, &origin, 3),
+        sharer.host().dir().join("model"),
+    );
+    fs::write(&path, &model).unwrap();
+    let flags = ["--name", "kept", "--copy", "--replicas", "1", "--wait"];
+    ok(
+        sharer,
+        &[&["share", path.to_str().unwrap()], &flags[..]].concat(),
+    );
+    origin.stop();
+    for (place, other) in ["replica", "sharer"].into_iter().enumerate() {
+        replace(cluster.node_mut(place), dfnode_path().as_ref());
+        cluster.nodes()[place].wait_until_printed(&["hosts"], other);
+        entries.expect_in_force(&cluster.nodes()[place]);
+    }
+
+    // 2059bc71 gives up all copies under this setting.
+    ok(
+        &cluster.nodes()[0],
+        &["config", "set", "--cluster", "cache-size=500K"],
+    );
+    for place in 0..2 {
+        let node = cluster.node_mut(place);
+        node.wait_until_printed(&["status", "--json"], "more than half of the cache");
+        Job::new(node.command(&["rm", "--all"])).run();
+        ok(node, &["has", &entries.pinned]);
+        ok(node, &["has", "dfnode://kept"]);
+        expect_right(
+            node,
+            &node.get("dfnode://kept", &output(node)).run(),
+            &sha256(&model),
+        );
+    }
+}

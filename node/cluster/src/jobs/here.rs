@@ -1,0 +1,114 @@
+//! Says how far this host is with a job. It is ready with a pin only when files, entry and hold are on its disk.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dfnode_gossip::PeerId;
+use dfnode_node::ops::{OpError, Principal};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::Jobs;
+use super::copy::{Held, held};
+use super::progress::{Here, Problem};
+use crate::entries::job::Job;
+use crate::record::sync::pull_all;
+
+/// The limit on the jobs in one question.
+pub(super) const MAX_JOBS: usize = 256;
+/// The limit on the jobs that this host declines because its record does not accept them.
+const MAX_UNACCEPTED: usize = 4096;
+const UNACCEPTED: &str = "does not accept the job; its clock or its admin-key may differ";
+
+/// Asks a member how far it is with these jobs.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JobsHere(pub(super) Vec<u32>);
+
+pub(crate) async fn jobs_here(
+    jobs: Arc<Jobs>,
+    who: Principal,
+    JobsHere(ids): JobsHere,
+) -> Result<BTreeMap<u32, Here>, OpError> {
+    let (mut replies, mut unknown) = (BTreeMap::new(), Vec::new());
+    for id in ids.into_iter().take(MAX_JOBS) {
+        if let Some(job) = jobs.get(id) {
+            replies.insert(id, reply(&jobs, &job));
+        } else if let Some(asked) = jobs.unaccepted.lock().get_mut(&id) {
+            *asked = Instant::now();
+            let problem = Some(Problem::Other(UNACCEPTED.to_owned()));
+            replies.insert(
+                id,
+                Here {
+                    problem,
+                    ..Here::default()
+                },
+            );
+        } else {
+            unknown.push(id);
+        }
+    }
+    if let Principal::Peer(asker) = who
+        && asker != jobs.cx.node.peer()
+        && !unknown.is_empty()
+    {
+        jobs.cx
+            .spawn(learn_or_decline(Arc::clone(&jobs), asker, unknown));
+    }
+    // A host that is ready knows the job's files by name.
+    super::catalogue::enter_jobs(&jobs).await;
+    Ok(replies)
+}
+
+/// Takes the record of a member that knows these jobs, and declines those that are still not in effect here.
+async fn learn_or_decline(jobs: Arc<Jobs>, member: PeerId, ids: Vec<u32>) {
+    let Ok(_turn) = jobs.learning.try_acquire() else {
+        return;
+    };
+    if pull_all(&jobs.record, member).await {
+        jobs.refresh();
+        let mut unaccepted = jobs.unaccepted.lock();
+        let room = MAX_UNACCEPTED.saturating_sub(unaccepted.len());
+        let unknown = ids.into_iter().filter(|id| jobs.get(*id).is_none());
+        unaccepted.extend(unknown.take(room).map(|id| (id, Instant::now())));
+        jobs.needs_plan.notify_one();
+    }
+}
+
+fn reply(jobs: &Jobs, job: &Job) -> Here {
+    let mut here = here(jobs, job);
+    let all = jobs.local.lock();
+    let local = all.get(&job.id);
+    here.is_ready &= !job.spec.is_pin || local.is_some_and(|it| it.is_secured);
+    here.is_leaving = local.is_some_and(|it| it.is_leaving);
+    here
+}
+
+/// What the cache has of a job, whether or not this host keeps it.
+pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
+    let Some(store) = jobs.cx.node.hooks().store() else {
+        return Here::default();
+    };
+    let local = jobs
+        .local
+        .lock()
+        .get(&job.id)
+        .map(|it| (it.problem.clone(), it.changed.clone()));
+    let (problem, changed) = local.unwrap_or_default();
+    let mut here = Here {
+        is_ready: job.is_listed,
+        problem,
+        ..Here::default()
+    };
+    let began_ms = jobs.began_ms(job);
+    for file in &job.files {
+        let held = held(&store, began_ms, file, &changed);
+        here.is_ready &= held == Held::All;
+        here.lacks_files |= file.length > 0 && matches!(held, Held::Bytes(_));
+        here.bytes = here.bytes.saturating_add(match held {
+            Held::All => file.length,
+            Held::Bytes(bytes) => bytes,
+            Held::Older => 0,
+        });
+    }
+    here
+}

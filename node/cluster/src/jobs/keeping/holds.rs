@@ -1,0 +1,160 @@
+//! The jobs' holds in the store: takes, renews and ends them, and reports their state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dfnode_node::metrics::Metric;
+use dfnode_node::{Warning, WarningKind};
+use indicatif::BinaryBytes;
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use super::receipt::{Receipt, hold_id, stored};
+use super::room::{Budget, Cache};
+use super::rule::{Kept, Reason, Standing};
+use crate::entries::job::{AllJobs, Job};
+use crate::jobs::Jobs;
+use crate::jobs::progress::Problem;
+
+const PINNED_BYTES: Metric = Metric::new(
+    "pinned_bytes",
+    "Bytes of the pins that this host holds or fetches",
+);
+
+pub(super) struct Holds {
+    jobs: Arc<Jobs>,
+    pub(super) kept: BTreeMap<u32, Kept>,
+    receipts: BTreeMap<u32, Receipt>,
+    /// The size of the cache and the numbers of references and jobs at the last report, unless a hold has changed since.
+    reported: Option<(u64, usize, usize)>,
+}
+
+impl Holds {
+    pub(super) fn read(jobs: &Arc<Jobs>) -> Self {
+        let (kept, receipts) = stored(jobs)
+            .map(|(id, receipt, kept)| ((id, kept), (id, receipt)))
+            .unzip();
+        Self {
+            jobs: Arc::clone(jobs),
+            kept,
+            receipts,
+            reported: None,
+        }
+    }
+
+    /// What the record says about the holds whose jobs are not in effect.
+    pub(super) fn standings(&self, all: &AllJobs) -> BTreeMap<u32, Standing> {
+        let record = self.jobs.record.lock();
+        let missing = self.receipts.iter().filter(|(id, _)| !all.contains_key(id));
+        missing
+            .map(|(id, it)| (*id, it.standing(*id, &record)))
+            .collect()
+    }
+
+    /// Brings a listed job's entries to the disk, and then its hold.
+    pub(super) async fn take(&mut self, job: &Job) -> Result<(), Problem> {
+        let (id, now, hooks) = (job.id, Instant::now(), self.jobs.cx.node.hooks());
+        let (mut receipt, mut kept) = (Receipt::of(&self.jobs, job), Kept::of(job, now));
+        let old = self.kept.get(&id).zip(self.receipts.get(&id));
+        if old.is_some_and(|old| old.0.tasks == kept.tasks && old.1.is_like(&receipt)) {
+            return Ok(());
+        }
+        let saved = self.jobs.record.save().await;
+        saved.map_err(|_| {
+            Problem::NoRoom("cannot save the cluster's record; its disk may be full".to_owned())
+        })?;
+        if let Some(twin) = self.kept.values().find(|it| it.tasks == kept.tasks) {
+            kept.tasks = Arc::clone(&twin.tasks);
+        }
+        if let Err(error) = hooks.put_hold(receipt.stamp(id, &kept, now)).await {
+            if old.is_none() {
+                // The store would go on protecting the files in memory.
+                let _ = hooks.end_hold(&hold_id(id)).await;
+            }
+            return Err(Problem::of_store(&error));
+        }
+        self.kept.insert(id, kept);
+        self.receipts.insert(id, receipt);
+        self.reported = None;
+        Ok(())
+    }
+
+    /// Ends a hold, and returns whether that worked. The next plan tries again.
+    pub(super) async fn end(&mut self, id: u32, reason: Reason) -> bool {
+        if let Err(error) = self.jobs.cx.node.hooks().end_hold(&hold_id(id)).await {
+            debug!(job = id, %error, "cannot end a hold");
+            return false;
+        }
+        debug!(job = id, "this host gives up its hold, because {reason}");
+        self.kept.remove(&id);
+        self.receipts.remove(&id);
+        self.reported = None;
+        true
+    }
+
+    /// Saves the remaining time of one share for which that is due. After a failure its files only stay longer.
+    pub(super) async fn save_time(&mut self) {
+        let now = Instant::now();
+        let mut all = self.receipts.iter_mut().zip(self.kept.values());
+        let stale = all.find(|((_, receipt), kept)| receipt.is_stale(kept, now));
+        if let Some(((id, receipt), kept)) = stale {
+            let _ = self
+                .jobs
+                .cx
+                .node
+                .hooks()
+                .put_hold(receipt.stamp(*id, kept, now))
+                .await;
+        }
+    }
+
+    /// Updates the metric and the warnings.
+    pub(super) fn report(&mut self, all: &AllJobs) {
+        let Some(store) = self.jobs.cx.node.hooks().store() else {
+            return;
+        };
+        let cache = Cache {
+            bytes: store.stats().cache_bytes,
+            references: &store.references(),
+            holds: &self.kept,
+        };
+        let state = (cache.bytes, cache.references.len(), all.len());
+        if self.reported.replace(state) == Some(state) {
+            return;
+        }
+        let (mut found, mut used) = (Vec::new(), 0_u64);
+        for budget in [Budget::Pins, Budget::Shares] {
+            let (room, what) = (cache.room(budget, all, &[]), budget.name());
+            used = used.saturating_add(room.used);
+            if room.used > room.limit {
+                let (used, size) = (BinaryBytes(room.used), BinaryBytes(cache.bytes));
+                found.push((
+                    format!("{what} take {used}, more than half of the cache of {size}; this host keeps them, but declines further ones"),
+                    format!("raise cache-size, or end some {what}"),
+                ));
+            }
+        }
+        for (id, standing) in self.standings(all) {
+            if standing == Standing::Open && self.kept[&id].share.is_none() {
+                found.push((
+                    format!("this host keeps the files of pin {id}, which is not in effect in its record"),
+                    format!("if the pin does not return from the other hosts, run `dfnode unpin {id}` here"),
+                ));
+            }
+        }
+        let metrics = self.jobs.cx.node.metrics();
+        metrics.set(PINNED_BYTES, &[], used.try_into().unwrap_or(i64::MAX));
+        let mut shown = self.jobs.hold_warnings.lock();
+        let before = std::mem::take(&mut *shown);
+        for (problem, remedy) in found {
+            if before.iter().all(|it| it.problem != problem) {
+                warn!("{problem}; {remedy}");
+            }
+            shown.push(Warning {
+                kind: WarningKind::Other,
+                problem,
+                remedy,
+            });
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! Decides which jobs this host takes on, and which holds the [rule](super::rule) ends. It does no I/O and reads no clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dfnode_gossip::PeerId;
+use dfnode_tracker::TaskId;
+use tokio::time::Instant;
+
+use super::room::{self, Budget, Cache, Room};
+use super::rule::{Evidence, Kept, Reason, Standing, Testimony};
+use crate::entries::job::{AllJobs, Job};
+use crate::jobs::ending::replaced_by;
+use crate::jobs::placement::{GRACE, is_abandoned, place};
+use crate::jobs::progress::Problem;
+use crate::members::roster::Roster;
+
+/// What a host knows when it decides.
+pub(super) struct Situation<'a> {
+    pub(super) me: PeerId,
+    pub(super) roster: &'a Roster,
+    pub(super) now: Instant,
+    pub(super) unix_ms: u64,
+    pub(super) members: Testimony,
+    /// When the daemon started.
+    pub(super) began: Instant,
+    /// The jobs from the disk. The first members that a node sees are not all, so it might take itself for chosen.
+    pub(super) inherited: &'a BTreeSet<u32>,
+    pub(super) cache: Cache<'a>,
+    pub(super) past: &'a dyn Fn(u32) -> Past,
+    pub(super) standing: &'a dyn Fn(u32) -> Standing,
+    /// The block of a job or hold, in words.
+    pub(super) block_of: &'a dyn Fn(u32) -> Option<String>,
+    pub(super) is_cached: &'a dyn Fn(TaskId) -> bool,
+}
+
+/// What has become of a job under the last plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Past {
+    /// No plan has seen all its files.
+    New,
+    NoDuty,
+    Duty,
+    HandedOver,
+    /// Its hold has expired, although this host's clock says otherwise.
+    Expired,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Duty {
+    /// The host is chosen.
+    Copy,
+    /// It is not, but keeps what it has of a pin until the chosen hosts have that.
+    HandOver,
+}
+
+/// This host's duty in a job, or why it refuses one for which it is chosen.
+pub(super) type Decision = Result<Duty, Problem>;
+
+/// What to do. A hold that it does not mention stays.
+pub(super) struct Plan {
+    pub(super) decisions: Vec<(Arc<Job>, Decision)>,
+    /// These holds end, after the new ones have been taken.
+    pub(super) ends: BTreeMap<u32, Reason>,
+}
+
+impl Situation<'_> {
+    pub(super) fn plan(&self, all: &AllJobs) -> Plan {
+        let holds = self.cache.holds.iter();
+        let ends =
+            holds.filter_map(|(id, kept)| Some((*id, kept.end(&self.evidence(*id, kept, all))?)));
+        let mut plan = Plan {
+            decisions: Vec::new(),
+            ends: ends.collect(),
+        };
+        let mut active: Vec<_> = all.values().filter(|job| job.is_active()).collect();
+        active.retain(|job| {
+            plan.ends
+                .get(&job.id)
+                .is_none_or(|it| *it == Reason::Blocked)
+        });
+        active.sort_by_key(|job| {
+            (
+                !job.spec.is_pin,
+                (self.past)(job.id) != Past::Duty,
+                job.spec.created,
+            )
+        });
+        // Counting takes time, and most plans have no new job.
+        let mut rooms = [None, None];
+        for job in active {
+            let Some(duty) = self.duty(job) else {
+                continue;
+            };
+            let admitted = match (self.block_of)(job.id) {
+                Some(block) => Err(Problem::Blocked(format!("refuses it, because {block}"))),
+                None if self.cache.holds.contains_key(&job.id) => Ok(()),
+                None => self
+                    .admit(job, all, &plan, &mut rooms)
+                    .map_err(Problem::NoRoom),
+            };
+            if admitted.is_ok() || duty == Duty::Copy {
+                plan.decisions
+                    .push((Arc::clone(job), admitted.map(|()| duty)));
+            }
+        }
+        plan
+    }
+
+    fn evidence(&self, id: u32, kept: &Kept, all: &AllJobs) -> Evidence {
+        let standing = (self.standing)(id);
+        let renews = |job: &Arc<Job>| {
+            let mut shares = job.spec.share.iter().zip(&kept.share);
+            shares.any(|(new, old)| new.address == old.address && new.follows(old))
+                && !self.cache.holds.contains_key(&job.id)
+                && matches!((self.past)(job.id), Past::New | Past::Duty)
+        };
+        Evidence {
+            standing,
+            is_blocked: (self.block_of)(id).is_some(),
+            is_taken_over: (self.past)(id) == Past::HandedOver
+                && all.get(&id).is_some_and(|job| !self.is_chosen(job)),
+            awaits_renewal: standing == Standing::Ended && all.values().any(renews),
+            now: self.now,
+            unix_ms: self.unix_ms,
+            members: self.members,
+        }
+    }
+
+    fn is_chosen(&self, job: &Job) -> bool {
+        let placement = place(job.id, &job.spec, job.asking_host, self.roster, self.now);
+        let mut hosts = placement.chosen.iter().chain(&placement.declining);
+        hosts.any(|host| host.member.peer == self.me)
+    }
+
+    fn has_files(&self, job: &Job) -> bool {
+        job.is_listed
+            && job
+                .files
+                .iter()
+                .all(|it| it.length == 0 || (self.is_cached)(it.task))
+    }
+
+    fn duty(&self, job: &Job) -> Option<Duty> {
+        let (spec, past) = (&job.spec, (self.past)(job.id));
+        let is_inherited = self.inherited.contains(&job.id);
+        let is_unsure = is_inherited
+            && spec.is_pin
+            && spec.hosts.count.is_some()
+            && self.now - self.began < GRACE;
+        if past != Past::Expired && self.is_chosen(job) && (!is_unsure || self.has_files(job)) {
+            return (!is_abandoned(job, self.roster)).then_some(Duty::Copy);
+        }
+        let has_some = match past {
+            _ if self.cache.holds.contains_key(&job.id) => true,
+            Past::Duty => true,
+            Past::NoDuty | Past::HandedOver | Past::Expired => false,
+            Past::New if job.asking_host == self.me && !is_inherited => true,
+            Past::New => job.files.iter().any(|file| (self.is_cached)(file.task)),
+        };
+        (spec.is_pin && has_some).then_some(Duty::HandOver)
+    }
+
+    /// Takes room for a job that has no hold, or says why it does not fit.
+    fn admit(
+        &self,
+        job: &Job,
+        all: &AllJobs,
+        plan: &Plan,
+        [pins, shares]: &mut [Option<Room>; 2],
+    ) -> Result<(), String> {
+        let (files, bytes) = (&job.files, job.bytes);
+        let count = |budget| self.room(budget, all, plan, Vec::new());
+        if !job.spec.is_pin {
+            let pins = pins.get_or_insert_with(|| count(Budget::Pins));
+            let shares = shares.get_or_insert_with(|| count(Budget::Shares));
+            let used = pins.used.saturating_add(shares.used.min(shares.limit));
+            let needed = pins.needed(files, bytes).min(shares.needed(files, bytes));
+            return room::check(
+                needed,
+                self.cache.bytes.saturating_sub(used),
+                "its cache is too small",
+            );
+        }
+        let is_share = job.spec.share.is_some();
+        let (budget, room) = (Budget::of(is_share), if is_share { shares } else { pins });
+        let (room, replaced) = (
+            room.get_or_insert_with(|| count(budget)),
+            replaced_by(&job.spec),
+        );
+        // The command has checked the room for this host's own share, which may have no other copy.
+        let is_due = is_share && job.asking_host == self.me && self.has_files(job)
+            || job.is_listed && self.cache.has_holds_on(budget, files);
+        match room.check(files, bytes) {
+            Err(_) if is_due => {}
+            Err(_) if !replaced.is_empty() => {
+                self.room(budget, all, plan, replaced).check(files, bytes)?
+            }
+            outcome => outcome?,
+        }
+        room.take(files, bytes);
+        Ok(())
+    }
+
+    /// The use of a budget under the plan so far, without the jobs that are `leaving`.
+    fn room(&self, budget: Budget, all: &AllJobs, plan: &Plan, mut leaving: Vec<u32>) -> Room {
+        leaving.extend(plan.ends.keys());
+        let mut room = self.cache.room(budget, all, &leaving);
+        for (job, decision) in &plan.decisions {
+            let is_new = !self.cache.holds.contains_key(&job.id) && !leaving.contains(&job.id);
+            if is_new
+                && decision.is_ok()
+                && job.spec.is_pin
+                && Budget::of(job.spec.share.is_some()) == budget
+            {
+                room.take(&job.files, job.bytes);
+            }
+        }
+        room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use dfnode_record::{Draft, SecretKey};
+
+    use super::*;
+    use crate::entries::job::key_of;
+    use crate::members::roster::example;
+
+    /// The plan of host 1 among three, whose cache takes 100 bytes and has file 9. Job 7 has ended, and 8 is blocked.
+    fn plan(jobs: Vec<Job>, held: u32, past: Past, since_restart: Option<Duration>) -> String {
+        let mut all: AllJobs = jobs.into_iter().map(|it| (it.id, Arc::new(it))).collect();
+        let (began, members) = (Instant::now(), (1..=3).map(|it| example(it, |_| {})));
+        let holds = BTreeMap::from_iter(all.get(&held).map(|job| (held, Kept::of(job, began))));
+        all.remove(&7);
+        let situation = Situation {
+            me: example(1, |_| {}).0.peer,
+            roster: &Roster::default().next(began, members.collect()),
+            now: began + since_restart.unwrap_or_default(),
+            unix_ms: 0,
+            members: Testimony::default(),
+            began,
+            inherited: &since_restart
+                .map(|_| all.keys().copied().collect())
+                .unwrap_or_default(),
+            cache: Cache {
+                bytes: 100,
+                references: &[],
+                holds: &holds,
+            },
+            past: &|_| past,
+            standing: &|id| {
+                if id == 7 {
+                    Standing::Ended
+                } else {
+                    Standing::Open
+                }
+            },
+            block_of: &|id| (id == 8).then(String::new),
+            is_cached: &|task| task == TaskId::from_bytes([9; 32]),
+        };
+        let plan = situation.plan(&all);
+        let words = plan.decisions.iter().map(|(job, decision)| match decision {
+            Ok(Duty::Copy) => format!("copy {}", job.id),
+            Ok(Duty::HandOver) => format!("keep {}", job.id),
+            Err(Problem::NoRoom(_)) => format!("decline {}", job.id),
+            Err(_) => format!("refuse {}", job.id),
+        });
+        let ends = plan.ends.keys().map(|id| format!("end {id}"));
+        words.chain(ends).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn a_host_keeps_pins_until_others_do() {
+        for (chosen, file, held, past, since_restart, expected) in [
+            ("h1", 1, 0, Past::New, None, "copy 1"),
+            ("h3", 1, 0, Past::New, None, ""),
+            ("h3", 9, 0, Past::New, None, "keep 1"),
+            ("h3", 1, 1, Past::Duty, None, "keep 1"),
+            ("h3", 9, 1, Past::HandedOver, None, "end 1"),
+            ("h1", 9, 1, Past::HandedOver, None, "copy 1"),
+            ("h3", 9, 0, Past::NoDuty, None, ""),
+            ("h1", 1, 0, Past::New, Some(GRACE / 2), ""),
+            ("h1", 9, 1, Past::New, Some(GRACE / 2), "copy 1"),
+            ("h1", 1, 0, Past::NoDuty, Some(GRACE), "copy 1"),
+        ] {
+            let mut job = Job::example(1, true, file, 10);
+            job.spec.hosts.names.insert(chosen.to_owned());
+            job.spec.hosts.count = Some(1);
+            let plan = plan(vec![job], held, past, since_restart);
+            assert_eq!(plan, expected, "{chosen} {file} {past:?} {since_restart:?}");
+        }
+    }
+
+    #[test]
+    fn only_new_jobs_need_room() {
+        let pin = |id, file, bytes| Job::example(id, true, file, bytes);
+        let preheat = |id, bytes| Job::example(id, false, 0, bytes);
+        let share = |id, file, bytes| pin(id, file, bytes).shared();
+        let successor = |bytes| {
+            let (mut job, end) = (
+                pin(2, 2, bytes),
+                Draft {
+                    key: key_of(1),
+                    ..Draft::default()
+                },
+            );
+            job.spec
+                .ends
+                .push(end.sign(&SecretKey::from_bytes([1; 32])));
+            job
+        };
+        for (jobs, held, expected) in [
+            ([pin(1, 1, 30), pin(2, 2, 20)], 0, "copy 1, copy 2"),
+            ([pin(1, 1, 30), pin(2, 2, 21)], 0, "copy 1, decline 2"),
+            ([pin(1, 1, 30), pin(2, 2, 21)], 2, "decline 1, copy 2"),
+            ([pin(1, 1, 50), pin(2, 1, 50)], 0, "copy 1, copy 2"),
+            ([pin(1, 1, 500), pin(2, 2, 1)], 1, "copy 1, decline 2"),
+            ([pin(1, 1, 50), successor(50)], 1, "copy 1, copy 2"),
+            ([pin(1, 1, 50), successor(51)], 1, "copy 1, decline 2"),
+            ([preheat(1, 70), pin(2, 2, 30)], 0, "copy 2, copy 1"),
+            ([preheat(1, 71), pin(2, 2, 30)], 0, "copy 2, decline 1"),
+            ([pin(8, 1, 50), pin(9, 2, 50)], 8, "refuse 8, copy 9, end 8"),
+            ([pin(7, 1, 50), pin(9, 2, 50)], 7, "copy 9, end 7"),
+            ([share(1, 1, 30), share(2, 2, 30)], 1, "copy 1, decline 2"),
+            ([share(1, 1, 90), pin(2, 2, 50)], 1, "copy 1, copy 2"),
+            ([share(7, 1, 90), share(9, 1, 90)], 7, "copy 9"),
+        ] {
+            assert_eq!(plan(jobs.into(), held, Past::New, None), expected);
+        }
+    }
+}
