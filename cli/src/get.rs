@@ -42,6 +42,9 @@ pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     if batch::is_batch(&args) {
         return Box::pin(batch::command(&args, batch::Manner::default())).await;
     }
+    if args.output.is_none() {
+        name::tell_if_cut(&args.urls[0]);
+    }
     let destination = Destination::new(output_path(&args), args.output.is_none().into());
     file::one_file(&args, &args.urls[0], &destination, None).await
 }

@@ -277,6 +277,13 @@ impl Tally {
             self.notes.extend(note.map(str::to_owned));
             progress.show_count(self.files, plan.items.len());
         }
+        for path in listed::merged(plan.items.keys()) {
+            let failure = Failure::from(anyhow!(
+                "the output's file system takes it for another file of this download; choose one that tells upper from lower case"
+            ));
+            self.print(&Report::failed(&plan.items[path].entry.url, path, &failure))?;
+            self.missing.push((path.clone(), failure));
+        }
         Ok(())
     }
 

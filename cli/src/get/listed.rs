@@ -1,7 +1,9 @@
 //! Compares the files of a folder with what its listing says of them.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 use dfnode_content::catalogue::notes::is_of_nothing;
@@ -62,6 +64,36 @@ pub(super) fn make_if_empty(
         return Ok(());
     }
     Err(failure)
+}
+
+/// Those of `paths` that have become one file with another, as on a file system that ignores case.
+pub(super) fn merged<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
+    let mut by_name = BTreeMap::<_, Vec<_>>::new();
+    for path in paths {
+        let folded = path.to_string_lossy().to_lowercase();
+        // FAT and SMB also drop the dots and spaces at the end of a name.
+        by_name
+            .entry(folded.trim_end_matches(['.', ' ']).to_owned())
+            .or_default()
+            .push(path);
+    }
+    let mut by_file = BTreeMap::<_, Vec<_>>::new();
+    for path in by_name.into_values().filter(|it| it.len() > 1).flatten() {
+        if let Some(found) = fs::metadata(path)
+            .ok()
+            .filter(|it| it.is_file() && it.nlink() == 1)
+        {
+            by_file
+                .entry((found.dev(), found.ino()))
+                .or_default()
+                .push(path);
+        }
+    }
+    by_file
+        .into_values()
+        .filter(|it| it.len() > 1)
+        .flatten()
+        .collect()
 }
 
 /// Whether a download of `entry` must have the listed length. Google lists the compressed length of what it decompresses.

@@ -1,30 +1,50 @@
 //! The default output file name.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
+use dfnode_source::file_names;
 use percent_encoding::percent_decode_str;
 use url::Url;
+
+use crate::print;
 
 /// The name for a URL that ends in a slash.
 const INDEX: &str = "index.html";
 
-/// The name length limit of common file systems, minus a margin for temporary names.
-const MAX_NAME_BYTES: usize = 200;
+/// The name length limit of common file systems.
+const MAX_NAME_BYTES: usize = 255;
 
 /// Returns the last segment of the URL's path, sanitized so that it always names a file in the current folder.
 pub(super) fn of(url: &Url) -> PathBuf {
-    let last = url
-        .path_segments()
-        .and_then(|mut parts| parts.next_back())
-        .unwrap_or_default();
-    let name: String = unescape(last)
-        .chars()
-        .map(|c| if is_plain(c) { c } else { '_' })
-        .collect();
-    match cut(&name) {
-        "" | "." | ".." => PathBuf::from(INDEX),
-        name => PathBuf::from(name),
+    let mut name = Vec::new();
+    for chunk in last_name(url).utf8_chunks() {
+        name.extend(chunk.valid().replace(|c| !is_plain(c), "_").bytes());
+        name.extend(chunk.invalid());
     }
+    let end =
+        str::from_utf8(&name).map_or(MAX_NAME_BYTES, |it| it.floor_char_boundary(MAX_NAME_BYTES));
+    name.truncate(end);
+    match &name[..] {
+        b"" | b"." | b".." => PathBuf::from(INDEX),
+        _ => OsString::from_vec(name).into(),
+    }
+}
+
+/// Tells the user if the name in `url` is too long for a file.
+pub(super) fn tell_if_cut(url: &Url) {
+    if last_name(url).len() > MAX_NAME_BYTES {
+        print::note(format!(
+            "a file's name has over {MAX_NAME_BYTES} bytes; saving it as {}",
+            of(url).display()
+        ));
+    }
+}
+
+fn last_name(url: &Url) -> Vec<u8> {
+    let last = url.path_segments().and_then(|mut parts| parts.next_back());
+    file_names::of_segment(last.unwrap_or_default())
 }
 
 /// The name for the folder at `url`: the last segment of its path, or else its host or bucket.
@@ -38,11 +58,7 @@ pub(super) fn of_folder(url: &Url) -> PathBuf {
 }
 
 fn is_plain(c: char) -> bool {
-    !c.is_control() && !"/\\\u{fffd}".contains(c)
-}
-
-fn cut(name: &str) -> &str {
-    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
+    !c.is_control() && !"/\\".contains(c)
 }
 
 /// Percent-decodes `part`. Invalid UTF-8 becomes the replacement character.
@@ -108,7 +124,7 @@ mod tests {
     #[test]
     fn a_long_name_is_cut_between_letters() {
         let name = name(&format!("http://host/{}", "ä".repeat(500)));
-        assert!(name.len() <= MAX_NAME_BYTES);
+        assert_eq!(name.len(), 254);
         assert!(name.chars().all(|c| c == 'ä'));
     }
 }

@@ -10,7 +10,7 @@ use dfnode_content::{Contents, File, Selection, Target, resolve};
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::Entry;
 use dfnode_source::hubs::Place;
-use dfnode_source::{Redacted, is_web};
+use dfnode_source::{Redacted, file_names, is_web};
 use url::Url;
 
 use super::listing::Listing;
@@ -97,6 +97,9 @@ pub(super) async fn make(
                 _ => (output.join(name), 1),
             };
             if selection.takes(&entry.path, url) {
+                if chosen > 0 {
+                    name::tell_if_cut(url);
+                }
                 plan.add(Destination::new(path, chosen), entry)?;
             }
             Ok(None)
@@ -159,7 +162,8 @@ impl Plan {
             }));
         }
         for File { path, entry, .. } in contents.files {
-            let listed = Path::new(&path).components().count();
+            let path = file_names::on_disk(&path, &entry.url);
+            let listed = path.components().count();
             let (path, chosen) = (folder.path.join(path), folder.chosen + listed);
             self.add(
                 Destination {

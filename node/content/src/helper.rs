@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::{env, io};
 
 use dfnode_source::supply::helper::{self as link, MAX_TEXT_BYTES, Question, Reply, TIME_LIMIT};
-use dfnode_source::{Entry, Page, below};
+use dfnode_source::{Entry, Page, below, file_names};
 use dfnode_tracker::SourceFailure;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::UnixStream;
@@ -79,19 +79,19 @@ impl Helper {
             self.run(&["list", folder.as_str()], MAX_LISTING_BYTES)
                 .await,
         )?;
-        let entry = |line: &str| {
-            let mut words = line.splitn(3, ' ');
-            let (length, version, name) = (words.next()?, words.next()?, words.next()?);
+        let entry = |line: &[u8]| {
+            let mut words = line.splitn(3, |byte| *byte == b' ');
+            let words = [words.next()?, words.next()?, words.next()?];
+            let ([length, version, name], url) =
+                (words.map(file_names::text), below(folder, words[2]));
             if name.ends_with('/') {
-                return Some(Entry::new(name, below(folder, name)));
+                return Some(Entry::new(&name, url));
             }
-            Some(
-                link::description(&format!("{length} {version}"))?.entry(name, below(folder, name)),
-            )
+            Some(link::description(&format!("{length} {version}"))?.entry(&name, url))
         };
-        let text = String::from_utf8_lossy(&text);
         let entries: Option<Vec<_>> = text
-            .lines()
+            .split(|byte| *byte == b'\n')
+            .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
             .filter(|line| !line.is_empty())
             .map(entry)
             .collect();

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use dfnode_source::file_names::text;
 use dfnode_source::{Description, Entry, Page, below};
 use rustix::fs::{Mode, OFlags};
 use url::Url;
@@ -60,8 +61,7 @@ pub fn list(folder: &Url, top: &Path) -> io::Result<(Page, Vec<(String, String)>
 }
 
 fn entry(folder: &Url, path: &Path, top: &Path) -> io::Result<Entry> {
-    let name = path.file_name().and_then(|name| name.to_str());
-    let name = name.ok_or_else(|| invalid("its name is not UTF-8"))?;
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
     let mut found = fs::symlink_metadata(path)?;
     if found.is_symlink() {
         let target = fs::canonicalize(path)?;
@@ -71,10 +71,10 @@ fn entry(folder: &Url, path: &Path, top: &Path) -> io::Result<Entry> {
         found = fs::metadata(target)?;
     }
     if found.is_dir() {
-        let name = format!("{name}/");
-        Ok(Entry::new(&name, below(folder, &name)))
+        let name = [name, b"/"].concat();
+        Ok(Entry::new(&text(&name), below(folder, &name)))
     } else if found.is_file() {
-        Ok(Description::of_file(&found).entry(name, below(folder, name)))
+        Ok(Description::of_file(&found).entry(&text(name), below(folder, name)))
     } else {
         Err(invalid("it is no regular file"))
     }

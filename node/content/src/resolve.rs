@@ -200,8 +200,10 @@ async fn folder<A: Access>(
         }
         access.check_count(walk.count())?;
     }
+    let listed = walk.finish();
+    pages.leave_out(&listed.loops);
     let (request, tree) = (base, pages.finish());
-    let (listed, base) = (walk.finish(), Arc::new(Folder { request, tree }));
+    let base = Arc::new(Folder { request, tree });
     let file = |(path, entry)| File::new(path, entry, Source::Listed(Arc::clone(&base)));
     Ok(Contents {
         version: listed.commit,

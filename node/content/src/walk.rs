@@ -1,8 +1,10 @@
 //! Walks a folder page by page, and gives each file a path that cannot leave the output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use dfnode_source::{Entry, Page};
+use dfnode_source::file_names::{extension, is_page, is_same_path};
+use dfnode_source::{Entry, Page, is_web};
 use url::Url;
 
 use crate::Selection;
@@ -11,8 +13,16 @@ use crate::Selection;
 const MAX_ENTRIES: usize = 1_000_000;
 /// What a page counts toward that limit, beside its entries.
 const PAGE_COST: usize = 10;
-/// The limit on nested folders that are listed one by one. A link to a parent folder on the server nests without end.
+/// The limit on nested folders that are listed one by one.
 const MAX_DEPTH: usize = 32;
+/// A folder with the same listing as so many folders above it is in a loop of links. Real folders may repeat a few times.
+const MAX_REPEATS: usize = 5;
+
+const SAME_NAME: &str = "another entry of the listing would be saved under the same name";
+const LOOP: &str =
+    "it repeats a folder above it, as a link to that folder does; leave it out with --exclude";
+const NOT_FOLLOWED: &str =
+    "only a page of another folder links to it, so any links in it were not followed";
 
 /// The selected files of a folder.
 #[derive(Debug, Default)]
@@ -21,6 +31,8 @@ pub(crate) struct Files {
     pub(crate) found: BTreeMap<String, Entry>,
     /// The paths that cannot be written, and why.
     pub(crate) unusable: Vec<(String, &'static str)>,
+    /// The folders that were left out because they repeat a folder above them.
+    pub(crate) loops: Vec<String>,
     /// The commit of a hub's repository.
     pub(crate) commit: Option<String>,
 }
@@ -32,6 +44,12 @@ pub(crate) struct Walk<'a> {
     /// The path, URL and cursor of the pages to read, the next one last.
     pending: Vec<(String, Url, Option<String>)>,
     seen: usize,
+    /// The URL of each folder that was or will be listed. Several pages may link to one.
+    entered: BTreeMap<String, Url>,
+    /// The hash of the first page of each folder.
+    listings: BTreeMap<String, u64>,
+    /// The files that only the pages of other folders have named.
+    strays: BTreeSet<String>,
     files: Files,
 }
 
@@ -42,6 +60,9 @@ impl<'a> Walk<'a> {
             selection,
             pending: vec![(String::new(), folder, None)],
             seen: 0,
+            entered: BTreeMap::new(),
+            listings: BTreeMap::new(),
+            strays: BTreeSet::new(),
             files: Files::default(),
         }
     }
@@ -65,12 +86,18 @@ impl<'a> Walk<'a> {
     ///
     /// # Errors
     /// With a message for the user, if the listing seems to have no end.
-    pub(crate) fn add(&mut self, page: Page) -> Result<(), String> {
+    pub(crate) fn add(&mut self, mut page: Page) -> Result<(), String> {
         let Some((parent, url, cursor)) = self.pending.pop() else {
             return Ok(());
         };
         self.seen += PAGE_COST + page.entries.len();
-        if self.seen > MAX_ENTRIES || parent.matches('/').count() > MAX_DEPTH {
+        let is_too_deep = parent.matches('/').count() > MAX_DEPTH;
+        let alike = self.folders_like(&parent, &page);
+        if alike.len() >= if is_too_deep { 1 } else { MAX_REPEATS } {
+            self.cut_loop(alike.get(1).copied().unwrap_or(&parent));
+            return Ok(());
+        }
+        if self.seen > MAX_ENTRIES || is_too_deep {
             return Err(format!(
                 "the folder has over {MAX_ENTRIES} entries or {MAX_DEPTH} levels; download its parts, or exclude some"
             ));
@@ -79,24 +106,80 @@ impl<'a> Walk<'a> {
             if page.next == cursor {
                 return Err("the source repeats one page of its listing".to_owned());
             }
-            self.pending.push((parent.clone(), url, page.next));
+            self.pending.push((parent.clone(), url, page.next.take()));
         }
-        self.files.commit = page.commit;
-        for entry in page.entries {
-            let listed = format!("{parent}{}", entry.path);
+        self.files.commit = page.commit.take();
+        let mut entries = std::mem::take(&mut page.entries);
+        if let Some(above) = alike.last() {
+            // The way around a possible loop is taken first, so that its other folders are not listed in each round.
+            entries.sort_by_key(|it| parent[above.len()..].starts_with(&it.path));
+        }
+        for entry in entries {
+            let listed = path_of(&parent, &entry);
             if listed.ends_with('/') && self.selection.enters(&listed, &entry.url) {
-                self.pending
-                    .push((listed, entry.url, page.for_folders.clone()));
+                self.enter(listed, entry.url, &page);
             } else if !listed.ends_with('/') && self.selection.takes(&listed, &entry.url) {
+                if !entry.is_outside() {
+                    self.strays.remove(&listed);
+                } else if !self.files.found.contains_key(&listed) {
+                    self.strays.insert(listed.clone());
+                }
                 self.files.add(listed, entry);
             }
         }
         Ok(())
     }
 
+    fn enter(&mut self, path: String, url: Url, page: &Page) {
+        match self.entered.get(&path) {
+            Some(known) if is_same_path(known, &url) => {}
+            Some(_) => self.files.unusable.push((path, SAME_NAME)),
+            None => {
+                self.entered.insert(path.clone(), url.clone());
+                let cursor = page.for_folder_at(path.matches('/').count());
+                self.pending.push((path, url, cursor));
+            }
+        }
+    }
+
+    /// Remembers the listing of `folder`, and returns the folders above it that have the same, from the top.
+    fn folders_like<'p>(&mut self, folder: &'p str, page: &Page) -> Vec<&'p str> {
+        let inside = page.entries.iter().filter(|it| !it.is_outside());
+        let names: BTreeSet<_> = inside.map(|it| (&it.path, it.length)).collect();
+        let mut hasher = DefaultHasher::new();
+        names.hash(&mut hasher);
+        let hash = *self
+            .listings
+            .entry(folder.to_owned())
+            .or_insert_with(|| hasher.finish());
+        let above = folder.match_indices('/').map(|(at, _)| &folder[..=at]);
+        let is_alike = |it: &&str| *it != folder && self.listings.get(*it) == Some(&hash);
+        std::iter::once("").chain(above).filter(is_alike).collect()
+    }
+
+    /// Forgets all that was found in `folder`.
+    fn cut_loop(&mut self, folder: &str) {
+        let files = &mut self.files;
+        self.pending.retain(|(path, ..)| !path.starts_with(folder));
+        files.found.retain(|path, _| !path.starts_with(folder));
+        files.unusable.retain(|(path, _)| !path.starts_with(folder));
+        files.unusable.push((folder.to_owned(), LOOP));
+        files.loops.retain(|path| !path.starts_with(folder));
+        files.loops.push(folder.to_owned());
+    }
+
     /// Returns the files, once there is no next page.
     pub(crate) fn finish(self) -> Files {
         let mut files = self.files;
+        for path in self.strays {
+            if self.entered.contains_key(&format!("{path}/")) {
+                files.found.remove(&path);
+            } else if files.found.contains_key(&path)
+                && (is_page(&path) || extension(&path).is_none())
+            {
+                files.unusable.push((path, NOT_FOLLOWED));
+            }
+        }
         let is_folder_too = |path: &&String| {
             let folder = format!("{path}/");
             let mut later = files.found.range(folder.clone()..);
@@ -106,11 +189,36 @@ impl<'a> Walk<'a> {
         };
         let both: Vec<_> = files.found.keys().filter(is_folder_too).cloned().collect();
         for path in both {
-            files.found.remove(&path);
-            files.unusable.push((path, "a folder has the same name"));
+            // Some tools mark each folder of a store with an empty object.
+            if files
+                .found
+                .remove(&path)
+                .is_some_and(|it| it.length != Some(0))
+            {
+                files.unusable.push((path, "a folder has the same name"));
+            }
         }
         files
     }
+}
+
+/// The path below the top of an `entry` of the folder at `parent`.
+pub(crate) fn path_of(mut parent: &str, entry: &Entry) -> String {
+    let mut path = &*entry.path;
+    while entry.is_outside()
+        && let Some((folder, rest)) = parent.strip_suffix('/').zip(path.strip_prefix("../"))
+    {
+        (parent, path) = (folder.trim_end_matches(|it| it != '/'), rest);
+    }
+    format!("{parent}{path}")
+}
+
+/// Whether two entries with one path are one file. A store's names may differ only in bytes that its listing has lost.
+fn is_same_file(one: &Entry, other: &Entry) -> bool {
+    let (a, b) = (&one.url, &other.url);
+    let is_view = a.query().is_none() || b.query().is_none() || a.query() == b.query();
+    let is_same_url = a == b || is_web(a) && is_view && is_same_path(a, b);
+    is_same_url && (one.length, &one.tag) == (other.length, &other.tag)
 }
 
 impl Files {
@@ -120,15 +228,12 @@ impl Files {
         if path.contains(char::is_control) || parts.iter().any(|part| matches!(*part, "." | "..")) {
             self.unusable
                 .push((listed, "its name is not safe to write"));
-        } else if self
-            .found
-            .get(&path)
-            .is_some_and(|other| other.url != entry.url)
-        {
-            self.unusable.push((
-                listed,
-                "another file has the same name, apart from repeated slashes",
-            ));
+        } else if let Some(other) = self.found.get_mut(&path) {
+            if !is_same_file(other, &entry) {
+                self.unusable.push((listed, SAME_NAME));
+            } else if entry.url.query().is_none() {
+                *other = entry;
+            }
         } else {
             self.found.insert(path, entry);
         }
@@ -208,6 +313,32 @@ mod tests {
     }
 
     #[test]
+    fn only_an_endless_repetition_is_a_loop() {
+        let (all, round) = (Selection::default(), page(&["again/", "f"], None));
+        let files = walk(&all, vec![round.clone(); MAX_REPEATS + 1]).unwrap();
+        assert_eq!(files.found.keys().collect::<Vec<_>>(), ["f"]);
+        assert_eq!(files.unusable, [("again/".to_owned(), LOOP)]);
+        let files = walk(&all, vec![round.clone(), round, page(&["f"], None)]).unwrap();
+        assert_eq!((files.found.len(), files.unusable.len()), (3, 0));
+    }
+
+    #[test]
+    fn two_objects_never_become_one_file() {
+        let mut twins = page(&["\u{fffd}"; 2], None);
+        twins.entries[1].tag = Some("other".to_owned());
+        let files = walk(&Selection::default(), vec![twins]).unwrap();
+        assert_eq!(files.unusable, [("\u{fffd}".to_owned(), SAME_NAME)]);
+    }
+
+    #[test]
+    fn an_empty_object_may_mark_a_folder() {
+        let mut marked = page(&["a", "a/b"], None);
+        marked.entries[0].length = Some(0);
+        let files = walk(&Selection::default(), vec![marked]).unwrap();
+        assert_eq!((files.found.len(), files.unusable.len()), (1, 0));
+    }
+
+    #[test]
     fn an_endless_listing_is_an_error() {
         let all = Selection::default();
         assert!(
@@ -216,9 +347,12 @@ mod tests {
                 .contains("repeats")
         );
         assert!(
-            walk(&all, vec![page(&["loop/"], None); 40])
-                .unwrap_err()
-                .contains("levels")
+            walk(
+                &all,
+                (0..40).map(|it| page(&[&format!("{it}/")], None)).collect()
+            )
+            .unwrap_err()
+            .contains("levels")
         );
     }
 }

@@ -14,7 +14,9 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use url::Url;
 
-use super::backends::web::{index_page, webdav};
+use super::backends::web::folder::Folder;
+use super::backends::web::index_page::IndexPage;
+use super::backends::web::webdav;
 use super::body::{ReadError, Sink, Tail, Window};
 use super::events::SourceEvent;
 use super::failure::of_status;
@@ -201,20 +203,20 @@ impl Tail {
     }
 }
 
-/// Checks that no index page or WebDAV listing names anything but a direct child of its folder, and that a URL of a
+/// Checks that no index page or WebDAV listing names anything outside its folder, and that a URL of a
 /// store or hub has one spelling.
 pub fn listing(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let folder: Url = "http://h/d/".parse().expect("a URL");
-    let by_webdav = webdav::entries(&folder, &text).unwrap_or_default();
-    for entry in index_page::entries(&folder, &text)
-        .unwrap_or_default()
-        .into_iter()
-        .chain(by_webdav)
-    {
-        let name = entry.path.strip_suffix('/').unwrap_or(&entry.path);
-        assert!(!matches!(name, "" | "." | "..") && !name.contains('/'));
-        assert_eq!(entry.url.origin(), folder.origin());
+    let url: Url = "http://h/d/".parse().expect("a URL");
+    let folder = Folder::new(&url, &url, 0);
+    let mut entries = webdav::entries(&folder, &text).unwrap_or_default();
+    if let Ok(page) = IndexPage::parse(url.clone(), &HeaderMap::new(), bytes) {
+        entries.extend(page.links().filter_map(|(_, link)| folder.entry(&link)));
+    }
+    for entry in entries {
+        let path = entry.path.strip_suffix('/').unwrap_or(&entry.path);
+        assert!(path.split('/').all(|name| !matches!(name, "" | "." | "..")));
+        assert_eq!(entry.url.origin(), url.origin());
     }
     if let Some(normal) = text.parse().ok().and_then(|url| normalize(&url).ok()) {
         assert_eq!(normalize(&normal).as_ref(), Ok(&normal));

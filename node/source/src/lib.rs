@@ -23,6 +23,8 @@ mod config;
 mod content;
 mod events;
 mod failure;
+#[doc(hidden)]
+pub mod file_names;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod head;

@@ -5,9 +5,13 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::failure::final_;
+use super::url_parts::is_web;
 
 /// The limit on the memory for its entries. Each has a whole URL, so they may be far longer than the page.
 const MAX_ENTRIES_BYTES: usize = 128 * 1024 * 1024;
+
+/// The cursor of a web server's folder that is listed by its index page. The folder's depth may follow.
+pub(crate) const BY_INDEX: &str = "index";
 
 /// A part of a folder's listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,16 @@ impl Page {
     /// Whether the source is down, and this is the last listing that the cluster knows.
     pub fn is_unconfirmed(&self) -> bool {
         self.for_folders.as_deref() == Some(Self::UNCONFIRMED)
+    }
+
+    /// The cursor for a folder among the entries, which lies `depth` levels below the top of the download. With it, an
+    /// index page also gives the entries [outside](Entry::is_outside) its folder but below that top.
+    #[doc(hidden)]
+    pub fn for_folder_at(&self, depth: usize) -> Option<String> {
+        match self.for_folders.as_deref()? {
+            BY_INDEX => Some(format!("{BY_INDEX}{depth}")),
+            other => Some(other.to_owned()),
+        }
     }
 
     /// Creates a page. An empty cursor is none.
@@ -66,22 +80,42 @@ impl Entry {
         }
     }
 
+    /// Whether an index page links to it in a folder above its own. Its path then begins with `../`.
+    #[doc(hidden)]
+    pub fn is_outside(&self) -> bool {
+        is_web(&self.url) && self.path.starts_with("../")
+    }
+
     /// The version that the listing names.
     pub fn version(&self) -> Option<VersionId> {
         self.tag.as_deref().map(version_of_tag)
     }
 }
 
+/// Counts the memory that the entries of a page take.
+#[derive(Default)]
+pub(crate) struct Budget(usize);
+
+impl Budget {
+    pub(crate) fn spend(&mut self, text_bytes: usize) -> Result<(), SourceFailure> {
+        self.0 += size_of::<Entry>() + text_bytes;
+        if self.0 > MAX_ENTRIES_BYTES {
+            return Err(final_("a page of the listing has too many entries"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn spend_on(&mut self, entry: &Entry) -> Result<(), SourceFailure> {
+        self.spend(entry.path.len() + entry.url.as_str().len())
+    }
+}
+
 /// Collects the entries of a page.
 pub(crate) fn bounded(entries: impl Iterator<Item = Entry>) -> Result<Vec<Entry>, SourceFailure> {
-    let mut left = MAX_ENTRIES_BYTES;
-    let count = |entry: Entry| {
-        let bytes = size_of::<Entry>() + entry.path.len() + entry.url.as_str().len();
-        let too_long = || final_("a page of the listing has too many entries");
-        left = left.checked_sub(bytes).ok_or_else(too_long)?;
-        Ok(entry)
-    };
-    entries.map(count).collect()
+    let mut budget = Budget::default();
+    entries
+        .map(|entry| budget.spend_on(&entry).map(|()| entry))
+        .collect()
 }
 
 /// The version of a response with this entity tag, which lacks its quotes.

@@ -21,7 +21,7 @@ use crate::response::{Response, next_chunk};
 use crate::send::FinalResponse;
 
 /// The limit on one page of a listing, as the source sends it.
-const MAX_PAGE_BYTES: usize = 32 * 1024 * 1024;
+pub(crate) const MAX_PAGE_BYTES: usize = 32 * 1024 * 1024;
 /// The limit on the length of the URL at which a page is found.
 const MAX_URL_BYTES: usize = 8 * 1024;
 /// How long the body of a page may take. Other callers may wait for its turn.
@@ -33,6 +33,8 @@ pub(crate) struct Document {
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
     pub(crate) text: String,
+    /// The exact bytes of the text, which need not be UTF-8.
+    pub(crate) body: Bytes,
 }
 
 /// Sends requests with the headers, credential and certificates of a caller.
@@ -146,7 +148,12 @@ impl<'a> Requester<'a> {
         let body = timeout(PAGE_TIMEOUT, self.body(answer, MAX_PAGE_BYTES)).await;
         let body = body.map_err(|_| final_("the source sends its listing too slowly"))??;
         let text = String::from_utf8_lossy(&body).into_owned();
-        Ok(Document { url, headers, text })
+        Ok(Document {
+            url,
+            headers,
+            text,
+            body,
+        })
     }
 
     pub(crate) async fn get(&self, url: Url) -> Result<Document, SourceFailure> {

@@ -1,6 +1,8 @@
 //! Takes apart and builds the URLs of stores and hubs.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{
+    AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode,
+};
 use url::Url;
 
 use super::auth::has_user_info;
@@ -103,12 +105,15 @@ pub(crate) fn with_query(url: &str, parameters: &[(&str, Option<&str>)]) -> Resu
 }
 
 /// The URL of `path` in `folder`, with the same query.
-pub fn below(folder: &Url, path: &str) -> Url {
+pub fn below(folder: &Url, path: &(impl AsRef<[u8]> + ?Sized)) -> Url {
     let mut url = folder.clone();
     let parent = folder
         .path()
         .strip_suffix('/')
         .unwrap_or_else(|| folder.path());
-    url.set_path(&format!("{parent}/{}", encode_path(path)));
+    url.set_path(&format!(
+        "{parent}/{}",
+        percent_encode(path.as_ref(), IN_PATH)
+    ));
     url
 }

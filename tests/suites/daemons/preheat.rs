@@ -170,7 +170,7 @@ fn skipped_files_are_named() {
 #[test]
 fn a_listing_stops_at_the_limit() {
     let cluster = Cluster::start(&[""]);
-    let links = (0..10_001).map(|number| format!("<a href=\"{number}\">x</a>"));
+    let links = (0..10_001).map(|number| format!("<a href=\"{number}.bin\">x</a>"));
     let links: String = links.chain(["<a href=\"d/\">d</a>".to_owned()]).collect();
     let mut page = Resource::file(links.as_bytes());
     page.headers.push(("content-type", "text/html".to_owned()));

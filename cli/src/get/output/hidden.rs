@@ -15,6 +15,8 @@ const OWN_FILES: &str = "/proc/self/fd";
 
 /// How many temporary names to try.
 const NAMES: u32 = 100;
+/// How much of the output's name a temporary name repeats. The whole must fit in 255 bytes.
+const MAX_STEM_BYTES: usize = 128;
 
 /// A temporary name in the output's folder. Dropping it removes the file.
 #[derive(Debug)]
@@ -67,7 +69,8 @@ pub(super) fn create(path: &Path) -> io::Result<(File, HiddenName)> {
 /// Calls `make` with an unused hidden name in the folder of `path`, so that the final rename is atomic.
 fn beside<T>(path: &Path, make: impl Fn(&Path) -> io::Result<T>) -> io::Result<(T, HiddenName)> {
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let name: String = name.to_string_lossy().chars().take(64).collect();
+    let name = name.to_string_lossy();
+    let name = &name[..name.floor_char_boundary(MAX_STEM_BYTES)];
     let mut last = io::ErrorKind::AlreadyExists.into();
     for number in 0..NAMES {
         let hidden = folder_of(path).join(format!(".{name}.{}-{number}.part", std::process::id()));

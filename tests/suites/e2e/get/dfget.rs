@@ -130,8 +130,8 @@ fn a_folder_is_downloaded_through_index_pages() {
         exits 1 dfget -r $url -O none --max-files 3
         exits 1 dfget -r $url -O none -I missing
         exits 4 dfget -r $url/missing -O none
+        [ ! -e none ]
         ln -s . $WWW/tree/loop
-        exits 1 dfget -r $url -O none
-        [ ! -e none ]"#;
+        exits 1 dfget -r $url -O once; diff -r once out"#;
     run(&node, &origin, script);
 }

@@ -4,6 +4,8 @@ use dfnode_source::{Entry, Page, is_web};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
+use crate::walk::path_of;
+
 /// The limit on the JSON of a listing, which holds about 100,000 files. A longer one is not noted.
 pub(super) const MAX_TREE_BYTES: usize = 16 * 1024 * 1024;
 /// What the JSON of an item needs beside its texts.
@@ -147,7 +149,7 @@ impl Pages {
     /// Adds a page of the folder at `parent`. `is_taken` says which files are downloaded, and which folders listed.
     pub(crate) fn add(&mut self, parent: &str, page: &Page, is_taken: impl Fn(&str, &Url) -> bool) {
         for entry in &page.entries {
-            let path = format!("{parent}{}", entry.path);
+            let path = path_of(parent, entry);
             let url = is_web(&entry.url).then(|| entry.url.to_string());
             let texts = url.iter().chain(&entry.tag).chain([&path]);
             self.bytes += ITEM_BYTES + texts.map(String::len).sum::<usize>();
@@ -164,6 +166,12 @@ impl Pages {
                 });
             }
         }
+    }
+
+    /// Forgets what was added below `folders`.
+    pub(crate) fn leave_out(&mut self, folders: &[String]) {
+        self.items
+            .retain(|item| !folders.iter().any(|it| item.path.starts_with(it)));
     }
 
     /// Returns `None` if the listing is too long.

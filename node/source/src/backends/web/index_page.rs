@@ -1,108 +1,151 @@
-//! Reads the entries of a folder from a web server's index page: HTML, or nginx's JSON or XML.
-
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
+//! One page of a web server: HTML, a style sheet, or nginx's JSON or XML. Tells a listing from other pages.
 
 use dfnode_tracker::SourceFailure;
-use regex::Regex;
+use hyper::header::{CONTENT_TYPE, HeaderMap, LAST_MODIFIED, LINK, SERVER};
 use serde::Deserialize;
 use url::Url;
 
-use super::child;
+use super::html::{Link, MAX_LINKS, Outline, Role};
 use crate::failure::final_;
-use crate::listing::{Entry, bounded};
+use crate::file_names::{self, extension, is_page};
 use crate::url_parts::encode;
-use crate::xml::{self, Fields};
+use crate::{head, xml};
 
-/// The limit on the links of a page, wherever they lead.
-const MAX_LINKS: usize = 500_000;
-
-static LINK: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"(?i)<a\s(?:[^>]*?\s)?href\s*=\s*(?:"([^"]*)"|'([^']*)'|([^\s>]+))"#)
-        .expect("the pattern is constant")
-});
-
-/// The entities that servers use in links. `&amp;` is last, so that nothing is decoded twice.
-const ENTITIES: [(&str, &str); 5] = [
-    ("&#39;", "'"),
-    ("&#x27;", "'"),
-    ("&#43;", "+"),
-    ("&quot;", "\""),
-    ("&amp;", "&"),
+/// How the titles of listings begin.
+const TITLES: [&str; 2] = ["index of ", "directory listing "];
+/// The servers whose listings name every entry, and end the link to each folder with a slash. Caddy's do too.
+const SERVERS: [&str; 6] = [
+    "nginx",
+    "openresty",
+    "Apache",
+    "lighttpd",
+    "SimpleHTTP",
+    "rclone",
 ];
+const SIGN_IN: [&str; 5] = ["sign in", "sign-in", "log in", "login", "sign on"];
 
-#[derive(Deserialize)]
-struct Listed {
-    name: String,
-    r#type: String,
+pub(crate) struct IndexPage {
+    /// Where it was found, after any redirects.
+    pub(super) url: Url,
+    /// The URL to which its links are relative.
+    base: Url,
+    pub(crate) outline: Outline,
+    /// Whether it says that it is a listing.
+    pub(super) is_listing: bool,
+    /// Whether it is a listing of one of the [`SERVERS`].
+    pub(super) is_standard: bool,
+    /// Whether it has a time of modification, as a file has.
+    pub(super) is_dated: bool,
 }
 
-/// Returns the children of `folder` that `page` names, each once.
-pub(crate) fn entries(folder: &Url, page: &str) -> Result<Vec<Entry>, SourceFailure> {
-    let links = in_json(page).or_else(|| in_xml(page));
-    let links = links.unwrap_or_else(|| in_html(page));
-    if links.len() > MAX_LINKS {
-        return Err(final_(format!("the index page has over {MAX_LINKS} links")));
-    }
-    let entries = bounded(links.iter().filter_map(|link| child(folder, link)))?;
-    let mut by_name = BTreeMap::new();
-    for entry in entries {
-        // Pages also link to views of a file, such as `name?raw=1` or `name?edit`.
-        if entry.url.query() == folder.query() || !by_name.contains_key(&entry.path) {
-            by_name.insert(entry.path.clone(), entry);
+impl IndexPage {
+    pub(crate) fn parse(url: Url, headers: &HeaderMap, body: &[u8]) -> Result<Self, SourceFailure> {
+        let names = names_in(body);
+        let mut outline = Outline::default();
+        if let Some(names) = &names {
+            for (name, is_folder) in names {
+                let link = encode(name).replace("%25", "%") + if *is_folder { "/" } else { "" };
+                outline.add(&link, Role::Anchor);
+            }
+        } else if has_type(headers, "text/css") {
+            outline.add_style(&file_names::text(body));
+        } else {
+            outline = Outline::of_html(body);
         }
-    }
-    Ok(by_name.into_values().collect())
-}
-
-fn link_to(name: &str, is_folder: bool) -> String {
-    format!("{}{}", encode(name), if is_folder { "/" } else { "" })
-}
-
-fn in_json(page: &str) -> Option<Vec<String>> {
-    let all: Vec<Listed> = serde_json::from_str(page).ok()?;
-    let link = |it: &Listed| link_to(&it.name, it.r#type == "directory");
-    Some(all.iter().map(link).collect())
-}
-
-fn in_xml(page: &str) -> Option<Vec<String>> {
-    let listing = xml::parse(page, &["file", "directory"]).filter(|it| it.rest.has("list"))?;
-    let link = |it: &Fields| match it.get("directory") {
-        Some(name) => Some(link_to(name, true)),
-        None => Some(link_to(it.get("file")?, false)),
-    };
-    Some(listing.records.iter().filter_map(link).collect())
-}
-
-fn in_html(page: &str) -> Vec<String> {
-    let link = |found: regex::Captures<'_>| {
-        let (_, [link]) = found.extract();
-        let decode = |link: String, (entity, text)| link.replace::<&str>(entity, text);
-        ENTITIES.into_iter().fold(link.to_owned(), decode)
-    };
-    LINK.captures_iter(page)
-        .take(MAX_LINKS + 1)
-        .map(link)
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_direct_children_are_entries() {
-        let html = r#"<a href="../">up</a> <a href="?C=N">sort</a> <A class=x HREF='a%20b'> <a href=sub/>
-            <a href="a%20b?edit"> <a href="/d/c&amp;d"> <a href="http://other/d/e"> <a href="..%2Ff"> <a href="%2Fg">
-            <a href="..%2F">"#;
-        let json = r#"[{"name":"a b","type":"file"},{"name":"c&d","type":"file"},
-            {"name":"sub","type":"directory"},{"name":"../f","type":"file"}]"#;
-        let xml = r#"<list><directory>sub</directory><file size="1">a b</file><file>c&amp;d</file></list>"#;
-        for page in [html, json, xml] {
-            let entries = entries(&"http://h/d/?t=1".parse().unwrap(), page).unwrap();
-            let names: Vec<_> = entries.iter().map(|entry| &entry.path).collect();
-            assert_eq!(names, ["a b", "c&d", "sub/"]);
-            assert_eq!(entries[0].url.as_str(), "http://h/d/a%20b?t=1");
+        let values = headers
+            .get_all(LINK)
+            .iter()
+            .filter_map(|it| it.to_str().ok());
+        for link in values.flat_map(|it| it.split('<')) {
+            if let Some((target, rest)) = link.split_once('>')
+                && rest.replace('"', "").contains("rel=next")
+            {
+                outline.add(target, Role::Next);
+            }
         }
+        if outline.links.len() > MAX_LINKS {
+            return Err(final_(format!("the index page has over {MAX_LINKS} links")));
+        }
+        let is_caddys = |link: &Link| link.target == "https://caddyserver.com";
+        let is_signed = names.is_some() || outline.links.last().is_some_and(is_caddys);
+        let has_title = TITLES.iter().any(|it| outline.title.starts_with(it));
+        let server = head::text(headers, SERVER).unwrap_or_default();
+        let base = outline.base.as_ref().and_then(|it| url.join(it).ok());
+        Ok(Self {
+            base: base.unwrap_or_else(|| url.clone()),
+            url,
+            outline,
+            is_listing: is_signed || has_title,
+            is_standard: is_signed || has_title && SERVERS.iter().any(|it| server.starts_with(it)),
+            is_dated: headers.contains_key(LAST_MODIFIED),
+        })
     }
+
+    /// Its links, each with its whole URL.
+    pub(crate) fn links(&self) -> impl Iterator<Item = (&Link, Url)> {
+        self.outline.links.iter().filter_map(|link| {
+            let mut url = self.base.join(&link.target).ok()?;
+            url.set_fragment(None);
+            Some((link, url))
+        })
+    }
+
+    /// Whether it calls itself a listing, or shows a file or folder under its own name as listings do.
+    pub(super) fn shows_files(&self) -> bool {
+        self.is_listing
+            || self.outline.links.iter().any(|Link { target, label, .. }| {
+                let is_file = extension(label).is_some() && !is_page(label);
+                let is_folder = label.len() > 1 && label.ends_with('/');
+                (is_file || is_folder) && !target.contains(':') && target.ends_with(label)
+            })
+    }
+
+    pub(super) fn is_sign_in(&self) -> bool {
+        let (title, path) = (&self.outline.title, self.url.path().to_lowercase());
+        // A listing may have the name of its folder as its title.
+        let says_so = SIGN_IN
+            .iter()
+            .any(|it| title.contains(it) && !path.contains(&encode(it)));
+        (self.outline.asks_for_password || says_so && !self.is_dated) && !self.shows_files()
+    }
+}
+
+pub(super) fn has_type(headers: &HeaderMap, kind: &str) -> bool {
+    head::text(headers, CONTENT_TYPE).is_some_and(|it| it.to_ascii_lowercase().contains(kind))
+}
+
+/// The names in a listing in JSON or XML, and whether each is a folder's. `%` and what is not UTF-8 are escaped.
+fn names_in(body: &[u8]) -> Option<Vec<(String, bool)>> {
+    #[derive(Deserialize)]
+    struct Listed {
+        name: String,
+        r#type: String,
+    }
+
+    let start = body.trim_ascii_start();
+    if !["[", "<?xml", "<list"]
+        .iter()
+        .any(|it| start.starts_with(it.as_bytes()))
+    {
+        return None;
+    }
+    let mut text = String::new();
+    for part in body.split_inclusive(|byte| *byte == b'%') {
+        text.push_str(&file_names::text(part));
+        text.push_str(if part.ends_with(b"%") { "25" } else { "" });
+    }
+    if let Ok(all) = serde_json::from_str::<Vec<Listed>>(&text) {
+        return Some(
+            all.into_iter()
+                .map(|it| (it.name, it.r#type == "directory"))
+                .collect(),
+        );
+    }
+    let kinds = ["file", "directory", "other"];
+    let listing = xml::parse(&text, &kinds).filter(|it| it.rest.has("list"))?;
+    let name = |fields: &xml::Fields| {
+        let name = kinds.iter().find_map(|kind| fields.get(kind))?;
+        Some((name.to_owned(), fields.has("directory")))
+    };
+    Some(listing.records.iter().filter_map(name).collect())
 }

@@ -1,24 +1,33 @@
 //! Web servers, whose folders are listed by WebDAV or by their index pages.
 
+mod crawl;
+pub(crate) mod folder;
+mod html;
 pub(crate) mod index_page;
+mod probe;
 pub(crate) mod webdav;
+
+use std::time::Duration;
 
 use dfnode_tracker::SourceFailure;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
+use tokio::time::timeout;
 use url::Url;
 
+use self::folder::Folder;
 use crate::backend::Backend;
-use crate::failure::SourceFuture;
-use crate::listing::{Entry, Page};
+use crate::failure::{SourceFuture, final_};
+use crate::file_names;
+use crate::listing::{BY_INDEX, Page};
 use crate::requester::Requester;
 use crate::send::FinalResponse;
 use crate::sign::HttpRules;
-use crate::url_parts::decode;
 
-/// The cursors for the folders below the first, which has shown how the server lists.
+/// The cursor for the folders below the first, if that has shown that the server speaks WebDAV.
 const BY_WEBDAV: &str = "webdav";
-const BY_INDEX: &str = "index";
+/// How long all index pages of one folder may take. Other callers may wait for their turn.
+const FOLDER_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// A scheme.
 pub(super) struct Web(pub(super) &'static str);
@@ -52,11 +61,18 @@ impl Backend for Web {
             };
             let (entries, how) = if let Some(answer) = answer {
                 let listing = requester.document(answer, requester.url()).await?;
-                let entries = webdav::entries(&listing.url, &listing.text);
-                (entries.ok_or_else(|| requester.malformed())?, BY_WEBDAV)
+                let folder = Folder::new(requester.url(), &listing.url, 0);
+                (
+                    webdav::entries(&folder, &file_names::text(&listing.body))?,
+                    BY_WEBDAV,
+                )
             } else {
-                let index = requester.get(requester.url().clone()).await?;
-                (index_page::entries(&index.url, &index.text)?, BY_INDEX)
+                let depth = cursor.and_then(|it| it.strip_prefix(BY_INDEX)?.parse().ok());
+                let crawling = Box::pin(crawl::entries(requester, depth.unwrap_or(0)));
+                let entries = timeout(FOLDER_TIMEOUT, crawling).await;
+                let too_slow =
+                    |_| final_("the folder's pages take too long to read; download its parts");
+                (entries.map_err(too_slow)??, BY_INDEX)
             };
             let mut page = Page::new(entries, None);
             page.for_folders = Some(how.to_owned());
@@ -76,21 +92,4 @@ async fn propfind(requester: &Requester<'_>) -> Result<FinalResponse, SourceFail
     is_listing
         .then_some(answer)
         .ok_or_else(|| requester.malformed())
-}
-
-/// The entry for `link`, if that leads to a direct child of `folder`.
-///
-/// Other links are dropped, so the caller's headers go to no other server.
-fn child(folder: &Url, link: &str) -> Option<Entry> {
-    let mut url = folder.join(link).ok()?;
-    url.set_fragment(None);
-    if url.query().is_none() {
-        // The query may hold a token for the whole folder.
-        url.set_query(folder.query());
-    }
-    let (path, parent) = (decode(url.path()), decode(folder.path()));
-    let name = path.strip_prefix(&parent[..=parent.rfind('/')?])?;
-    let bare = name.strip_suffix('/').unwrap_or(name);
-    let is_child = !matches!(bare, "" | "." | "..") && !bare.contains('/');
-    (is_child && url.origin() == folder.origin()).then(|| Entry::new(name, url))
 }

@@ -1,0 +1,278 @@
+//! Lists a folder by its index page, that page's further pages, and the pages in the folder to which they link.
+//!
+//! The listing of a well-known server costs one request. Any other page may have been written by hand, so its links are
+//! followed as `wget -r -np` does. Subfolders are left to the caller, who may have excluded them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use dfnode_tracker::SourceFailure;
+use futures::future::try_join_all;
+use hyper::Method;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use url::Url;
+
+use super::folder::{Folder, names_of, shows_more};
+use super::html::Role;
+use super::index_page::{IndexPage, has_type};
+use super::probe::{self, Kind};
+use crate::failure::final_;
+use crate::file_names::{extension, is_page, is_same_path};
+use crate::listing::{Budget, Entry};
+use crate::redact::host_of;
+use crate::requester::Requester;
+
+/// The limit on the further pages of one folder's listing.
+const MAX_PAGES: usize = 10_000;
+/// If so many links with one extension have all led to plain files, the others are taken to be files too.
+const SAMPLES: usize = 16;
+const PROBES_AT_ONCE: usize = 4;
+
+struct Crawl {
+    folder: Folder,
+    /// By their paths. A second entry is another file of that name, which the caller reports.
+    found: BTreeMap<String, Vec<Entry>>,
+    /// The entries that may be folders or have links.
+    unsure: VecDeque<Entry>,
+    /// The paths that have turned out to be folders.
+    slashless: BTreeSet<String>,
+    /// How many links with each extension have led to plain files. `None` once one has not.
+    samples: BTreeMap<String, Option<usize>>,
+    /// The further pages to read, each with the query that its link has.
+    further: VecDeque<(Url, String)>,
+    seen_pages: BTreeSet<Url>,
+    /// The hashes of the entries of each page.
+    seen_contents: BTreeSet<[u8; 32]>,
+    budget: Budget,
+}
+
+/// The entries of the requester's folder, which lies `depth` levels below the top of the download.
+pub(super) async fn entries(
+    requester: &Requester<'_>,
+    depth: usize,
+) -> Result<Vec<Entry>, SourceFailure> {
+    let first = requester.get(requester.url().clone()).await?;
+    let page = IndexPage::parse(first.url.clone(), &first.headers, &first.body)?;
+    let folder = Folder::new(requester.url(), &page.url, depth);
+    check_is_open(requester.url(), &folder, &page)?;
+    let file = if page.is_standard && !page.is_dated {
+        None
+    } else {
+        probe::index_file(requester, &folder, &first).await?
+    };
+    let mut crawl = Crawl {
+        folder,
+        found: file
+            .iter()
+            .map(|it| (it.path.clone(), vec![it.clone()]))
+            .collect(),
+        unsure: VecDeque::new(),
+        slashless: BTreeSet::new(),
+        samples: BTreeMap::new(),
+        further: VecDeque::new(),
+        seen_pages: BTreeSet::new(),
+        seen_contents: BTreeSet::new(),
+        budget: Budget::default(),
+    };
+    crawl.take(&page, file.is_some())?;
+    while !crawl.further.is_empty() || !crawl.unsure.is_empty() {
+        match crawl.further.pop_front() {
+            Some(next) => {
+                crawl
+                    .read_further(requester, next, first.headers.get(CONTENT_TYPE))
+                    .await?
+            }
+            None => crawl.probe_some(requester).await?,
+        }
+    }
+    // The caller reports an empty download by itself.
+    if crawl.found.is_empty() && depth > 0 && !is_empty_listing(&crawl.folder, &page) {
+        return Err(no_listing(&page.url));
+    }
+    Ok(crawl.found.into_values().flatten().collect())
+}
+
+fn no_listing(url: &Url) -> SourceFailure {
+    final_(format!(
+        "{} sends a page that is no listing of the folder; if it needs a login, send its cookie or token with -H",
+        host_of(url)
+    ))
+}
+
+/// Fails if the server has sent `page` in the place of the listing that was `asked` for.
+fn check_is_open(asked: &Url, folder: &Folder, page: &IndexPage) -> Result<(), SourceFailure> {
+    if page.is_sign_in() {
+        return Err(final_(format!(
+            "{} sends a sign-in page; send a session's cookie or a token with -H",
+            host_of(&page.url)
+        )));
+    }
+    // `latest/` may lead to `1.2/`, but a page that takes a query or a form is an application's.
+    let is_elsewhere = names_of(asked).last() != names_of(&folder.url).last();
+    let is_application = !page.url.path().ends_with('/')
+        || page.url.query().is_some_and(|it| Some(it) != asked.query())
+        || page.outline.is_active && !page.is_dated;
+    if is_elsewhere && is_application && !page.shows_files() {
+        return Err(no_listing(&page.url));
+    }
+    Ok(())
+}
+
+/// Whether a `page` that names no entry shows an empty folder, and is not an error or a script that would list it.
+fn is_empty_listing(folder: &Folder, page: &IndexPage) -> bool {
+    let (outline, name) = (
+        &page.outline,
+        names_of(&folder.url).pop().unwrap_or_default(),
+    );
+    let is_plain =
+        !outline.has_text || outline.title.contains(&format!("/{}", name.to_lowercase()));
+    page.is_standard
+        || page.links().any(|(_, link)| folder.is_in(&link))
+        || (page.is_listing || is_plain) && !outline.is_active
+}
+
+impl Crawl {
+    /// Takes the links of `page`, which is either a file of the folder or made by the server.
+    fn take(&mut self, page: &IndexPage, is_file: bool) -> Result<(), SourceFailure> {
+        let (mut further, mut content) = (Vec::new(), blake3::Hasher::new());
+        for (link, url) in page.links() {
+            let is_relative = !link.target.starts_with('/') && !link.target.contains("://");
+            // The icons of a listing are the server's.
+            if link.role == Role::Embedded && !is_file && (page.is_listing || !is_relative) {
+                continue;
+            }
+            if self.folder.is_at(&url) {
+                let is_more = link.role == Role::Next
+                    || link.role == Role::Anchor && shows_more(&page.url, &url);
+                if is_more {
+                    self.budget.spend(url.as_str().len())?;
+                    further.push(url);
+                }
+            } else if let Some(entry) = self.folder.entry(&url) {
+                content.update(entry.path.as_bytes()).update(&[0]);
+                // Listings cut long names short.
+                let is_listed = page.is_standard
+                    && !is_file
+                    && is_relative
+                    && link.role == Role::Anchor
+                    && (!is_page(&entry.path)
+                        || entry
+                            .path
+                            .starts_with(link.label.trim_end_matches(['.', '>', '@'])));
+                let is_part = link.role == Role::Embedded && extension(&entry.path).is_some();
+                let is_sure = is_listed || is_part && !is_page(&entry.path);
+                self.add(entry, is_sure, is_part)?;
+            } else if link.role == Role::Next && !is_file {
+                return Err(final_(
+                    "the listing goes on outside its folder; name the files in a list, with -i",
+                ));
+            }
+        }
+        // Some listings always link to a next page, and repeat the last one or an empty one.
+        if self.seen_contents.insert(content.finalize().into()) {
+            for link in further {
+                let url = self.folder.further_page(&link);
+                if let Some(url) = url.filter(|it| self.seen_pages.insert(it.clone())) {
+                    self.further
+                        .push_back((url, link.query().unwrap_or_default().to_owned()));
+                }
+                if self.seen_pages.len() > MAX_PAGES {
+                    return Err(final_(format!(
+                        "the folder's listing has over {MAX_PAGES} pages"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds `entry`. The query of a page's part only gets it past caches.
+    fn add(&mut self, entry: Entry, is_sure: bool, is_part: bool) -> Result<(), SourceFailure> {
+        let is_folder = entry.path.ends_with('/');
+        if self.slashless.contains(&entry.path) {
+            return Ok(());
+        }
+        let is_bare = |it: &Entry| it.url.query() == self.folder.url.query();
+        let known = self.found.entry(entry.path.clone()).or_default();
+        // Pages also link to views of a file, such as `name?raw=1` or `name?edit`.
+        if is_bare(&entry) {
+            known.retain(|it| is_bare(it) || !is_same_path(&it.url, &entry.url));
+        }
+        let covers = |it: &Entry| {
+            is_same_path(&it.url, &entry.url)
+                && (is_bare(it) || is_folder || is_part || it.url.query() == entry.url.query())
+        };
+        if known.len() > 1 || known.iter().any(covers) {
+            return Ok(());
+        }
+        self.budget.spend_on(&entry)?;
+        if !is_sure && !is_folder && !entry.is_outside() {
+            self.unsure.push_back(entry.clone());
+        }
+        known.push(entry);
+        Ok(())
+    }
+
+    /// Reads a further page of a listing whose first page has the type `kind`.
+    async fn read_further(
+        &mut self,
+        requester: &Requester<'_>,
+        (url, query): (Url, String),
+        kind: Option<&HeaderValue>,
+    ) -> Result<(), SourceFailure> {
+        let answer = requester
+            .send(Method::GET, url.clone(), &HeaderMap::new())
+            .await?;
+        let headers = answer.response.headers();
+        if !has_type(headers, "html") && headers.get(CONTENT_TYPE) != kind {
+            // It is a download without a name, and gets the one that wget gives it.
+            let name = format!("index.html?{}", query.replace('/', "%2F"));
+            return self.add(Entry::new(&name, url), true, false);
+        }
+        let found = requester.document(answer, &url).await?;
+        let page = IndexPage::parse(found.url, &found.headers, &found.body)?;
+        check_is_open(&self.folder.url, &self.folder, &page)?;
+        if !self.folder.is_at(&page.url) && !page.shows_files() {
+            return Err(no_listing(&page.url));
+        }
+        self.take(&page, false)
+    }
+
+    async fn probe_some(&mut self, requester: &Requester<'_>) -> Result<(), SourceFailure> {
+        let mut batch = Vec::new();
+        while batch.len() < PROBES_AT_ONCE
+            && let Some(entry) = self.unsure.pop_front()
+        {
+            let files = extension(&entry.path).and_then(|it| *self.samples.get(it)?);
+            let is_wanted = self
+                .found
+                .get(&entry.path)
+                .is_some_and(|it| it.contains(&entry));
+            if is_wanted && (files < Some(SAMPLES) || is_page(&entry.path)) {
+                batch.push(entry);
+            }
+        }
+        let mut probes = Vec::new();
+        for entry in &batch {
+            probes.push(probe::kind_of(requester, entry));
+        }
+        let kinds = try_join_all(probes).await?;
+        for (entry, kind) in batch.into_iter().zip(kinds) {
+            if let Some(end) = extension(&entry.path) {
+                let files = self.samples.entry(end.to_owned()).or_insert(Some(0));
+                *files = files
+                    .filter(|_| matches!(kind, Kind::File))
+                    .map(|it| it + 1);
+            }
+            match kind {
+                Kind::File => {}
+                Kind::Page(page) => self.take(&page, true)?,
+                Kind::Folder(url) => {
+                    self.found.remove(&entry.path);
+                    self.add(Entry::new(&format!("{}/", entry.path), url), true, false)?;
+                    self.slashless.insert(entry.path);
+                }
+            }
+        }
+        Ok(())
+    }
+}
