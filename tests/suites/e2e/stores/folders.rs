@@ -1,10 +1,49 @@
 //! Folders and lists: filters, what is missing, and going on.
 
-use std::fs;
+use std::time::Duration;
+use std::{env, fs};
 
 use dfnode_tests::cluster::{Cluster, Node, Options};
+use dfnode_tests::lab::{Job, has_programs};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::stores::{Kind, Store};
+use dfnode_tests::sizes::full;
+use dfnode_tests::stores::{Kind, Store, tool};
+
+/// Runs a Python program beside a daemon, in a folder that Apache's user can read.
+fn run_python(code: &str, arguments: &str) {
+    let Some((lab, _turn)) = super::lab(1) else {
+        return;
+    };
+    let (store, folder) = (Store::start(&lab, Kind::Nas), tempfile::tempdir().unwrap());
+    let mut node = Node::new(&lab.hosts()[0], Options::default());
+    node.start_and_wait();
+    let folder = folder.path().display();
+    let script = format!(
+        "cd {folder}; chmod 755 .; umask 022; python3 -X utf8 - {arguments} <<'END'\n{code}END"
+    );
+    let done = Job::new(store.shell(&node, &script))
+        .within(Duration::from_mins(30))
+        .run();
+    eprintln!("{}", done.stdout);
+    done.expect_success("the downloads");
+}
+
+#[test]
+fn random_trees_arrive_whole_or_fail() {
+    if has_programs(&["nginx", "apache2", "caddy"]) {
+        let seed = env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "1".to_owned());
+        let (rclone, count) = (tool("conda/bin/rclone"), if full() { 5000 } else { 100 });
+        run_python(
+            include_str!("random_trees.py"),
+            &format!("{} {seed} {count}", rclone.display()),
+        );
+    }
+}
+
+#[test]
+fn odd_folders_arrive_whole_or_fail() {
+    run_python(include_str!("odd_folders.py"), "");
+}
 
 #[test]
 fn a_list_says_what_is_missing_and_goes_on() {
