@@ -88,6 +88,12 @@ impl Steer {
             .map_err(failure)
     }
 
+    /// Asks for a source's reason. An older node has none.
+    pub(crate) async fn reason(&self, question: &dfnode_node::ops::ShowReason) -> Option<String> {
+        let mut client = Client::connect(&self.data_dir.socket()).await.ok()?;
+        client.call(question).await.ok()?.ok()?
+    }
+
     /// Runs a command, and prints its reply as JSON or as `text` gives it.
     pub(crate) async fn show<C, R: serde::Serialize>(
         &self,

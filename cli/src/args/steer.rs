@@ -164,6 +164,10 @@ pub(crate) struct JobArgs {
     #[arg(short = 'H', long, value_name = "@FILE|K: V")]
     pub(crate) header: Vec<String>,
 
+    /// Also ask the cloud's metadata service for this host's role, as for `get`
+    #[arg(long, env = "DFNODE_INSTANCE_METADATA", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) instance_metadata: bool,
+
     #[command(flatten)]
     pub(crate) netrc: NetrcArgs,
 

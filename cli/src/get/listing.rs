@@ -131,7 +131,7 @@ pub(super) async fn page(
         }
         corrections += 1;
         if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
-            return Err(opened.explain(failure).await);
+            return Err(shared.explain(&opened, failure).await);
         }
     }
 }

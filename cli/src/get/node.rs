@@ -8,7 +8,7 @@ use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
-use dfnode_node::ops::{ListFolder, OpError, Operation, Principal};
+use dfnode_node::ops::{ListFolder, OpError, Operation, Principal, ShowReason};
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
 use rustix::fs::{Access, access};
@@ -94,6 +94,22 @@ impl Errand for Fetch {
 }
 
 impl Errand for ListFolder {
+    type Reply = Result<<Self as Operation>::Reply, OpError>;
+
+    fn request(&self) -> &Fetch {
+        &self.request
+    }
+
+    async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Self::Reply, GetError> {
+        Ok(node.call(Principal::Owner(caller), self.clone()).await)
+    }
+
+    async fn over_socket(&self, mut client: Client) -> Result<Self::Reply, ClientError> {
+        client.call(self).await
+    }
+}
+
+impl Errand for ShowReason {
     type Reply = Result<<Self as Operation>::Reply, OpError>;
 
     fn request(&self) -> &Fetch {

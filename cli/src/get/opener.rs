@@ -11,6 +11,7 @@ use anyhow::anyhow;
 use dfnode_content::local;
 use dfnode_credentials::{Environment, Login, Options};
 use dfnode_node::get::{Auth, Fetch, GetError, Role, SourcePolicy};
+use dfnode_node::ops::ShowReason;
 use dfnode_source::hubs::{Place, is_hash};
 use dfnode_source::share::is_share;
 use dfnode_source::supply::FILE_SCHEME;
@@ -46,6 +47,10 @@ pub(crate) struct Opened {
     login: Option<Arc<Login>>,
     /// The credential from `login`.
     auth: Option<Auth>,
+    /// The URL before `login` has located it.
+    named: Url,
+    /// Whether the request has the roots from `login`.
+    has_roots: bool,
     at: Instant,
     _helper: Option<AbortOnDropHandle<()>>,
 }
@@ -87,7 +92,7 @@ impl Opener {
             return Ok(login.clone());
         }
         let environment = self.environment().await?.clone();
-        let login = Login::new(url.scheme(), self.options.clone(), environment).await;
+        let login = Login::new(url.scheme(), self.options.clone(), environment);
         let login = login.map_err(Failure::usage)?.map(Arc::new);
         logins.insert(url.scheme().to_owned(), login.clone());
         Ok(login)
@@ -103,16 +108,21 @@ impl Opener {
     pub(super) async fn open(&self, request: Fetch) -> Result<Opened, Failure> {
         let mut opened = Opened {
             login: Box::pin(self.login(&request.url)).await?,
+            named: request.url.clone(),
+            has_roots: false,
             request,
             auth: None,
             at: Instant::now(),
             _helper: None,
         };
         let url = opened.request.url.clone();
+        opened.direct();
         if let Some(login) = &opened.login {
-            opened.request.url = login.locate(&url);
             if login.is_for(&url) {
-                opened.auth = login.auth(Duration::MAX).await.map_err(no_credential)?;
+                opened.auth = login
+                    .auth(&url, Duration::MAX)
+                    .await
+                    .map_err(no_credential)?;
             }
             let auth = match (opened.request.auth().cloned(), opened.auth.clone()) {
                 (Some(Auth::Certificate { pem, .. }), with) => Some(Auth::Certificate {
@@ -146,6 +156,41 @@ impl Opener {
 }
 
 impl Opened {
+    /// Gives the request the server and the roots of its login.
+    pub(crate) fn direct(&mut self) {
+        let Some(login) = &self.login else { return };
+        self.request.url = login.locate(&self.named);
+        if let Some(roots) = login.needed_roots().filter(|_| !self.has_roots) {
+            let own = self.request.cacert.take();
+            self.request.cacert =
+                Some(own.map_or_else(|| roots.to_vec(), |own| [&own[..], &roots[..]].join(&b'\n')));
+            self.has_roots = true;
+        }
+    }
+
+    /// Lets the login learn from a failure. Returns whether it would [direct](Self::direct) the request differently.
+    pub(crate) fn adapt_to(&self, failure: &Failure) -> Result<bool, Failure> {
+        let Some(login) = &self.login else {
+            return Ok(false);
+        };
+        login
+            .adapt_to(&format!("{:#}", failure.error))
+            .map_err(Failure::usage)?;
+        Ok(login.locate(&self.named) != self.request.url
+            || login.needed_roots().is_some() != self.has_roots)
+    }
+
+    /// The question for the reason of a store or hub, if the message of a failure names its status.
+    pub(crate) fn question(&self, failure: &str) -> Option<ShowReason> {
+        let (_, rest) = failure
+            .rsplit_once("status ")
+            .filter(|_| self.login.is_some())?;
+        Some(ShowReason {
+            status: rest.get(..3)?.parse().ok()?,
+            request: self.request.clone(),
+        })
+    }
+
     /// Whether a hub's branch may have moved after the hub named the file's digest.
     pub(super) fn has_moved(&self, failure: &Failure) -> bool {
         let is_mismatch = matches!(
@@ -155,8 +200,8 @@ impl Opened {
         is_mismatch && self.request.digest.is_none() && is_hub_branch(&self.request.url)
     }
 
-    /// Whether another attempt may fare better: the file has changed, the credential has been renewed, or the store has
-    /// named its region. If the attempt `has_progressed`, the node's own credential may have expired.
+    /// Whether another attempt may fare better: the file has changed, the credential has been renewed, or the login has
+    /// been corrected. If the attempt `has_progressed`, the node's own credential may have expired.
     pub(super) async fn may_retry(
         &self,
         failure: &Failure,
@@ -170,22 +215,36 @@ impl Opened {
             (Some(GetError::SourceRefused { .. }), Some(login)) if self.auth.is_some() => {
                 // One lookup serves all downloads that began before it, unless they have worked for a while.
                 let since = if has_progressed { refused } else { self.at };
-                login.renew(since).await.map_err(no_credential)? != self.auth
+                login
+                    .renew(&self.named, since)
+                    .await
+                    .map_err(no_credential)?
+                    != self.auth
             }
             (Some(GetError::SourceRefused { .. }), Some(_)) => has_progressed,
-            (Some(GetError::SourceFailed { what }), Some(login)) => named_region(what)
-                .map(|region| login.set_region(region))
-                .is_some(),
+            (Some(GetError::SourceFailed { what } | GetError::Usage { what }), Some(login)) => {
+                let region = named_region(what).inspect(|it| login.set_region(&self.named, it));
+                region.is_some() || self.adapt_to(failure)?
+            }
             _ => false,
         })
     }
 
-    /// Adds to a failure what the user can do about it.
-    pub(crate) async fn explain(&self, failure: Failure) -> Failure {
+    /// Adds to a failure the source's `reason`, and what the user can do about it.
+    pub(crate) async fn explain(&self, failure: Failure, reason: Option<String>) -> Failure {
+        let said = reason.as_deref().map(quoted).unwrap_or_default();
         let (url, error) = (&self.request.url, &failure.error);
         let explained = match (error.downcast_ref(), &self.login) {
             (Some(GetError::SourceRefused { .. }), Some(login)) => {
-                anyhow!("{error:#}; {}", login.advice(url, self.auth.as_ref()).await)
+                let advice = login
+                    .advice(url, self.auth.as_ref(), reason.is_some())
+                    .await;
+                let gap = if advice.is_empty() { "" } else { "; " };
+                anyhow!("{error:#}{said}{gap}{advice}")
+            }
+            (Some(GetError::SourceFailed { what }), _) if reason.is_some() => {
+                let what = format!("{what}{said}");
+                GetError::SourceFailed { what }.into()
             }
             (Some(GetError::SourceRefused { .. }), None) if url.scheme() == FILE_SCHEME => {
                 return Failure::from(GetError::Changed);
@@ -199,7 +258,7 @@ impl Opened {
                 anyhow!("no peer has it, and the hub is down or busy")
             }
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
-                anyhow!("{error:#}; {}", not_found_advice(url))
+                anyhow!("{error:#}{said}; {}", not_found_advice(url))
             }
             _ => return failure,
         };
@@ -211,6 +270,11 @@ impl Opened {
 pub(super) fn is_hub_branch(url: &Url) -> bool {
     let is_branch = matches!(Place::of(url), Some(Ok(place)) if !is_hash(&place.revision));
     is_branch && url.scheme() != "hf"
+}
+
+/// A source's reason, as it follows the message of a failure.
+pub(crate) fn quoted(reason: &str) -> String {
+    format!("; it says \"{reason}\"")
 }
 
 fn not_found_advice(url: &Url) -> String {

@@ -12,7 +12,11 @@ use crate::exit::Failure;
 /// Returns the request for each URL, with this user's credential.
 pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<Opened>, Failure> {
     request::check_one_store(&job.store, &urls)?;
-    let options = over_file(&GetOptions::default(), None)?;
+    let given = GetOptions {
+        instance_metadata: job.instance_metadata.then_some(true),
+        ..GetOptions::default()
+    };
+    let options = over_file(&given, None)?;
     let shared = Shared::new(&job.store, &EmbeddedArgs::default(), &options)?;
     let template = request::with_options(&job.header, &options)?;
     let mut requests = Vec::new();

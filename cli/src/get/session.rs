@@ -179,7 +179,7 @@ impl<'a> Session<'a> {
                     let asked = opened.may_retry(&failure, has_progressed);
                     let may_retry = self.stop.run_until_cancelled(asked).await;
                     if corrections > MAX_CORRECTIONS || !may_retry.unwrap_or(Ok(false))? {
-                        return Err(opened.explain(failure).await);
+                        return Err(self.shared.explain(&opened, failure).await);
                     }
                 }
                 Err(Attempt::Lost(error)) => {

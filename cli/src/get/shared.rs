@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::node::NodeFinder;
-use super::opener::Opener;
+use super::opener::{Opened, Opener};
 use super::progress::Progress;
 use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::exit::{Exit, Failure};
@@ -40,6 +40,16 @@ impl Shared {
             stop: CancellationToken::new(),
             is_quiet: options.quiet == Some(true),
         })
+    }
+
+    /// Adds to a failure the source's reason, and what the user can do about it.
+    pub(super) async fn explain(&self, opened: &Opened, failure: Failure) -> Failure {
+        let ask = async {
+            let question = opened.question(&failure.error.to_string())?;
+            self.finder.lock().await.run(&question).await.ok()?.ok()?
+        };
+        let reason = self.stop.run_until_cancelled(Box::pin(ask)).await.flatten();
+        opened.explain(failure, reason).await
     }
 
     /// Prints what is left to say about the node, then lets an embedded one linger for its peers and stops it.

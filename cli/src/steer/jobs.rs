@@ -13,13 +13,13 @@ use crate::print;
 
 /// Starts a preheat, or a pin that may be exported.
 pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Failure> {
-    let (steer, logins) = (
+    let (steer, mut logins) = (
         Steer::of(&args.common).await?,
         Box::pin(Logins::find(args)).await?,
     );
     steer.check_trust()?;
     let patterns = |all: &[glob::Pattern]| all.iter().map(ToString::to_string).collect();
-    let request = StartJob {
+    let request = |prepared| StartJob {
         names: args.names.clone(),
         pin: pin.is_some(),
         export: pin == Some(true),
@@ -35,12 +35,15 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
         recursive: args.recursive,
         include: patterns(&args.include),
         exclude: patterns(&args.exclude),
-        prepared: logins.prepared(),
+        prepared,
         ..StartJob::default()
     };
-    let job = match steer.call(request).await {
-        Ok(job) => job,
-        Err(failure) => return Err(logins.explain(failure).await),
+    let job = loop {
+        match steer.call(request(logins.prepared())).await {
+            Ok(job) => break job,
+            Err(failure) if logins.adapt_to(&failure)? => {}
+            Err(failure) => return Err(logins.explain(&steer, failure).await),
+        }
     };
     logins.warn();
     print::warnings(job.skipped.iter().map(|it| format!("skipped {it}")));
@@ -52,7 +55,10 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
     warn_of_old_hosts(&job.too_old);
     if args.wait {
         print::note(progress::heading(&job));
-        return progress::wait(&steer, job).await;
+        return match progress::wait(&steer, job).await {
+            Err(failure) => Err(logins.explain(&steer, failure).await),
+            done => done,
+        };
     }
     if steer.is_json {
         return print::json(&job);

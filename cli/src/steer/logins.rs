@@ -13,8 +13,9 @@ use dfnode_node::get::GetError;
 use url::Url;
 
 use crate::args::JobArgs;
+use crate::client::Steer;
 use crate::exit::{Exit, Failure};
-use crate::get::opener::Opened;
+use crate::get::opener::{Opened, quoted};
 use crate::{get, print, value_parsers};
 
 /// The credentials, by the names as they were typed.
@@ -56,10 +57,48 @@ impl Logins {
         print::warnings(faults.collect::<BTreeSet<_>>());
     }
 
-    /// Adds advice to a source's failure.
-    pub(super) async fn explain(&self, mut failure: Failure) -> Failure {
+    /// Corrects the requests after a failure. Returns whether any has changed.
+    pub(super) fn adapt_to(&mut self, failure: &Failure) -> Result<bool, Failure> {
+        let mut has_changed = false;
+        for opened in self.urls.values_mut() {
+            has_changed |= opened.adapt_to(failure)?;
+            opened.direct();
+        }
+        Ok(has_changed)
+    }
+
+    /// Asks the node for the reason of the store or hub whose file is named in the message of a failure.
+    async fn reason(&self, steer: &Steer, failure: &str) -> Option<String> {
+        let name = failure.split(' ').find(|it| it.contains("://"))?;
+        let name: Url = name.strip_suffix(':')?.parse().ok()?;
+        for opened in self.urls.values() {
+            let url = &opened.request.url;
+            if let Some(mut question) = opened
+                .question(failure)
+                .filter(|_| url.scheme() == name.scheme())
+            {
+                question.request.url = name.clone();
+                question.request.url.set_query(url.query());
+                if let Some(reason) = steer.reason(&question).await {
+                    return Some(reason);
+                }
+            }
+        }
+        None
+    }
+
+    /// Adds the source's reason and advice to a failure.
+    pub(super) async fn explain(&self, steer: &Steer, mut failure: Failure) -> Failure {
+        let reason = Box::pin(self.reason(steer, &failure.error.to_string())).await;
+        let with_reason = |failure: Failure| match &reason {
+            Some(reason) => Failure::new(
+                failure.exit,
+                anyhow!("{:#}{}", failure.error, quoted(reason)),
+            ),
+            None => failure,
+        };
         let Some(Error::Source(name, error)) = failure.error.downcast_ref().cloned() else {
-            return failure;
+            return with_reason(failure);
         };
         if let Some((_, login)) = self.images.values().find(|it| it.0.to_string() == name) {
             let is_broken = login.login == RegistryLogin::Anonymous && !login.faults.is_empty();
@@ -74,9 +113,9 @@ impl Logins {
             .values()
             .rfind(|it| name.starts_with(&printed(it)))
         else {
-            return failure;
+            return with_reason(failure);
         };
-        let explained = opened.explain(error.into()).await.error;
+        let explained = opened.explain(error.into(), reason).await.error;
         Failure::new(failure.exit, explained.context(name))
     }
 }

@@ -64,8 +64,8 @@ impl Sources {
     /// `environment` is the node's own.
     pub fn new(source: Source, environment: Environment) -> Self {
         Self {
+            keys: NodeKeys::new(environment, source.clone()),
             source,
-            keys: NodeKeys::new(environment),
             listings: Semaphore::new(MAX_LISTINGS),
             confinement: Confinement::default(),
             own: OwnListeners::default(),
@@ -194,7 +194,7 @@ impl Sources {
             .keys
             .apply(&settings.keys, url, User::Authorized)
             .await?;
-        Ok(auth.map(|auth| Fetch::new(url).with_auth(auth)))
+        Ok(auth.map(|auth| Fetch::new(url).with_node_key(auth)))
     }
 
     /// Lists a page of the folder at the request's URL, for the local user `uid`.
@@ -252,6 +252,28 @@ impl Sources {
             .await
             .ok()?;
         Some(request)
+    }
+
+    /// The reason with which a store or hub has just answered this request of the local user `uid` with `status`.
+    pub async fn reason(
+        &self,
+        settings: SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+        status: u16,
+    ) -> Option<String> {
+        request.source = SourcePolicy::Never;
+        // If this fails, the request has failed at the same step.
+        let _ = self
+            .direct(
+                &settings,
+                uid,
+                &mut request,
+                &Waiter::Within(Duration::ZERO),
+            )
+            .await;
+        self.source
+            .reason(&request.for_source(Extent::Probe, Vec::new()), status)
     }
 
     /// The URL that names the task of `url`, or `url` itself if that is malformed.
@@ -349,7 +371,7 @@ impl Sources {
             // A header could turn the request into another, and the caller's roots could vouch for another server.
             request.headers.clear();
             request.cacert = None;
-            *request = request.clone().with_auth(auth);
+            *request = request.clone().with_node_key(auth);
         }
         Ok(())
     }

@@ -9,26 +9,35 @@ use std::time::Duration;
 use std::{env, fmt};
 
 use bytes::Bytes;
-use dfnode_base::text;
+use dfnode_base::{ambient, text};
 use dfnode_http::{DialConfig, Dialer, HttpClient, Routes, TlsTrust};
-use dfnode_source::RingCrypto;
+use dfnode_source::{RingCrypto, one_line};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, Response};
 use parking_lot::Mutex;
 use reqsign_core::{CommandExecute, CommandOutput, Context, Env, Error, FileRead, HttpSend};
 use tokio::process::Command;
 use tokio::sync::OnceCell;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::issuers;
 
 /// The limit on a file or a response with credentials.
 const MAX_TEXT_BYTES: usize = 1024 * 1024;
 /// How long a service that issues credentials may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The limit on the attempts at a service that says that it is busy.
+const MAX_ATTEMPTS: u32 = 6;
+/// The limit on the attempts at one that cannot be reached.
+const MAX_CONNECTIONS: u32 = 3;
+
+/// Answers the requests of a test in place of the network.
+#[cfg(test)]
+pub(crate) type Services = Arc<dyn Fn(&Request<Bytes>) -> Response<Bytes> + Send + Sync>;
 
 /// Where credentials are looked up. It prints no secret.
 #[derive(Clone)]
 pub struct Environment {
-    /// None is empty.
     variables: BTreeMap<String, String>,
     routes: Arc<Routes>,
     /// Further trust roots in PEM.
@@ -36,6 +45,8 @@ pub struct Environment {
     client: Arc<OnceCell<HttpClient>>,
     /// The last thing that went wrong. reqsign goes on to its next provider and reports nothing.
     trouble: Arc<Mutex<Option<String>>>,
+    #[cfg(test)]
+    pub(crate) services: Option<Services>,
 }
 
 /// Reads lines of `NAME=VALUE`.
@@ -45,22 +56,29 @@ pub(crate) fn read_variables(path: &Path) -> Result<Vec<(String, String)>, Strin
     let text = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let mut variables = Vec::new();
     for (index, line) in text.lines().map(str::trim).enumerate() {
-        match line.trim_start_matches("export ").split_once('=') {
-            _ if line.is_empty() || line.starts_with('#') => {}
-            Some((name, value)) => {
-                let value = value.trim().trim_matches(['"', '\'']);
-                variables.push((name.trim().to_owned(), value.to_owned()));
-            }
-            None => {
-                return Err(format!(
-                    "{}, line {}: write NAME=VALUE",
-                    path.display(),
-                    index + 1
-                ));
-            }
+        if !line.is_empty() && !line.starts_with('#') {
+            let wrong = || format!("{}, line {}: write NAME=VALUE", path.display(), index + 1);
+            variables.push(assignment(line).ok_or_else(wrong)?);
         }
     }
     Ok(variables)
+}
+
+/// As in a shell, the value may be in quotes, and a comment may follow it. Nothing in it is expanded.
+fn assignment(line: &str) -> Option<(String, String)> {
+    let (name, written) = line.split_once('=')?;
+    let (["export", name] | [name]) = name.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let value = match written.trim().split_at_checked(1) {
+        Some((quote @ ("\"" | "'"), quoted)) => {
+            let (value, rest) = quoted.split_once(quote)?;
+            let rest = rest.trim_start_matches([' ', '\t', ';']);
+            (rest.is_empty() || rest.starts_with('#')).then_some(value)?
+        }
+        _ => written.split(" #").next()?.split("\t#").next()?.trim(),
+    };
+    Some((name.to_owned(), value.to_owned()))
 }
 
 impl Environment {
@@ -78,16 +96,19 @@ impl Environment {
             cacert,
             client: Arc::default(),
             trouble: Arc::default(),
+            #[cfg(test)]
+            services: None,
         };
-        none.with_only(env::vars_os().filter_map(text))
+        // A service or a cron job may lack the variable, and the vendors' tools then ask the user database.
+        let home = env::home_dir().map(|home| ("HOME".into(), home.into()));
+        none.with_only(env::vars_os().chain(home).filter_map(text))
     }
 
     /// The same network, and only these variables.
     #[must_use]
     pub fn with_only(&self, variables: impl IntoIterator<Item = (String, String)>) -> Self {
-        let set = variables.into_iter().filter(|(_, value)| !value.is_empty());
         Self {
-            variables: set.collect(),
+            variables: variables.into_iter().collect(),
             trouble: Arc::default(),
             ..self.clone()
         }
@@ -98,15 +119,29 @@ impl Environment {
         Ok(self.with_only(read_variables(path)?))
     }
 
+    /// A copy that keeps its own troubles, and also trusts `roots`.
+    pub(crate) fn for_login(mut self, roots: Option<&[u8]>) -> Self {
+        if let Some(pem) = roots {
+            self.cacert.push(pem.to_vec());
+            self.client = Arc::default();
+        }
+        self.trouble = Arc::default();
+        self
+    }
+
+    pub(crate) fn even_if_empty(&self, name: &str) -> Option<&str> {
+        self.variables.get(name).map(String::as_str)
+    }
+
     pub(crate) fn has_variables_of(&self, other: &Self) -> bool {
         self.variables == other.variables
     }
 
-    /// The value of the first of these variables that is set.
+    /// The value of the first of these variables that is set and not empty.
     pub fn get(&self, names: &[&str]) -> Option<String> {
         names
             .iter()
-            .find_map(|name| self.variables.get(*name))
+            .find_map(|name| self.variables.get(*name).filter(|it| !it.is_empty()))
             .cloned()
     }
 
@@ -124,7 +159,16 @@ impl Environment {
         self.trouble.lock().take()
     }
 
-    fn note_trouble(&self, what: String) -> Error {
+    /// An error of reqsign, with the cause that it omits.
+    pub(crate) fn explain(&self, error: &Error) -> String {
+        let what = one_line(&error.to_string());
+        match self.take_trouble().filter(|cause| !what.contains(cause)) {
+            Some(cause) => format!("{what}: {cause}"),
+            None => what,
+        }
+    }
+
+    pub(crate) fn note_trouble(&self, what: String) -> Error {
         *self.trouble.lock() = Some(what.clone());
         Error::unexpected(what)
     }
@@ -133,6 +177,10 @@ impl Environment {
         &self,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, dfnode_http::BodyError> {
+        #[cfg(test)]
+        if let Some(services) = &self.services {
+            return Ok(services(&request));
+        }
         let client = self.client.get_or_try_init(async || {
             let dialer = Dialer::new(DialConfig {
                 routes: Arc::clone(&self.routes),
@@ -160,7 +208,8 @@ impl Env for Environment {
     }
 
     fn vars(&self) -> HashMap<String, String> {
-        self.variables.clone().into_iter().collect()
+        let all = self.variables.clone().into_iter();
+        all.filter(|(_, value)| !value.is_empty()).collect()
     }
 
     fn home_dir(&self) -> Option<PathBuf> {
@@ -188,15 +237,28 @@ impl FileRead for Environment {
 
 impl HttpSend for Environment {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-        let host = request.uri().host().unwrap_or_default().to_owned();
-        let sent = timeout(REQUEST_TIMEOUT, Box::pin(self.send(request))).await;
-        let sent = sent.map_err(|_| self.note_trouble(format!("{host} does not answer")))?;
+        let host = request.uri().host().unwrap_or_default();
+        let (began, mut attempts) = (Instant::now(), 0);
+        let sent = loop {
+            let sent = timeout(REQUEST_TIMEOUT, Box::pin(self.send(request.clone()))).await;
+            let sent = sent.map_err(|_| self.note_trouble(format!("{host} does not answer")))?;
+            attempts += 1;
+            let may_retry = match &sent {
+                Ok(response) => attempts < MAX_ATTEMPTS && issuers::is_passing(response),
+                Err(_) => attempts < MAX_CONNECTIONS,
+            };
+            if !may_retry || began.elapsed() >= REQUEST_TIMEOUT {
+                break sent;
+            }
+            // Pods that start together must not ask again together.
+            sleep(Duration::from_millis(
+                (50 + ambient::seed() % 100) << attempts,
+            ))
+            .await;
+        };
         let response = sent.map_err(|error| self.note_trouble(error.to_string()))?;
         if !response.status().is_success() {
-            self.note_trouble(format!(
-                "{host} answered with status {}",
-                response.status().as_u16()
-            ));
+            self.note_trouble(issuers::describe(&request, &response));
         }
         Ok(response)
     }

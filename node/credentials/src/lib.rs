@@ -4,15 +4,17 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
+mod aws;
 mod environment;
-mod hub_folders;
+mod issuers;
 mod login;
 mod node_keys;
+mod paths;
 mod providers;
 #[cfg(test)]
 mod tests;
 
 pub use self::environment::Environment;
 pub use self::login::{Login, Options};
-pub use self::node_keys::{NodeKey, NodeKeys, User};
+pub use self::node_keys::{KeyAccess, NodeKey, NodeKeys, User};
 pub use self::providers::user_name;

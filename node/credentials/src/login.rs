@@ -1,12 +1,16 @@
 //! The endpoint and the current credential for the URLs of one scheme.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_source::amazon::in_region;
 use dfnode_source::hubs::Place as HubPlace;
 use dfnode_source::{Auth, normalize};
 use parking_lot::Mutex;
 use reqsign_core::time::Timestamp;
 use tokio::time::Instant;
+use tracing::warn;
 use url::Url;
 
 use crate::environment::Environment;
@@ -14,6 +18,11 @@ use crate::providers::{self, Place};
 
 /// A credential is renewed when half of its time has passed, and at the latest this long before it expires.
 const MAX_MARGIN: Duration = Duration::from_mins(10);
+/// How long a valid credential is used after its renewal has failed, before the next attempt.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(30);
+
+/// The parameters of a URL that select its server.
+const SERVER: [&str; 2] = ["endpoint", "addressing"];
 
 /// What the user says. It overrides the environment.
 #[derive(Debug, Clone, Default)]
@@ -40,19 +49,32 @@ pub struct Login {
     scheme: String,
     options: Options,
     environment: Environment,
-    place: Mutex<Place>,
+    place: Place,
+    corrections: Mutex<Corrections>,
     /// Locked during a lookup, so that many downloads wait for one.
     current: tokio::sync::Mutex<Option<Current>>,
+}
+
+/// What failures have shown.
+#[derive(Debug, Default)]
+struct Corrections {
+    /// The regions that the store has named, by bucket.
+    regions: BTreeMap<String, String>,
+    /// The configured roots, once the node has distrusted the server.
+    roots: Option<Arc<[u8]>>,
+    /// Whether the node is of a release that knows no `addressing`.
+    is_node_old: bool,
 }
 
 #[derive(Debug)]
 struct Current {
     auth: Option<Auth>,
-    /// Why there is none, if something went wrong.
+    /// Why there is none or no newer one, if something went wrong.
     trouble: Option<String>,
     found_at: Instant,
     /// `None` if no expiry is known.
     renew_at: Option<Instant>,
+    expires_at: Option<Instant>,
 }
 
 impl Login {
@@ -60,7 +82,7 @@ impl Login {
     ///
     /// # Errors
     /// With a message for the user, if the vendor's configuration is malformed.
-    pub async fn new(
+    pub fn new(
         scheme: &str,
         options: Options,
         environment: Environment,
@@ -68,28 +90,48 @@ impl Login {
         if providers::usual_sources(scheme).is_none() {
             return Ok(None);
         }
-        let usual = providers::place(scheme, &environment).await?;
-        let place = Place {
-            endpoint: options.endpoint.clone().or(usual.endpoint),
-            region: options.region.clone().or(usual.region),
-        };
+        let place = providers::place(scheme, &options, &environment)?;
+        let roots = place.roots.as_ref().and_then(|it| it.as_deref().ok());
         Ok(Some(Self {
             scheme: scheme.to_owned(),
             options,
-            environment,
-            place: Mutex::new(place),
+            environment: environment.for_login(roots),
+            place,
+            corrections: Mutex::default(),
             current: tokio::sync::Mutex::default(),
         }))
     }
 
-    fn place(&self) -> Place {
-        self.place.lock().clone()
+    /// Adds the endpoint or region, the bucket's style and the revision to `url`, unless it has its own.
+    pub fn locate(&self, url: &Url) -> Url {
+        let located = self.at_server(url);
+        let style = self.place.addressing.as_ref();
+        let Some(style) = style.filter(|_| !self.corrections.lock().is_node_old) else {
+            return located;
+        };
+        let mut styled = located.clone();
+        styled.query_pairs_mut().append_pair("addressing", style);
+        let (normal, own) = (normalize(&located), self.at_server(&without(url, &SERVER)));
+        if normal == normalize(&own) && normal != normalize(&styled) {
+            styled
+        } else {
+            located
+        }
     }
 
-    /// Adds the endpoint or region, and the revision, to `url`, unless it has its own.
-    pub fn locate(&self, url: &Url) -> Url {
+    fn corrected_region(&self, url: &Url) -> Option<String> {
+        self.corrections
+            .lock()
+            .regions
+            .get(url.authority())
+            .cloned()
+    }
+
+    fn at_server(&self, url: &Url) -> Url {
         let is_hub = HubPlace::of(url).is_some();
-        let Place { endpoint, region } = self.place();
+        let Place {
+            endpoint, region, ..
+        } = self.place.clone();
         let region = region.filter(|_| !is_hub && endpoint.is_none());
         let version = if is_hub { "revision" } else { "versionId" };
         let mut located = url.clone();
@@ -106,58 +148,104 @@ impl Login {
                 located.query_pairs_mut().append_pair(name, &value);
             }
         }
-        located
+        match self.corrected_region(url) {
+            Some(region) => in_region(&located, &region),
+            None => located,
+        }
     }
 
     /// Whether the credential is meant for the server of `url`. A URL from a stranger may name any endpoint.
     pub fn is_for(&self, url: &Url) -> bool {
-        let is_other = |(name, _): &(_, _)| name != "endpoint";
-        let mut plain = url.clone();
-        plain
-            .query_pairs_mut()
-            .clear()
-            .extend_pairs(url.query_pairs().filter(is_other));
+        let plain = without(url, &SERVER);
         let [own, named] = [&plain, url].map(|url| normalize(&self.locate(url)));
         own == named
     }
 
-    /// Corrects the region to the one that the store has named. Returns whether that changes anything.
-    pub fn set_region(&self, region: &str) -> bool {
-        let mut place = self.place.lock();
-        place.region.replace(region.to_owned()).as_deref() != Some(region)
+    /// Corrects the region of the bucket of `url` to the one that the store has named.
+    pub fn set_region(&self, url: &Url, region: &str) {
+        self.corrections
+            .lock()
+            .regions
+            .insert(url.authority().to_owned(), region.to_owned());
     }
 
-    /// Returns the credential, if there is one. It is looked up anew if it expires soon, or is older than `max_age`
+    /// Learns from the message of a failure that the node distrusts the server, or knows no `addressing`.
+    ///
+    /// # Errors
+    /// With a message for the user, if the configured roots are needed and cannot be used.
+    pub fn adapt_to(&self, failure: &str) -> Result<(), String> {
+        if failure.contains("--cacert") {
+            self.corrections.lock().roots = self.configured_roots()?;
+        }
+        self.corrections.lock().is_node_old |= failure.contains("write `%3F`");
+        Ok(())
+    }
+
+    /// The roots that a request must bring. Only callers with equal roots share content, so there are none until the node
+    /// has distrusted the server.
+    pub fn needed_roots(&self) -> Option<Arc<[u8]>> {
+        self.corrections.lock().roots.clone()
+    }
+
+    pub(crate) fn configured_roots(&self) -> Result<Option<Arc<[u8]>>, String> {
+        self.place.roots.clone().transpose()
+    }
+
+    /// Returns the credential for `url`, if there is one. It is looked up anew if it expires soon, or is older than `max_age`
     /// and has no known expiry.
     ///
     /// # Errors
     /// With a message for the user, if a configured credential cannot be had.
-    pub async fn auth(&self, max_age: Duration) -> Result<Option<Auth>, String> {
+    pub async fn auth(&self, url: &Url, max_age: Duration) -> Result<Option<Auth>, String> {
         let is_due = |it: &Current| {
             it.renew_at.map_or_else(
                 || it.found_at.elapsed() >= max_age,
                 |at| at <= Instant::now(),
             )
         };
-        self.look_up_if(is_due).await
+        self.look_up_if(url, is_due).await
     }
 
     /// Looks the credential up anew, unless that has happened after `refused`.
     ///
     /// # Errors
     /// As [`Self::auth`].
-    pub async fn renew(&self, refused: Instant) -> Result<Option<Auth>, String> {
-        self.look_up_if(|it| it.found_at < refused).await
+    pub async fn renew(&self, url: &Url, refused: Instant) -> Result<Option<Auth>, String> {
+        self.look_up_if(url, |it| it.found_at < refused).await
     }
 
-    async fn look_up_if(&self, is_due: impl Fn(&Current) -> bool) -> Result<Option<Auth>, String> {
+    async fn look_up_if(
+        &self,
+        url: &Url,
+        is_due: impl Fn(&Current) -> bool,
+    ) -> Result<Option<Auth>, String> {
         let mut current = self.current.lock().await;
         if current.as_ref().is_none_or(is_due) {
-            *current = Some(Box::pin(self.look_up()).await?);
+            let (found, now) = (Box::pin(self.look_up()).await, Instant::now());
+            let trouble = found
+                .as_ref()
+                .map_or_else(|why| Some(why.clone()), |it| it.trouble.clone());
+            match (
+                current.as_mut().filter(|it| it.expires_at > Some(now)),
+                trouble,
+            ) {
+                (Some(valid), Some(trouble)) => {
+                    // The service's reason may name accounts, so only the credential's users see it.
+                    warn!(
+                        scheme = self.scheme,
+                        "cannot renew a credential; using it until it expires"
+                    );
+                    valid.renew_at = valid.expires_at.min(Some(now + RENEWAL_PAUSE));
+                    (valid.found_at, valid.trouble) = (now, Some(trouble));
+                }
+                _ => *current = Some(found?),
+            }
         }
         let mut auth = current.as_ref().and_then(|current| current.auth.clone());
         if let Some(Auth::Key { region, .. }) = &mut auth {
-            *region = self.place().region;
+            *region = self
+                .corrected_region(url)
+                .or_else(|| self.place.region.clone());
         }
         Ok(auth)
     }
@@ -170,30 +258,32 @@ impl Login {
                 .await
                 .map_err(|error| {
                     format!(
-                        "cannot get the credential for {}:// URLs: {error}",
-                        self.scheme
+                        "cannot get the credential for {}:// URLs: {}",
+                        self.scheme,
+                        self.environment.explain(&error)
                     )
                 })?,
         };
         let (auth, expiry) = found.unzip();
         let now = Instant::now();
-        let renew_at = expiry.flatten().and_then(|expiry| {
+        let left = expiry.flatten().map(|expiry| {
             let left = expiry
                 .as_second()
                 .saturating_sub(Timestamp::now().as_second());
-            let left = Duration::from_secs(left.try_into().unwrap_or(0));
-            now.checked_add(left.saturating_sub(MAX_MARGIN).max(left / 2))
+            Duration::from_secs(left.try_into().unwrap_or(0))
         });
         Ok(Current {
             trouble: self.environment.take_trouble().filter(|_| auth.is_none()),
             auth,
             found_at: now,
-            renew_at,
+            renew_at: left
+                .and_then(|left| now.checked_add(left.saturating_sub(MAX_MARGIN).max(left / 2))),
+            expires_at: left.and_then(|left| now.checked_add(left)),
         })
     }
 
-    /// Says what to do about a refusal of a request with `auth`.
-    pub async fn advice(&self, url: &Url, auth: Option<&Auth>) -> String {
+    /// Says what to do about a refusal of a request with `auth`. If the source has given a reason, that is not second-guessed.
+    pub async fn advice(&self, url: &Url, auth: Option<&Auth>, has_reason: bool) -> String {
         let usual = providers::usual_sources(&self.scheme).unwrap_or_default();
         let trouble = self
             .current
@@ -201,14 +291,24 @@ impl Login {
             .await
             .as_ref()
             .and_then(|it| it.trouble.clone());
-        let profile = self.environment.get(&["AWS_PROFILE"]);
-        let trouble = trouble.or_else(|| {
-            let profile = profile.filter(|_| self.scheme == "s3")?;
-            Some(format!(
-                "the profile `{profile}` has none, or does not exist"
-            ))
-        });
+        let has_roles =
+            matches!(&*self.scheme, "s3" | "gs" | "abs" | "oss") && !self.options.instance_metadata;
+        let role = if has_roles {
+            "; to use the role of this host, add --instance-metadata"
+        } else {
+            ""
+        };
+        let profile = self
+            .environment
+            .get(&["AWS_DEFAULT_PROFILE", "AWS_PROFILE"]);
+        let profile = profile.filter(|_| self.scheme == "s3" && auth.is_none());
+        let trouble = trouble.or_else(|| Some(format!("the profile `{}` has none", profile?)));
         match (auth, trouble) {
+            (Some(_), Some(trouble)) => format!("renewing the credential failed too: {trouble}"),
+            (Some(Auth::Key { id, .. }), _) if has_reason => {
+                format!("the request was signed with the key {id}")
+            }
+            (Some(_), _) if has_reason => String::new(),
             (Some(_), _) if self.options.auth.is_some() => {
                 "check the credential in your flags, and its right to read this".to_owned()
             }
@@ -222,10 +322,20 @@ impl Login {
             (None, _) if !self.is_for(url) => {
                 "an endpoint in a URL gets no credential; name it with --endpoint".to_owned()
             }
-            (None, Some(trouble)) => format!("found no credential, because {trouble}"),
+            (None, Some(trouble)) => format!("found no credential, because {trouble}{role}"),
             (None, None) => format!(
-                "found no credential of yours, and the node has none that works; set {usual}"
+                "found no credential of yours, and the node has none that works; set {usual}{role}"
             ),
         }
     }
+}
+
+/// `url` without the parameters of these names.
+pub(crate) fn without(url: &Url, names: &[&str]) -> Url {
+    let others = url
+        .query_pairs()
+        .filter(|(name, _)| !names.contains(&&**name));
+    let mut rest = url.clone();
+    rest.query_pairs_mut().clear().extend_pairs(others);
+    rest
 }

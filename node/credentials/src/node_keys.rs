@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_http::Routes;
 use dfnode_source::hubs::Place;
-use dfnode_source::{Auth, normalize};
+use dfnode_source::{Auth, Source, normalize};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -14,8 +15,8 @@ use tracing::info;
 use url::Url;
 
 use crate::environment::{Environment, read_variables};
-use crate::login::{Login, Options};
-use crate::providers::{has_user, user_name, usual_sources};
+use crate::login::{Login, Options, without};
+use crate::providers::{has_user, place, user_name, usual_sources};
 
 /// How soon a changed file of credentials takes effect.
 const REREAD_AFTER: Duration = Duration::from_secs(1);
@@ -62,11 +63,17 @@ impl NodeKey {
     /// # Errors
     /// With a message for the operator.
     pub fn check(&self) -> Result<(), String> {
-        if let Some(path) = &self.credentials
-            && read_variables(path)?.is_empty()
-        {
-            let usual = usual_sources(self.url.scheme()).unwrap_or_default();
-            return Err(format!("{} has no variables; set {usual}", path.display()));
+        if let Some(path) = &self.credentials {
+            let variables = read_variables(path)?;
+            if variables.is_empty() {
+                let usual = usual_sources(self.url.scheme()).unwrap_or_default();
+                return Err(format!("{} has no variables; set {usual}", path.display()));
+            }
+            let routes = Arc::new(Routes::new(None, None, Vec::new()));
+            let environment = Environment::of_process(routes, Vec::new()).with_only(variables);
+            place(self.url.scheme(), &self.options(), &environment)?
+                .roots
+                .transpose()?;
         }
         let is_known =
             |user: &&String| *user == "*" || user.parse::<u32>().is_ok() || has_user(user);
@@ -74,6 +81,15 @@ impl NodeKey {
         unknown.map_or(Ok(()), |user| {
             Err(format!("/etc/passwd has no user `{user}`; write its id"))
         })
+    }
+
+    fn options(&self) -> Options {
+        Options {
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            instance_metadata: self.instance_metadata,
+            ..Options::default()
+        }
     }
 
     fn admits(&self, uid: u32) -> bool {
@@ -108,10 +124,20 @@ pub enum User {
     Authorized,
 }
 
+/// What a key gives to a request.
+#[derive(Debug)]
+pub struct KeyAccess {
+    /// The credential.
+    pub auth: Auth,
+    /// Further trust roots in PEM, which the operator has chosen.
+    pub roots: Option<Arc<[u8]>>,
+}
+
 /// The logins of a node's keys.
 #[derive(Debug)]
 pub struct NodeKeys {
     environment: Environment,
+    source: Source,
     logins: Mutex<BTreeMap<String, Loaded>>,
 }
 
@@ -124,10 +150,11 @@ struct Loaded {
 }
 
 impl NodeKeys {
-    /// `environment` is the node's own.
-    pub fn new(environment: Environment) -> Self {
+    /// `environment` and `source` are the node's own.
+    pub fn new(environment: Environment, source: Source) -> Self {
         Self {
             environment,
+            source,
             logins: Mutex::default(),
         }
     }
@@ -144,11 +171,8 @@ impl NodeKeys {
         keys: &BTreeMap<String, NodeKey>,
         url: &Url,
         user: User,
-    ) -> Result<(Url, Option<Auth>), String> {
-        let mut bare = url.clone();
-        bare.query_pairs_mut()
-            .clear()
-            .extend_pairs(url.query_pairs().filter(|(name, _)| name != "region"));
+    ) -> Result<(Url, Option<KeyAccess>), String> {
+        let bare = without(url, &["region"]);
         let mut probe = bare.clone();
         if !url.scheme().ends_with("hdfs") {
             probe
@@ -171,6 +195,9 @@ impl NodeKeys {
             let login = self.login(name, key).await.map_err(about)?;
             // The key's region replaces the caller's.
             let url = if key.region.is_some() { &bare } else { url };
+            // So does its style, except for a user who must do without the key.
+            let keeps_style = user != User::Nobody && !admits(key);
+            let url = &without(url, if keeps_style { &[] } else { &["addressing"] });
             if login.is_for(url) {
                 if let User::Local(uid) = user {
                     info!(
@@ -181,7 +208,7 @@ impl NodeKeys {
                     );
                 }
                 let auth = if admits(key) {
-                    login.auth(REREAD_AFTER).await.map_err(about)?
+                    self.access(&login, url).await.map_err(about)?
                 } else {
                     None
                 };
@@ -195,6 +222,20 @@ impl NodeKeys {
             }
         }
         Ok((normalize(url)?, None))
+    }
+
+    /// The key of `login`, for the region that the store has last named to it.
+    async fn access(&self, login: &Login, url: &Url) -> Result<Option<KeyAccess>, String> {
+        let mut auth = login.auth(url, REREAD_AFTER).await?;
+        if let Some(region) = auth
+            .as_ref()
+            .and_then(|it| self.source.corrected_region(url, it))
+        {
+            login.set_region(url, &region);
+            auth = login.auth(url, REREAD_AFTER).await?;
+        }
+        let roots = login.configured_roots()?;
+        Ok(auth.map(|auth| KeyAccess { auth, roots }))
     }
 
     async fn login(&self, name: &str, key: &NodeKey) -> Result<Arc<Login>, String> {
@@ -220,17 +261,11 @@ impl NodeKeys {
             loaded.variables = variables;
             return Ok(Arc::clone(&loaded.login));
         }
-        let options = Options {
-            endpoint: key.endpoint.clone(),
-            region: key.region.clone(),
-            instance_metadata: key.instance_metadata,
-            ..Options::default()
-        };
         let environment = variables
             .as_ref()
             .map_or(&self.environment, |(own, _)| own)
             .clone();
-        let login = Login::new(key.url.scheme(), options, environment).await?;
+        let login = Login::new(key.url.scheme(), key.options(), environment)?;
         let login = Arc::new(login.ok_or("its scheme has no credentials")?);
         let loaded = Loaded {
             key: key.clone(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::sync::Arc;
 
 use dfnode_source::Auth;
 use reqsign_core::time::Timestamp;
@@ -9,6 +10,7 @@ use reqsign_core::{Context, Error, ProvideCredential as _};
 use reqsign_google::{FileCredentialProvider, ServiceAccountTokenCredentialProvider};
 use url::form_urlencoded::Serializer;
 
+use crate::aws;
 use crate::environment::{self, Environment};
 use crate::login::Options;
 
@@ -17,11 +19,17 @@ const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_only
 /// A credential, and when it expires.
 pub(crate) type Found = (Auth, Option<Timestamp>);
 
+/// Further trust roots in PEM, or why they cannot be used.
+pub(crate) type Roots = Result<Arc<[u8]>, String>;
+
 /// Where a vendor's tools would connect.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Place {
     pub(crate) endpoint: Option<String>,
     pub(crate) region: Option<String>,
+    /// Whether S3's buckets are `virtual` hosts or in the `path`.
+    pub(crate) addressing: Option<String>,
+    pub(crate) roots: Option<Roots>,
 }
 
 /// What to tell a user who needs a credential for `scheme`. `None` if it has none of its own.
@@ -40,21 +48,16 @@ pub(crate) fn usual_sources(scheme: &str) -> Option<&'static str> {
     })
 }
 
-/// The endpoint and region that the environment names for `scheme`.
-pub(crate) async fn place(scheme: &str, env: &Environment) -> Result<Place, String> {
+/// The server that the options or else the environment name for `scheme`.
+pub(crate) fn place(scheme: &str, options: &Options, env: &Environment) -> Result<Place, String> {
+    let needs_nothing = options.endpoint.is_some() && (options.anonymous || options.auth.is_some());
     let (endpoint, region) = match scheme {
-        "s3" => {
-            let profile = reqsign_aws_v4::SharedConfig::new()
-                .load(&env.context())
-                .await;
-            let profile =
-                profile.map_err(|error| format!("cannot use the AWS configuration: {error}"))?;
-            let endpoint = env.get(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "S3_ENDPOINT_URL"]);
-            (
-                endpoint.or_else(|| profile.endpoint_url().map(str::to_owned)),
-                profile.region().map(str::to_owned),
-            )
-        }
+        "s3" => match aws::Config::read(env, options).and_then(|config| config.place()) {
+            Err(_) if needs_nothing => (None, None),
+            place => {
+                return place.map_err(|why| format!("cannot use the AWS configuration: {why}"));
+            }
+        },
         "gs" => {
             let with_scheme = |host: String| {
                 if host.contains("://") {
@@ -79,7 +82,11 @@ pub(crate) async fn place(scheme: &str, env: &Environment) -> Result<Place, Stri
         "modelscope" => (env.get(&["MODELSCOPE_ENDPOINT", "MODELSCOPE_DOMAIN"]), None),
         _ => (None, None),
     };
-    Ok(Place { endpoint, region })
+    Ok(Place {
+        endpoint: options.endpoint.clone().or(endpoint),
+        region: options.region.clone().or(region),
+        ..Place::default()
+    })
 }
 
 /// Looks up the credential for `scheme`. A key lacks its region.
@@ -92,14 +99,12 @@ pub(crate) async fn credential(
     let lasting = |auth| (auth, None);
     Ok(match scheme {
         "s3" => {
-            let chain = reqsign_aws_v4::DefaultCredentialProvider::builder();
-            let chain = if asks_metadata {
-                chain
-            } else {
-                chain.no_imds()
-            }
-            .build();
-            let found = chain.provide_credential(context).await?;
+            let config = aws::Config::read(env, options).map_err(Error::config_invalid)?;
+            let found = Box::pin(config.credential()).await.map_err(|why| {
+                // The message has its cause already.
+                env.take_trouble();
+                Error::config_invalid(why)
+            })?;
             found.map(|it| {
                 (
                     key(it.access_key_id, it.secret_access_key, it.session_token),

@@ -37,6 +37,7 @@ use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
 use super::hubs::{Expected, Hub};
 use super::parent::Parents;
+use super::reasons::{Reasons, Recipient};
 use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
 use super::response::{FirstResponse, Response};
@@ -64,6 +65,7 @@ pub(crate) struct Endpoint {
 pub(crate) struct HttpReader {
     clients: Clients,
     pub(crate) patience: Patience,
+    pub(crate) reasons: Reasons,
     hints: Hints,
 }
 
@@ -75,6 +77,7 @@ impl HttpReader {
         Ok(Self {
             patience: config.patience,
             clients: Clients::new(config.clone(), Arc::clone(routes))?,
+            reasons: Reasons::default(),
             hints: Hints::default(),
         })
     }
@@ -141,6 +144,10 @@ impl HttpReader {
                 auth,
                 url: &what.url,
             },
+            recipient: Recipient {
+                request,
+                reasons: &self.reasons,
+            },
             has_secrets: !request.secrets().is_empty(),
             client: self
                 .clients
@@ -164,6 +171,7 @@ pub(super) struct RequestContext<'a> {
     expected: Option<&'a Expected>,
     first_response: Option<&'a FirstResponse>,
     signer: Signer<'a>,
+    recipient: Recipient<'a>,
     has_secrets: bool,
     client: Client,
     start: Target,
@@ -244,7 +252,16 @@ impl RequestContext<'_> {
         extra: &HeaderMap,
     ) -> Result<FinalResponse, SourceFailure> {
         let (client, patience) = (&self.client, self.http.patience);
-        send(client, patience, method, &self.start, extra, self.signer).await
+        send(
+            client,
+            patience,
+            method,
+            &self.start,
+            extra,
+            self.signer,
+            self.recipient,
+        )
+        .await
     }
 
     async fn send(
@@ -261,6 +278,7 @@ impl RequestContext<'_> {
             start,
             extra,
             self.signer,
+            self.recipient,
         )
         .await;
         let answer = sent.map(|last| self.parse(start, last));

@@ -39,6 +39,7 @@ pub mod parent;
 mod parts;
 mod pause;
 mod ranged;
+mod reasons;
 mod redact;
 mod request;
 mod requester;
@@ -74,7 +75,7 @@ use url::Url;
 
 pub use self::auth::{Auth, is_credentialed, secrets};
 pub use self::backends::{
-    UnknownScheme, check_scheme, known_schemes, named_region, normalize, served_at,
+    UnknownScheme, amazon, check_scheme, known_schemes, named_region, normalize, served_at,
 };
 use self::body::{ReadError, Sink};
 pub use self::client::SourceSetupError;
@@ -93,6 +94,8 @@ use self::parent::{ParentConfig, Parents};
 use self::parts::Role;
 pub use self::pause::Pause;
 pub use self::ranged::Description;
+use self::reasons::Topic;
+pub use self::reasons::{one_line, reason_of};
 pub use self::redact::Redacted;
 pub use self::request::{ReadRequest, SourceRequest};
 use self::requester::Requester;
@@ -102,6 +105,7 @@ pub use self::sign::RingCrypto;
 pub use self::timeouts::Patience;
 pub use self::url_parts::{below, decode, is_web};
 pub use self::validators::{is_from_own_url, settles_in};
+pub use self::xml::xml_element;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
@@ -207,6 +211,18 @@ impl Source {
     ) -> Result<Page, SourceFailure> {
         let requester = self.requester(request)?;
         requester.backend.list(&requester, cursor).await
+    }
+
+    /// The reason with which a store or hub has just answered `request` with `status`. It is only for that caller.
+    #[doc(hidden)]
+    pub fn reason(&self, request: &ReadRequest, status: u16) -> Option<String> {
+        self.http.reasons.get(Topic::failure(request, status))
+    }
+
+    /// The region of the bucket of `url`, if its store has just corrected a request with this key.
+    #[doc(hidden)]
+    pub fn corrected_region(&self, url: &Url, auth: &Auth) -> Option<String> {
+        self.http.reasons.get(Topic::region(url, auth)?)
     }
 
     /// Resolves the host of `url`, if possible within `limit`.

@@ -17,7 +17,7 @@ use crate::failure::{final_, of_error, of_status, transient};
 use crate::http::{Endpoint, HttpReader};
 use crate::hubs::{Lookups, Repositories};
 use crate::redact::host_of;
-use crate::response::{Response, next_chunk};
+use crate::response::next_chunk;
 use crate::send::FinalResponse;
 
 /// The limit on one page of a listing, as the source sends it.
@@ -179,16 +179,4 @@ impl<'a> Requester<'a> {
             url.scheme()
         ))
     }
-}
-
-/// Reads a short body. `None` if it is longer than `limit`, or breaks off.
-pub(crate) async fn read_text(response: &mut Response, limit: usize) -> Option<String> {
-    let mut bytes = Vec::new();
-    while let Some(chunk) = next_chunk(response).await.ok()? {
-        bytes.extend_from_slice(&chunk);
-        if bytes.len() > limit {
-            return None;
-        }
-    }
-    Some(String::from_utf8_lossy(&bytes).into_owned())
 }

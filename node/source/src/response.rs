@@ -42,3 +42,15 @@ pub(super) async fn next_chunk(response: &mut Response) -> Result<Option<Bytes>,
     }
     Ok(None)
 }
+
+/// Reads a short body. `None` if it is longer than `limit`, or breaks off.
+pub(super) async fn read_text(response: &mut Response, limit: usize) -> Option<String> {
+    let mut bytes = Vec::new();
+    while let Some(chunk) = next_chunk(response).await.ok()? {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() > limit {
+            return None;
+        }
+    }
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,19 +1,30 @@
 //! Sends a request to a source and follows its redirects.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use dfnode_http::{RedirectChain, RedirectPolicy, drain};
 use dfnode_tracker::SourceFailure;
+use http_body_util::{BodyExt as _, Full};
 use hyper::Method;
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, LOCATION};
 use tokio::time::timeout;
 use url::Url;
 
 use super::auth::has_user_info;
 use super::client::Client;
 use super::failure::{final_, transient};
+use super::reasons::Recipient;
 use super::redact::host_of;
-use super::response::Response;
+use super::response::{Response, read_text};
 use super::sign::Signer;
 use super::timeouts::Patience;
+use super::url_parts::is_web;
+
+/// The limit on the body of an error.
+const MAX_ERROR_BYTES: usize = 64 * 1024;
+/// How long that body may take.
+const ERROR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A URL and the headers that may be sent to it.
 #[derive(Debug, Clone)]
@@ -48,6 +59,7 @@ pub(super) async fn send(
     start: &Target,
     extra: &HeaderMap,
     signer: Signer<'_>,
+    recipient: Recipient<'_>,
 ) -> Result<FinalResponse, SourceFailure> {
     let Target {
         url,
@@ -63,14 +75,16 @@ pub(super) async fn send(
         let mut headers = chain.headers();
         headers.extend(extra.clone());
         let signer = signer.filter(|_| !chain.has_left_origin());
-        let sent = async {
-            let sent = client.send(method.clone(), chain.url(), &headers, signer);
-            backend.inspect(sent.await?).await
-        };
-        let response = timeout(patience.answer, sent).await.map_err(|_| {
+        let sent = client.send(method.clone(), chain.url(), &headers, signer);
+        let mut response = timeout(patience.answer, sent).await.map_err(|_| {
             let seconds = patience.answer.as_secs_f32();
             transient(format!("{host} did not answer within {seconds} s"))
         })??;
+        let body = read_error(recipient, &mut response).await;
+        if let Some(signer) = signer {
+            let outcome = backend.inspect(signer, &response, &body);
+            outcome.inspect_err(|failure| recipient.note_region(&failure.to_string()))?;
+        }
         let followed = if backend.is_answer(&method, response.headers()) {
             Ok(false)
         } else {
@@ -95,4 +109,20 @@ pub(super) async fn send(
         });
         drain(response).await;
     }
+}
+
+/// Returns the body of a store's or hub's error, and keeps the reason in it for the caller.
+async fn read_error(recipient: Recipient<'_>, response: &mut Response) -> String {
+    let status = response.status().as_u16();
+    let is_error = status >= 400 || status == 301 && !response.headers().contains_key(LOCATION);
+    if !is_error || is_web(&recipient.request.what.url) {
+        return String::new();
+    }
+    let body = timeout(ERROR_TIMEOUT, read_text(response, MAX_ERROR_BYTES)).await;
+    let body = body.ok().flatten().unwrap_or_default();
+    recipient.note_error(status, response.headers(), &body);
+    *response.body_mut() = Full::new(Bytes::from(body.clone()))
+        .map_err(Into::into)
+        .boxed_unsync();
+    body
 }

@@ -40,19 +40,25 @@ pub(crate) struct Document {
     pub(crate) rest: Fields,
 }
 
+/// The text of the first element with this name in a short document.
+pub fn xml_element(text: &str, name: &str) -> Option<String> {
+    Some(parse(text, &[])?.rest.get(name)?.trim().to_owned())
+}
+
 /// Parses `text`, in which the elements with one of `names` are records. `None` if it is malformed.
 pub(crate) fn parse(text: &str, names: &[&str]) -> Option<Document> {
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
     let (mut document, mut record, mut text) = (Document::default(), None, String::new());
-    let mut depth = 0_usize;
+    let (mut depth, mut record_depth) = (0_usize, 0);
     loop {
         match reader.read_event().ok()? {
             Event::Start(start) => {
                 depth += 1;
                 text.clear();
-                if names.contains(&start.local_name().into_inner()) {
-                    record = Some(Fields::default());
+                // The owner of a blob chooses the names of its metadata.
+                if record.is_none() && names.contains(&start.local_name().into_inner()) {
+                    (record, record_depth) = (Some(Fields::default()), depth);
                 }
             }
             Event::End(end) => {
@@ -62,7 +68,7 @@ pub(crate) fn parse(text: &str, names: &[&str]) -> Option<Document> {
                 fields.add(name, take(&mut text));
                 document
                     .records
-                    .extend(record.take_if(|_| names.contains(&name)));
+                    .extend(record.take_if(|_| depth < record_depth));
                 if document.records.len() > MAX_RECORDS {
                     return None;
                 }

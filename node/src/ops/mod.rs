@@ -12,6 +12,7 @@ mod layers;
 mod local;
 mod notes;
 mod operation;
+mod reasons;
 mod removal;
 #[doc(hidden)]
 pub mod row;
@@ -37,6 +38,8 @@ pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, Sho
 pub(crate) use self::notes::Topic;
 use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
+#[doc(hidden)]
+pub use self::reasons::ShowReason;
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
 use self::row::Row;
 pub(crate) use self::table::Table;
@@ -65,6 +68,7 @@ crate::operations! {
         "remove":            Remove           => Result<RemoveOutcome, RemoveError>,  Use,    removal::remove;
         "announce-removal":  AnnounceRemoval  => Result<RemoveOutcome, RemoveError>,  Manage, removal::announce;
         "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
+        "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
         "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
         "remove-copies":     RemoveCopies     => Removed,                             Member, everywhere::remove_copies;
@@ -135,7 +139,11 @@ mod tests {
         let user = allowed(Principal::User(Caller { uid: 1000 }));
         assert_eq!(
             user,
-            [&views[..], &["checkup", "remove", "list-folder", "layers"]].concat()
+            [
+                &views[..],
+                &["checkup", "remove", "list-folder", "reason", "layers"]
+            ]
+            .concat()
         );
         let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
         assert_eq!(

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose, SanType};
 
 /// Signs the certificates of the lab's servers. Every host with a private root trusts it.
-pub(crate) struct Authority {
+pub struct Authority {
     certificate: rcgen::Certificate,
     key: KeyPair,
     dir: PathBuf,
@@ -21,7 +21,7 @@ pub struct Identity {
 
 impl Authority {
     /// Creates a CA that keeps its files in `dir`.
-    pub(crate) fn create(dir: &Path) -> Self {
+    pub fn create(dir: &Path) -> Self {
         fs::create_dir_all(dir).unwrap();
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
@@ -38,12 +38,12 @@ impl Authority {
     }
 
     /// Its own certificate.
-    pub(crate) fn pem(&self) -> String {
+    pub fn pem(&self) -> String {
         self.certificate.pem()
     }
 
     /// A certificate for `names` and `addresses`, in files called `file`.
-    pub(crate) fn identify(&self, file: &str, names: &[&str], addresses: &[Ipv4Addr]) -> Identity {
+    pub fn identify(&self, file: &str, names: &[&str], addresses: &[Ipv4Addr]) -> Identity {
         let key = KeyPair::generate().unwrap();
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();

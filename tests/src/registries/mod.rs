@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
-pub(crate) use self::authority::Authority;
+pub use self::authority::Authority;
 pub use self::authority::Identity;
 use self::gate::Gate;
 pub use self::image::{BIG, Image, MANY, SMALL_BIG, Storage};

@@ -63,7 +63,7 @@ impl<'lab> Store<'lab> {
     }
 
     /// Starts a MinIO that speaks TLS. `identity` must be valid for 127.0.0.1 too.
-    pub(crate) fn start_minio_with_tls(
+    pub fn start_minio_with_tls(
         lab: &'lab Lab,
         kind: Kind,
         identity: &Identity,

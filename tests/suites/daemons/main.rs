@@ -20,6 +20,7 @@ mod removal;
 mod roles;
 mod settings;
 mod shares;
+mod stores;
 mod table;
 mod view;
 mod watching;

@@ -12,6 +12,7 @@ use url::Url;
 use super::{MAX_LOST, RETRY_DELAY, Session, interrupted, is_permanent, next_event};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
+use crate::get::listing::MAX_CORRECTIONS;
 use crate::get::name::unescape;
 use crate::get::node::DownloadError;
 use crate::get::sums::{MAX_SUMS_BYTES, find};
@@ -72,10 +73,9 @@ impl Session<'_> {
         request.pipe = false;
         // The file may never end.
         request.range = Some((0, Some(limit)));
-        let opened = self.open(request).await?;
-        let request = &opened.request;
-        let mut download = self.unless_stopped_begin(request).await?;
-        let (mut file, mut lost) = (None, 0);
+        let mut opened = self.open(request.clone()).await?;
+        let mut download = self.unless_stopped_begin(&opened.request).await?;
+        let (mut file, mut lost, mut corrections) = (None, 0, 0);
         let stop = self.stop.clone();
         let bytes = loop {
             let event = tokio::select! {
@@ -89,12 +89,18 @@ impl Session<'_> {
                 Ok(GetEvent::Progress(_)) => {}
                 Ok(GetEvent::Done(summary)) => break summary.bytes,
                 Err(DownloadError::Failed(error)) => {
-                    return Err(opened.explain(error.into()).await);
+                    let failure = Failure::from(error);
+                    corrections += 1;
+                    if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
+                        return Err(self.shared.explain(&opened, failure).await);
+                    }
+                    opened = self.open(request.clone()).await?;
+                    download = self.unless_stopped_begin(&opened.request).await?;
                 }
                 Err(DownloadError::Lost(error)) if lost < MAX_LOST && !is_permanent(&error) => {
                     lost += 1;
                     sleep(RETRY_DELAY).await;
-                    download = self.unless_stopped_begin(request).await?;
+                    download = self.unless_stopped_begin(&opened.request).await?;
                 }
                 Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
             }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use dfnode_base::descriptor::Descriptor;
 use dfnode_base::limits::Limiter;
+use dfnode_credentials::KeyAccess;
 use dfnode_http::Allowlist;
 use dfnode_source::hubs::{Expected, File, Place};
 use dfnode_source::supply::Supply;
@@ -31,6 +32,9 @@ pub struct Fetch {
     auth: Option<Auth>,
     #[serde(skip)]
     allowlist: Option<Arc<Allowlist>>,
+    /// The roots of the node's key. Unlike a caller's, they do not separate tasks.
+    #[serde(skip)]
+    key_roots: Option<Arc<[u8]>>,
     #[serde(skip)]
     claim: Option<Box<Claim>>,
     #[serde(skip)]
@@ -89,6 +93,11 @@ impl Fetch {
         }
         self.auth = Some(auth);
         self
+    }
+
+    pub(crate) fn with_node_key(mut self, key: KeyAccess) -> Self {
+        self.key_roots = key.roots;
+        self.with_auth(key.auth)
     }
 
     /// Confines every request to the source, redirects included, to the hosts that `allowlist` allows. The source is
@@ -266,7 +275,11 @@ impl Fetch {
             extent,
             from: 0,
             plain: false,
-            cacert: self.cacert.clone(),
+            cacert: self
+                .key_roots
+                .as_deref()
+                .or(self.cacert.as_deref())
+                .map(<[u8]>::to_vec),
             content: self.content.clone(),
             limits,
         };
@@ -308,7 +321,7 @@ impl Fetch {
         };
         if origin(&url) != origin(&self.url) {
             self.request.headers.clear();
-            self.auth = None;
+            (self.auth, self.key_roots) = (None, None);
         }
         self.request.url = url;
         self
@@ -325,6 +338,7 @@ impl Fetch {
             request,
             auth,
             allowlist: None,
+            key_roots: None,
             claim: _,
             is_background: _,
             is_unconfirmed: _,
@@ -357,6 +371,7 @@ impl From<GetRequest> for Fetch {
             request,
             auth: None,
             allowlist: None,
+            key_roots: None,
             claim: None,
             is_background: false,
             is_unconfirmed: false,

@@ -20,6 +20,16 @@ const API_VERSION: &str = "2020-10-02";
 
 pub(super) struct Azure;
 
+/// An account without real folders has empty blobs in their place, which blobfuse and Hadoop mark.
+fn is_folder(blob: &Fields) -> bool {
+    let mark = blob
+        .get("hdi_isfolder")
+        .or_else(|| blob.get("Hdi_isfolder"));
+    let is_marked = mark.is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    (is_marked || blob.get("ResourceType") == Some("directory"))
+        && matches!(blob.get("Content-Length"), None | Some("0"))
+}
+
 impl HttpRules for Azure {
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(async move {
@@ -57,6 +67,7 @@ impl Backend for Azure {
             let query = [
                 ("restype", Some("container")),
                 ("comp", Some("list")),
+                ("include", Some("metadata")),
                 ("prefix", Some(&*folder.key).filter(|key| !key.is_empty())),
                 ("marker", cursor),
             ];
@@ -65,7 +76,7 @@ impl Backend for Azure {
             let listing = listing.filter(|listing| listing.rest.has("EnumerationResults"));
             let listing = listing.ok_or_else(|| requester.malformed())?;
             let blobs = listing.records.iter();
-            let files = blobs.filter(|it| it.get("ResourceType") != Some("directory"));
+            let files = blobs.filter(|it| !is_folder(it));
             let entry = |it: &Fields| {
                 folder.entry(it.get("Name")?, it.get("Content-Length"), it.get("Etag"))
             };

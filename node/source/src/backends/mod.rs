@@ -2,6 +2,7 @@
 //!
 //! To add one, implement [`Backend`] in a new file of this folder and add it to [`BACKENDS`].
 
+pub mod amazon;
 mod azure;
 mod gcs;
 mod hdfs;
@@ -13,7 +14,7 @@ pub(crate) mod web;
 use dfnode_tracker::SourceFailure;
 use url::Url;
 
-pub use self::s3::named_region;
+pub use self::amazon::named_region;
 use self::s3::{Dialect, S3};
 use super::backend::Backend;
 use super::failure::final_;
@@ -119,6 +120,11 @@ mod tests {
             ("s3://a.b/k?region=cn-north-1", "https://s3.cn-north-1.amazonaws.com.cn/a.b/k"),
             ("s3://b/k?endpoint=http://m:9000/&versionId=1%2B", "http://m:9000/b/k?versionId=1%2B"),
             ("s3://b/k?endpoint=store.example", "https://store.example/b/k"),
+            ("s3://b/k?endpoint=store.example/p&addressing=virtual", "https://b.store.example/p/k"),
+            ("s3://a.b/k?endpoint=store.example&addressing=virtual", "https://store.example/a.b/k"),
+            ("s3://b/k?endpoint=10.0.0.1&addressing=virtual", "https://10.0.0.1/b/k"),
+            ("s3://b/k?addressing=path", "https://s3.us-east-1.amazonaws.com/b/k"),
+            ("s3://b/k?endpoint=s3-1.eu-west-1.elb.amazonaws.com", "https://s3-1.eu-west-1.elb.amazonaws.com/b/k"),
             ("gs://b/k?versionId=7", "https://storage.googleapis.com/b/k?generation=7"),
             ("abs://c/k?endpoint=http://h:10000/account", "http://h:10000/account/c/k"),
             ("oss://b/k?region=cn-hangzhou", "https://b.oss-cn-hangzhou.aliyuncs.com/k"),
@@ -142,6 +148,8 @@ mod tests {
         let plain = normal("s3://b/a+~?endpoint=m&region=x");
         assert_eq!(plain, normal("s3://b/%61%2b%7E?endpoint=https://M:443/"));
         assert_ne!(plain, normal("s3://b/a+~?endpoint=n"));
+        assert_eq!(plain, normal("s3://b/a+~?endpoint=m&addressing=path"));
+        assert_ne!(plain, normal("s3://b/a+~?endpoint=m&addressing=virtual"));
     }
 
     #[test]
@@ -153,6 +161,8 @@ mod tests {
             ("s3://me:secret@b/a", "login"),
             ("s3://b/a?region=x.example%2F", "region"),
             ("s3://b/a?endpoint=ftp://h", "endpoint"),
+            ("s3://b/a?addressing=host", "`virtual`"),
+            ("s3://b--use1-az4--x-s3/a", "S3 Express"),
             ("abs://c/a", "--endpoint"),
             ("oss://b/a", "--endpoint"),
             ("modelscope://gpt2", "OWNER/REPOSITORY"),

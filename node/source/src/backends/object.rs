@@ -1,8 +1,9 @@
-//! The URL of an object in a store: `SCHEME://BUCKET/KEY?endpoint=URL&versionId=VERSION`.
+//! The URL of an object in a store: `SCHEME://BUCKET/KEY?endpoint=URL&addressing=STYLE&versionId=VERSION`.
 
 use dfnode_tracker::SourceFailure;
 use url::Url;
 
+use super::amazon::is_region;
 use crate::failure::final_;
 use crate::listing::Entry;
 use crate::url_parts::{self, Parts, encode_path, with_query};
@@ -15,6 +16,8 @@ pub(super) struct Object {
     pub(super) key: String,
     /// Without a final `/`.
     pub(super) endpoint: String,
+    /// Whether S3's bucket is to be in the host's name. That selects the server, so it is a part of the task's name.
+    pub(super) is_virtual: Option<bool>,
     version: Option<String>,
 }
 
@@ -27,8 +30,8 @@ impl Object {
         let Parts {
             host,
             path,
-            parameters: [endpoint, region, version],
-        } = url_parts::parse(url, ["endpoint", "region", "versionId"])?;
+            parameters: [endpoint, region, version, addressing],
+        } = url_parts::parse(url, ["endpoint", "region", "versionId", "addressing"])?;
         let scheme = url.scheme().to_owned();
         if url.port().is_some() || !url_parts::is_name(&host) {
             return Err(format!(
@@ -38,6 +41,15 @@ impl Object {
         if region.as_deref().is_some_and(|region| !is_region(region)) {
             return Err("a region has only letters, digits and `-`".to_owned());
         }
+        let is_virtual = match addressing.as_deref() {
+            None => None,
+            Some(style @ ("virtual" | "path")) if scheme == "s3" => Some(style == "virtual"),
+            Some(_) => {
+                return Err(
+                    "`addressing` is `virtual` or `path`, and only for s3:// URLs".to_owned(),
+                );
+            }
+        };
         let endpoint = endpoint.or_else(|| usual(region.as_deref()));
         let missing = || format!("name the server of {scheme}://{host} with --endpoint URL");
         Ok(Self {
@@ -45,6 +57,7 @@ impl Object {
             scheme,
             bucket: host,
             key: path,
+            is_virtual,
             version,
         })
     }
@@ -61,6 +74,11 @@ impl Object {
             &format!("{scheme}://{bucket}/{}", encode_path(&self.key)),
             &[
                 ("endpoint", Some(&self.endpoint)),
+                (
+                    "addressing",
+                    self.is_virtual
+                        .map(|it| if it { "virtual" } else { "path" }),
+                ),
                 ("versionId", self.version.as_deref()),
             ],
         )
@@ -98,9 +116,4 @@ impl Object {
         entry.tag = etag.map(|etag| etag.trim_matches('"').to_owned());
         Some(entry).filter(|_| !path.is_empty() && !path.ends_with('/'))
     }
-}
-
-pub(super) fn is_region(text: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-    (1..64).contains(&text.len()) && text.bytes().all(is_plain)
 }

@@ -1,27 +1,28 @@
 //! Amazon S3, the stores that imitate it, and Alibaba's OSS, Tencent's COS and Huawei's OBS, which sign differently.
 
 use dfnode_tracker::SourceFailure;
-use hyper::StatusCode;
+use hyper::Method;
+use hyper::header::{HeaderMap, LOCATION};
 use hyper::http::request::Parts;
 use url::{Host, Url};
 
-use super::object::{Object, is_region};
+use super::amazon::{self, DEFAULT_REGION, REGION_ADVICE, is_region};
+use super::object::Object;
 use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::failure::{SourceFuture, final_};
+use crate::failure::{SourceFuture, final_, transient};
 use crate::head::text;
 use crate::listing::{Page, bounded};
-use crate::requester::{Requester, read_text};
+use crate::requester::Requester;
 use crate::response::Response;
 use crate::sign::{self, HttpRules, Key, Signer};
 use crate::url_parts::{decode, with_query};
 use crate::xml::{self, Fields};
 
-const DEFAULT_REGION: &str = "us-east-1";
-/// The limit on the body of an error.
-const MAX_ERROR_BYTES: usize = 16 * 1024;
-/// Precedes the region at the end of a failure's message.
-const REGION_ADVICE: &str = "the bucket is in another region; use --region ";
+/// Precedes a cursor of the first version of the listing.
+const MARKER: &str = "marker:";
+/// Precedes a cursor of the second version.
+const TOKEN: &str = "token:";
 
 /// A vendor's variant of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,19 +35,12 @@ pub(super) enum Dialect {
 
 pub(super) struct S3(pub(super) Dialect);
 
-/// The bucket's region, if the message of a failure names it.
-pub fn named_region(message: &str) -> Option<&str> {
-    let (_, region) = message.split_once(REGION_ADVICE)?;
-    Some(region).filter(|region| is_region(region))
-}
-
 impl S3 {
     fn usual_endpoint(&self, region: Option<&str>) -> Option<String> {
         Some(match self.0 {
             Dialect::Aws => {
                 let region = region.unwrap_or(DEFAULT_REGION);
-                let country = if region.starts_with("cn-") { ".cn" } else { "" };
-                format!("s3.{region}.amazonaws.com{country}")
+                format!("s3.{region}.{}", amazon::domains(region)[0])
             }
             Dialect::Oss => format!("oss-{}.aliyuncs.com", region?.trim_start_matches("oss-")),
             Dialect::Cos => format!("cos.{}.myqcloud.com", region?),
@@ -54,20 +48,24 @@ impl S3 {
         })
     }
 
-    /// The bucket's URL. The vendors want the bucket in the host's name, and self-hosted stores in the path.
+    /// The bucket's URL. By default the vendors get the bucket in the host's name, and other stores in the path.
     fn bucket(&self, object: &Object) -> String {
         let Object {
             bucket, endpoint, ..
         } = object;
-        let url = Url::parse(endpoint).ok().filter(|url| url.path() == "/");
+        let url = Url::parse(endpoint).ok();
         let Some(Host::Domain(host)) = url.as_ref().and_then(Url::host) else {
             return object.in_path();
         };
-        let is_vendors = self.0 != Dialect::Aws || is_amazons(host);
-        let is_label = bucket
-            .bytes()
-            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-        if is_vendors && is_label && host.contains('.') {
+        let is_vendors = (self.0 != Dialect::Aws || amazon::is_s3(endpoint))
+            && host.contains('.')
+            && url.as_ref().is_some_and(|url| url.path() == "/");
+        // A wildcard certificate covers only one label.
+        let may_have_dots = object.is_virtual.is_some() && endpoint.starts_with("http:");
+        let fits = |byte| {
+            matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') || byte == b'.' && may_have_dots
+        };
+        if object.is_virtual.unwrap_or(is_vendors) && bucket.bytes().all(fits) {
             endpoint.replacen("://", &format!("://{bucket}."), 1)
         } else {
             object.in_path()
@@ -82,8 +80,75 @@ impl S3 {
             let region = name.trim_end_matches("-internal");
             return Some(region).filter(|region| !region.starts_with("accelerate"));
         }
-        let region = host.strip_prefix("s3.")?.split('.').next()?;
-        Some(region).filter(|region| is_amazons(host) && region.contains('-'))
+        amazon::region_of(endpoint)
+    }
+
+    /// The region that a response names for the bucket, if the request was for another one.
+    fn other_region(
+        &self,
+        signer: Signer<'_>,
+        response: &Response,
+        error: &Fields,
+    ) -> Option<String> {
+        let (object, headers) = (Object::of(signer.url).ok()?, response.headers());
+        let of_target = || {
+            let host = text(headers, LOCATION)?.split('/').nth(2)?;
+            amazon::region_of(
+                host.strip_prefix(&format!("{}.", object.bucket))
+                    .unwrap_or(host),
+            )
+            .filter(|_| amazon::is_s3(&object.endpoint))
+        };
+        let named = error
+            .get("Region")
+            .or_else(|| text(headers, "x-amz-bucket-region"));
+        let named = named.or_else(of_target).filter(|it| is_region(it))?;
+        let of_key = match signer.auth {
+            Some(Auth::Key { region, .. }) => Some(region.as_deref().unwrap_or(DEFAULT_REGION)),
+            Some(_) | None => None,
+        };
+        let is_about_region = match error.get("Code") {
+            Some(
+                "PermanentRedirect"
+                | "AuthorizationHeaderMalformed"
+                | "IllegalLocationConstraintException",
+            ) => true,
+            Some(_) => false,
+            None => matches!(response.status().as_u16(), 301 | 302 | 307 | 400),
+        };
+        let used = self.region_of(&object.endpoint).or(of_key)?;
+        (is_about_region && named != used).then(|| named.to_owned())
+    }
+
+    /// Requests a page of the listing. Some stores refuse its second version, and others answer with the first.
+    async fn ask_for_page(
+        &self,
+        requester: &Requester<'_>,
+        folder: &Object,
+        cursor: &str,
+    ) -> Result<String, SourceFailure> {
+        let marker = cursor.strip_prefix(MARKER);
+        // Only the first version is common to the other vendors.
+        let mut is_second = self.0 == Dialect::Aws && marker.is_none();
+        loop {
+            let query = [
+                ("list-type", is_second.then_some("2")),
+                ("encoding-type", Some("url")),
+                ("prefix", Some(&*folder.key).filter(|key| !key.is_empty())),
+                ("continuation-token", cursor.strip_prefix(TOKEN)),
+                ("marker", marker),
+            ];
+            let url = with_query(&format!("{}/", self.bucket(folder)), &query).map_err(final_)?;
+            let answer = requester
+                .ask(Method::GET, url.clone(), &HeaderMap::new())
+                .await?;
+            let is_refused = matches!(answer.response.status().as_u16(), 400 | 405 | 501);
+            if !(is_refused && is_second && cursor.is_empty()) {
+                let answer = requester.accept(&Method::GET, answer)?;
+                return Ok(requester.document(answer, &url).await?.text);
+            }
+            is_second = false;
+        }
     }
 
     async fn sign_with(
@@ -129,36 +194,35 @@ impl S3 {
         cursor: Option<&str>,
     ) -> Result<Page, SourceFailure> {
         let folder = Object::of(requester.url())?;
-        // Only the first version of the listing is common to the other vendors.
-        let (version, position) = match self.0 {
-            Dialect::Aws => (Some("2"), "continuation-token"),
-            Dialect::Oss | Dialect::Cos | Dialect::Obs => (None, "marker"),
-        };
-        let query = [
-            ("list-type", version),
-            ("encoding-type", Some("url")),
-            ("prefix", Some(&*folder.key).filter(|key| !key.is_empty())),
-            (position, cursor),
-        ];
-        let url = with_query(&format!("{}/", self.bucket(&folder)), &query).map_err(final_)?;
-        let listing = xml::parse(&requester.get(url).await?.text, &["Contents"]);
+        let text = self
+            .ask_for_page(requester, &folder, cursor.unwrap_or_default())
+            .await?;
+        let listing = xml::parse(&text, &["Contents"]);
         let listing = listing.filter(|listing| listing.rest.has("ListBucketResult"));
         let listing = listing.ok_or_else(|| requester.malformed())?;
         let is_encoded = listing.rest.get("EncodingType") == Some("url");
-        let key = |fields: &Fields| {
-            let key = fields.get("Key")?;
-            Some(if is_encoded {
+        let decoded = |key: &str| {
+            if is_encoded {
                 decode(&key.replace('+', " "))
             } else {
                 key.to_owned()
-            })
+            }
         };
-        let entry = |it: &Fields| folder.entry(&key(it)?, it.get("Size"), it.get("ETag"));
-        let next = match version {
-            Some(_) => listing.rest.get("NextContinuationToken").map(str::to_owned),
-            None => listing.records.last().and_then(key),
-        };
-        let is_truncated = listing.rest.get("IsTruncated") == Some("true");
+        let entry =
+            |it: &Fields| folder.entry(&decoded(it.get("Key")?), it.get("Size"), it.get("ETag"));
+        let token = listing
+            .rest
+            .get("NextContinuationToken")
+            .filter(|_| self.0 == Dialect::Aws);
+        let next = token.map(|token| format!("{TOKEN}{token}")).or_else(|| {
+            let last = listing.records.last().and_then(|it| it.get("Key"));
+            let marker = last.or_else(|| listing.rest.get("NextMarker"))?;
+            Some(format!("{MARKER}{}", decoded(marker)))
+        });
+        let is_truncated = listing.rest.get("IsTruncated").map_or_else(
+            || token.or_else(|| listing.rest.get("NextMarker")).is_some(),
+            |it| it.trim().eq_ignore_ascii_case("true"),
+        );
         if is_truncated && next.is_none() {
             return Err(requester.malformed());
         }
@@ -167,50 +231,49 @@ impl S3 {
     }
 }
 
-fn is_amazons(host: &str) -> bool {
-    host.trim_end_matches(".cn").ends_with(".amazonaws.com")
-}
-
-/// Reads the code in the body of an error, where the status alone would mislead.
-async fn inspect(mut response: Response) -> Result<Response, SourceFailure> {
-    let status = response.status();
-    let is_unclear = matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN)
-        || status == StatusCode::MOVED_PERMANENTLY && !response.headers().contains_key("location");
-    if !is_unclear {
-        return Ok(response);
-    }
-    let body = read_text(&mut response, MAX_ERROR_BYTES).await;
-    let error = xml::parse(&body.unwrap_or_default(), &[]).unwrap_or_default();
-    let region = error.rest.get("Region");
-    let region = region.or_else(|| text(response.headers(), "x-amz-bucket-region"));
-    let region = region.filter(|region| is_region(region));
-    match (error.rest.get("Code").unwrap_or_default(), region) {
-        (
-            "PermanentRedirect"
-            | "AuthorizationHeaderMalformed"
-            | "IllegalLocationConstraintException",
-            Some(region),
-        ) => Err(final_(format!("{REGION_ADVICE}{region}"))),
-        ("ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired", _) => {
-            Err(SourceFailure::Refused {
-                status: status.as_u16(),
-            })
-        }
-        ("RequestTimeTooSkewed", _) => Err(final_(
-            "the store refuses signatures, because this host's clock differs from its own",
-        )),
-        ("InvalidObjectState", _) => Err(final_("the object is archived; restore it first")),
-        _ => Ok(response),
-    }
-}
-
 impl HttpRules for S3 {
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(self.sign_with(signer, request))
     }
 
-    fn inspect(&self, response: Response) -> SourceFuture<'_, Response> {
-        Box::pin(inspect(response))
+    fn inspect(
+        &self,
+        signer: Signer<'_>,
+        response: &Response,
+        body: &str,
+    ) -> Result<(), SourceFailure> {
+        let status = response.status().as_u16();
+        if !matches!(status, 301 | 302 | 307 | 400 | 403) {
+            return Ok(());
+        }
+        let error = xml::parse(body, &[]).unwrap_or_default().rest;
+        if let Some(region) = self.other_region(signer, response, &error) {
+            return Err(final_(format!("{REGION_ADVICE}{region}")));
+        }
+        Err(match error.get("Code").unwrap_or_default() {
+            "ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired" => {
+                SourceFailure::Refused { status }
+            }
+            "RequestTimeTooSkewed" => final_(
+                "the store refuses signatures, because this host's clock differs from its own",
+            ),
+            "InvalidObjectState" => final_("the object is archived; restore it first"),
+            "PathStyleRequestNotAllowed" | "SecondLevelDomainForbidden"
+                if self.0 == Dialect::Aws =>
+            {
+                final_(format!(
+                    "the store wants the bucket in the host's name (status {status}); set `addressing_style = virtual` under `s3` in the AWS profile"
+                ))
+            }
+            "RequestTimeout"
+            | "Throttling"
+            | "ThrottlingException"
+            | "RequestLimitExceeded"
+            | "SlowDown" => transient(format!(
+                "the store asks for another attempt (status {status})"
+            )),
+            _ => return Ok(()),
+        })
     }
 }
 
@@ -225,7 +288,15 @@ impl Backend for S3 {
     }
 
     fn normalize(&self, url: &Url) -> Result<Url, String> {
-        Object::parse(url, |region| self.usual_endpoint(region))?.url()
+        let object = Object::parse(url, |region| self.usual_endpoint(region))?;
+        amazon::check_bucket(&object.endpoint, &object.bucket)?;
+        let mut usual = object.clone();
+        usual.is_virtual = None;
+        if self.bucket(&usual) == self.bucket(&object) {
+            usual.url()
+        } else {
+            object.url()
+        }
     }
 
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {

@@ -33,9 +33,14 @@ pub(crate) trait HttpRules: Sync {
         Box::pin(ready(plainly(signer.auth, request)))
     }
 
-    /// Passes a response on, unless it shows a failure that its status does not explain.
-    fn inspect(&self, response: Response) -> SourceFuture<'_, Response> {
-        Box::pin(ready(Ok(response)))
+    /// Fails if a response from the origin shows a failure that its status does not explain. `body` is that of an error.
+    fn inspect(
+        &self,
+        _signer: Signer<'_>,
+        _response: &Response,
+        _body: &str,
+    ) -> Result<(), SourceFailure> {
+        Ok(())
     }
 
     /// Whether a response with these headers answers the request, even if it also redirects.

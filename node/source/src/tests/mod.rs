@@ -6,6 +6,7 @@ mod failures;
 mod parents;
 mod parts;
 mod servers;
+mod stores;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

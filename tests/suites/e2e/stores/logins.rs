@@ -3,6 +3,7 @@
 use dfnode_tests::cluster::{Cluster, Options, summary};
 use dfnode_tests::files::noise;
 use dfnode_tests::lab::Process;
+use dfnode_tests::registries::Authority;
 use dfnode_tests::stores::{ENDPOINT, KEY_ID, Kind, SECRET, Store};
 
 /// Names the store `m` for MinIO's client.
@@ -120,6 +121,46 @@ fn flags_profiles_versions_and_regions_select_objects() {
         [ $(AWS_PROFILE=p dfnode get $URL/far --region us-west-2 -o -) = far ]"#
     );
     store.run(node, &script);
+}
+
+#[test]
+fn a_profiles_role_and_certificates_serve_every_reader() {
+    let Some((lab, _turn)) = super::lab(1) else {
+        return;
+    };
+    let write = |name: &str, text: &str| {
+        std::fs::write(lab.dir().join(name), text).unwrap();
+        lab.dir().join(name).display().to_string()
+    };
+    let signer = Authority::create(&lab.dir().join("certificates"));
+    let identity = signer.identify("store", &["source.test"], &[std::net::Ipv4Addr::LOCALHOST]);
+    let bundle = lab.dir().join("bundle.pem");
+    std::fs::write(&bundle, signer.pem()).unwrap();
+    let store = Store::start_minio_with_tls(&lab, Kind::Minio, &identity, &bundle);
+    store.put(&[("own", b"own"), ("job", b"job"), ("nodes/file", b"nodes")]);
+    let profile = format!(
+        "[default]\nendpoint_url = https://source.test:9000\nca_bundle = {}\nrole_arn = any\nsource_profile = default\n\
+        aws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}",
+        bundle.display()
+    );
+    let variable = format!("AWS_CONFIG_FILE={}", write("profile", &profile));
+    let key = format!(
+        "[source.own]\nurl = 's3://bucket/nodes'\nusers = ['root']\ncredentials = '{}'",
+        write("node.env", &variable)
+    );
+    let options = Options {
+        run: vec!["--config".to_owned(), write("node.toml", &key)],
+        env: Vec::new(),
+    };
+    let cluster = Cluster::start_with(&lab, &options);
+    let script = format!(
+        "unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_ENDPOINT_URL
+        dfnode get $URL/nodes/ -o all; [ $(cat all/file) = nodes ]
+        export {variable}
+        [ $(dfnode get $URL/own -o -) = own ]
+        dfnode preheat $URL/job --wait; dfnode get $URL/job --json > said; grep '\"from_source\":0' said"
+    );
+    store.run(&cluster.nodes()[0], &script);
 }
 
 #[test]

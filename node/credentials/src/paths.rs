@@ -1,4 +1,4 @@
-//! Finds the cache and the token of Hugging Face's libraries, which expand `~` and `$NAME` in their variables.
+//! Expands `~` and `$NAME` in paths as the vendors' Python libraries do, and finds Hugging Face's cache and token.
 
 use std::fs;
 use std::path::PathBuf;
@@ -28,6 +28,12 @@ impl Environment {
             })
             .unwrap_or_else(|| format!("~/.cache/huggingface/{name}"));
         Some(self.with_home(&self.with_values(&path))?.into())
+    }
+
+    /// Expands a path. What is unknown stays as it is written.
+    pub(crate) fn expand(&self, path: &str) -> String {
+        let path = self.with_values(path);
+        self.with_home(&path).unwrap_or(path)
     }
 
     /// Expands a leading `~` or `~USER`. Returns `None` if that home is unknown.

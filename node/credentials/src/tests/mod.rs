@@ -1,12 +1,15 @@
 //! Which URL gets which endpoint and credential. The end-to-end tests have roles and real stores.
 
+mod aws;
+mod beside_botocore;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::Routes;
-use dfnode_source::Auth;
+use dfnode_source::{Auth, Source, SourceConfig};
 
 use super::*;
 
@@ -18,9 +21,9 @@ fn environment(variables: &[(&str, &str)]) -> Environment {
     Environment::of_process(routes, Vec::new()).with_only(variables)
 }
 
-async fn login(scheme: &str, variables: &[(&str, &str)]) -> Login {
+fn login(scheme: &str, variables: &[(&str, &str)]) -> Login {
     let login = Login::new(scheme, Options::default(), environment(variables));
-    login.await.unwrap().unwrap()
+    login.unwrap().unwrap()
 }
 
 fn key(id: &str, secret: &str, region: Option<&str>) -> Auth {
@@ -52,19 +55,18 @@ async fn a_profile_from_any_editor_is_read() {
             ("HOME", home.path().to_str().unwrap()),
             ("AWS_PROFILE", "p"),
         ],
-    )
-    .await;
+    );
     let located = login.locate(&"s3://b/k".parse().unwrap());
     assert_eq!(located.query(), Some("endpoint=http%3A%2F%2Fm%3A9000"));
     assert_eq!(
-        login.auth(Duration::MAX).await,
+        login.auth(&located, Duration::MAX).await,
         Ok(Some(key("i", "s", Some("eu-west-1"))))
     );
 }
 
-#[tokio::test]
-async fn an_endpoint_in_a_url_gets_no_credential() {
-    let login = login("hf", &[("HF_TOKEN", "t")]).await;
+#[test]
+fn an_endpoint_in_a_url_gets_no_credential() {
+    let login = login("hf", &[("HF_TOKEN", "t")]);
     let is_for = |url: &str| login.is_for(&url.parse().unwrap());
     assert!(is_for("hf://o/r/f") && is_for("hf://o/r/f?endpoint=https://huggingface.co/"));
     assert!(!is_for("hf://o/r/f?endpoint=https://other.example"));
@@ -76,11 +78,11 @@ async fn an_endpoint_in_a_url_gets_no_credential() {
 #[tokio::test]
 async fn a_connection_string_names_account_and_key() {
     let text = "AccountName=a;AccountKey=a2V5==;EndpointSuffix=core.example";
-    let login = login("abs", &[("AZURE_STORAGE_CONNECTION_STRING", text)]).await;
+    let login = login("abs", &[("AZURE_STORAGE_CONNECTION_STRING", text)]);
     let located = login.locate(&"abs://c/k".parse().unwrap());
     assert_eq!(located.query(), Some("endpoint=a.blob.core.example"));
     assert_eq!(
-        login.auth(Duration::MAX).await,
+        login.auth(&located, Duration::MAX).await,
         Ok(Some(key("a", "a2V5==", None)))
     );
 }
@@ -92,7 +94,10 @@ async fn a_nodes_key_stays_within_its_prefix() {
         ("AWS_SECRET_ACCESS_KEY", "s"),
         ("HF_TOKEN", "t"),
     ];
-    let node = NodeKeys::new(environment(&variables));
+    let node = NodeKeys::new(
+        environment(&variables),
+        Source::new(&SourceConfig::default()).unwrap(),
+    );
     let keys: BTreeMap<String, NodeKey> = serde_json::from_str(
         r#"{"a": {"url": "s3://b/a b", "endpoint": "http://m", "users": ["7"]},
             "b": {"url": "hf://owner", "users": ["*"]},
@@ -119,5 +124,27 @@ async fn a_nodes_key_stays_within_its_prefix() {
             .apply(&keys, &url.parse().unwrap(), User::Local(uid))
             .await;
         assert_eq!(matches!(applied, Ok((_, Some(_)))), has_key, "{url} {uid}");
+    }
+}
+
+#[test]
+fn a_file_of_variables_may_have_comments() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (line, value) in [
+        ("A=b # note", Some("b")),
+        ("export\tA = b#c;d=\t# note", Some("b#c;d=")),
+        ("A='b # \"c' # it's", Some("b # \"c")),
+        ("A=\"b\";", Some("b")),
+        ("A= # none", Some("")),
+        ("A=\"b", None),
+        ("set A=b", None),
+    ] {
+        fs::write(&file, line).unwrap();
+        let read = environment::read_variables(file.path()).ok();
+        assert_eq!(
+            read,
+            value.map(|it| vec![("A".to_owned(), it.to_owned())]),
+            "{line}"
+        );
     }
 }

@@ -1,0 +1,96 @@
+//! A store's configuration and reasons, for `get`, preheats and the node's own keys.
+
+use std::fs;
+
+use dfnode_tests::lab::{Finished, Job};
+
+use crate::fixture::{Cluster, Node};
+
+const KEY: &str = "aws_access_key_id = dummy\naws_secret_access_key = dummy\n";
+const VIRTUAL: &str = "s3 =\n  addressing_style = virtual\n";
+
+/// Runs a command with this default profile.
+fn with_profile(node: &Node, profile: &str, args: &[&str]) -> Finished {
+    fs::write(node.path("profile"), format!("[default]\n{profile}")).unwrap();
+    let mut command = node.command(args);
+    command.env("AWS_CONFIG_FILE", node.path("profile"));
+    Job::new(command).run()
+}
+
+#[test]
+fn only_the_caller_sees_a_stores_reason() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    store.put("bucket/a", b"open");
+    let url = store.put("bucket/b.kms", b"encrypted");
+    for args in [
+        &["get", &url][..],
+        &["get", "s3://bucket/", "-o", "all"],
+        &["preheat", &url],
+        &["preheat", "s3://bucket/", "--wait"],
+    ] {
+        let done = with_profile(node, KEY, args);
+        assert!(
+            done.stderr.contains("kms:Decrypt") && !done.stderr.contains("check the key"),
+            "{done:#?}"
+        );
+    }
+    let jobs = node.run(&["jobs", "--json"]).stdout;
+    assert!(
+        jobs.contains("status 403") && !jobs.contains("kms:Decrypt"),
+        "{jobs}"
+    );
+    for command in ["get", "preheat"] {
+        let done = node.run(&[command, &url]);
+        assert!(done.stderr.contains("--instance-metadata"), "{done:#?}");
+    }
+}
+
+#[test]
+fn a_bucket_may_be_in_the_hosts_name() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    let url = store.put("virtual/key", b"content");
+    let done = with_profile(node, KEY, &["get", &url]);
+    assert!(done.stderr.contains("addressing_style"), "{done:#?}");
+    for args in [
+        &["get", &url][..],
+        &["has", &url],
+        &["get", "s3://virtual/", "-o", "all"],
+        &["has", "s3://virtual/"],
+        &["preheat", "s3://virtual/", "--wait"],
+    ] {
+        with_profile(node, &format!("{KEY}{VIRTUAL}"), args).expect_success(args[0]);
+    }
+    assert_eq!(node.tasks(), 1);
+}
+
+#[test]
+fn a_nodes_key_follows_profile_and_region() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    store.put("virtual/key", b"content");
+    store.set_region("virtual", "eu-west-1");
+    let [profile, variables] = ["own", "own.env"].map(|name| node.path(name));
+    fs::write(
+        &profile,
+        format!("[default]\nendpoint_url = http://store.test\n{KEY}{VIRTUAL}"),
+    )
+    .unwrap();
+    fs::write(
+        &variables,
+        format!("AWS_CONFIG_FILE={profile} # the node's"),
+    )
+    .unwrap();
+    node.configure(&format!(
+        "[source.own]\nurl = 's3://virtual'\nusers = ['*']\ncredentials = '{variables}'"
+    ));
+    for args in [
+        ["get", "s3://virtual/", "-r"],
+        ["preheat", "s3://virtual/key", "--wait"],
+    ] {
+        node.stop();
+        node.start();
+        node.ok(&args);
+    }
+}
