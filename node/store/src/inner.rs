@@ -175,13 +175,15 @@ impl Inner {
 
     /// Reserves `need` more bytes for a task, evicting others as necessary.
     fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
+        let (mut config, mut is_raised) = (self.config(), false);
         loop {
             let free = self.free_bytes();
-            let room = self
-                .catalog()
-                .try_reserve(&self.config(), entry, need, free);
+            let room = self.catalog().try_reserve(&config, entry, need, free);
             match room {
                 SpaceDecision::Enough => return Ok(()),
+                SpaceDecision::None(ReserveError::NoRoom { .. }) if !is_raised => {
+                    (config.cache_bytes, is_raised) = (self.quota_beside_shares(entry), true);
+                }
                 // If the task was pinned meanwhile, the next iteration picks another.
                 SpaceDecision::Evict(task) => _ = self.evict(task),
                 SpaceDecision::None(error) => return Err(error),

@@ -10,6 +10,7 @@
 mod blocks;
 mod catalogue;
 mod fixture;
+mod held;
 mod holds;
 mod keeping;
 mod outages;

@@ -1,5 +1,6 @@
 //! Makes, lists and ends holds.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -7,9 +8,10 @@ use dfnode_tracker::TaskId;
 use tokio::task::spawn_blocking;
 use tracing::debug;
 
-use super::{Hold, HoldError, file};
+use super::{Hold, HoldError, HoldKind, file};
 use crate::Store;
 use crate::catalog::Catalog;
+use crate::entry::Entry;
 use crate::index::Changes;
 use crate::inner::Inner;
 
@@ -63,6 +65,26 @@ impl Store {
 }
 
 impl Inner {
+    /// The quota for a reservation of `entry`. The cache takes in deleted shares until they fill all of it, but pins are
+    /// promised one half, so other files may exceed the quota by what shares have taken of that half.
+    pub(crate) fn quota_beside_shares(&self, entry: &Entry) -> u64 {
+        let (quota, mut shared) = (self.config().cache_bytes, BTreeSet::new());
+        for hold in self
+            .holds
+            .saved()
+            .values()
+            .filter(|it| it.kind == HoldKind::Share)
+        {
+            shared.extend(hold.tasks.iter().copied());
+        }
+        if shared.contains(&entry.task) || entry.reference_count() > 0 {
+            return quota;
+        }
+        let charge = |task| self.catalog().peek(task, Entry::charge);
+        let bytes: u64 = shared.into_iter().filter_map(charge).sum();
+        quota.saturating_add(bytes.min(quota).saturating_sub(quota / 2))
+    }
+
     fn put_hold(&self, mut hold: Hold) -> io::Result<()> {
         let mut unsaved = self.holds.unsaved();
         hold.tasks = self.holds.list_of(&hold.tasks);

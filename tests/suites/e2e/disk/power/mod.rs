@@ -1,5 +1,6 @@
 //! Power cuts: which data survives on disk, and which of it a node trusts.
 
+mod holds;
 pub(super) mod mount;
 mod platter;
 mod unsynced;
