@@ -40,7 +40,11 @@ fn random_repositories_give_the_same_outcomes() {
 
 #[test]
 fn four_hosts_cost_the_hub_few_requests() {
-    run("count_requests", &[if full() { "500" } else { "9" }]);
+    if full() {
+        run("count_requests", &["500,500,500,500", "range", "any"]);
+    } else {
+        run("count_requests", &["9,1,1,1", "range"]);
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""Counts what a model of four files on four hosts costs the hub: DFNODE TOOLS MEGABYTES_OF_A_FILE."""
+"""Counts what a model of four files on four hosts costs the hub: DFNODE TOOLS MEGABYTES,... KIND_OF_REDIRECT..."""
 
 import os
 import shutil
@@ -10,7 +10,8 @@ from hub_users import HOME, Client, Node
 from random_hub import HUB, REPOSITORIES, Blob, Repository
 
 NODES = [Node(index) for index in range(4)]
-DIRECT, CLIENTS = Client("hub", HUB), [Client("hub", node.endpoint) for node in NODES]
+CLIENTS = [Client("hub", node.endpoint) for node in NODES]
+DIRECT = Client("hub", HUB)
 
 
 def download(way, name, host):
@@ -25,11 +26,13 @@ def download(way, name, host):
 
 def cost(way, signs, hosts):
     name = f"{way}-{signs}"
-    files = {f"{it}.bin": Blob(os.urandom(1_000_000), True, times=int(sys.argv[3])) for it in range(4)}
+    sizes = enumerate(sys.argv[3].split(","))
+    files = {f"{at}.bin": Blob(os.urandom(1_000_000), True, times=int(size)) for at, size in sizes}
     hub = REPOSITORIES[name] = Repository(files, signs=signs)
     with ThreadPoolExecutor(hosts) as pool:
         list(pool.map(partial(download, way, name), range(hosts)))
     requests = hub.requests["api"] + hub.requests["resolve"]
+    assert not hub.requests["refused by the CDN"], hub.requests
     for host in range(hosts):
         NODES[host].run("rm", f"hf://team/{name}")
         shutil.rmtree(HOME / f"cache{host}")
@@ -38,6 +41,6 @@ def cost(way, signs, hosts):
 
 # The library asks for no range, so both kinds of redirect cost it the same.
 direct = 4 * cost("direct", "range", 1)
-costs = {(way, signs): cost(way, signs, 4) for way in ("get", "hf") for signs in ("any", "range")}
+costs = {(way, signs): cost(way, signs, 4) for way in ("get", "hf") for signs in sys.argv[4:]}
 print(f"requests to the hub: directly {direct}, with dfnode {costs}")
 assert max(costs.values()) <= 1.5 * direct

@@ -170,6 +170,7 @@ class Handler(BaseHTTPRequestHandler):
         if "Authorization" in self.headers:
             repository.requests["leaked tokens"] += 1
         if signed not in (None, self.signed(repository)):
+            repository.requests["refused by the CDN"] += 1
             return self.reply(403, {})
         if repository.signs == "once":
             repository.links[link] = blob, "used"

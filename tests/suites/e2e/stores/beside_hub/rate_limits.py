@@ -23,6 +23,14 @@ def waits(name, path, faults):
     assert (HOME / name / ("" if path else "f")).read_bytes() == hub.files["f"].pattern * 5
 
 
+def a_cached_model_does_not_wait():
+    hub = model("cached", {})
+    assert NODE.run("get", "hf://team/cached").returncode == 0
+    hub.window, hub.faults = 300, {"api": [429] * 99, "resolve": [429] * 99}
+    # The notes are written in the background.
+    assert any(NODE.run("get", "hf://team/cached", "-o", "again", "--timeout", "20s").returncode == 0 for _ in range(3))
+
+
 def a_job_waits():
     model("job", {"cdn": [0, 429]})
     done = NODE.run("preheat", "hf://team/job", "--wait")
@@ -38,7 +46,8 @@ def a_timeout_ends_the_wait():
 # The node asks a second time before it waits, for the notes to answer.
 STEPS = [("listing", "", {"api": [429] * 2}), ("digest", "/f", {"resolve": [429] * 2})]
 STEPS += [("listed", "", {"resolve": [429] * 2}), ("middle", "/f", {"cdn": [0, 429]})]
-with ThreadPoolExecutor(6) as pool:
+with ThreadPoolExecutor(7) as pool:
     running = [pool.submit(waits, *step) for step in STEPS]
-    for outcome in [*running, pool.submit(a_job_waits), pool.submit(a_timeout_ends_the_wait)]:
+    running += [pool.submit(it) for it in (a_cached_model_does_not_wait, a_job_waits, a_timeout_ends_the_wait)]
+    for outcome in running:
         outcome.result()
