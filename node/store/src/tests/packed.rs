@@ -45,6 +45,7 @@ async fn one_walk_finds_the_lacking_tasks() {
     let (store, meta) = (open(folder.path()).store, meta(Some(5), "\"a\""));
     for number in (1..80).step_by(2) {
         fill(&store, task(number), &meta, 1).await;
+        store.complete(task(number));
     }
     pack(&store).await;
     let _open = store.progress(task(3));
