@@ -23,6 +23,7 @@ ROWS: dict[str, tuple[dict, str, str]] = {
         "s/a.bin v1.x/b.bin t/u/c.bin",
         "",
     ),
+    "unescaped": ({"": links("%3Fs"), "%3Fs": ">./?s/", "%3Fs/": links("a.bin")}, "?s/a.bin", ""),
     "deep": ({"": links("s/ s/%61.bin t/u/b.bin"), "s/": links("a.bin")}, "s/a.bin t/u/b.bin", ""),
     "outside": ({"": links("a.bin ../b.bin ..%2Fc.bin //other.test/outside/d.bin")}, "a.bin", ""),
     "upward": ({"": links("page/2/"), "page/2/": links("../../ ../../a.bin ../../../b.bin")}, "a.bin", ""),

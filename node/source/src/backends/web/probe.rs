@@ -2,12 +2,12 @@
 
 use dfnode_tracker::SourceFailure;
 use hyper::Method;
-use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LAST_MODIFIED};
+use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LAST_MODIFIED, LOCATION};
 use url::Url;
 
 use super::folder::{Folder, with_slash};
 use super::index_page::{IndexPage, has_type};
-use crate::file_names::{extension, is_page};
+use crate::file_names::{extension, is_page, is_same_path};
 use crate::head::text;
 use crate::listing::Entry;
 use crate::requester::{Document, MAX_PAGE_BYTES, Requester};
@@ -43,14 +43,15 @@ pub(super) async fn kind_of(
     }
 }
 
+fn is_moved_to_folder(answer: &FinalResponse) -> bool {
+    answer.hops.iter().any(|hop| {
+        let written = hop.headers.get(LOCATION);
+        hop.to.path().ends_with('/') || written.is_some_and(|it| it.as_bytes().ends_with(b"/"))
+    })
+}
+
 async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFailure> {
     let (url, none, is_named_page) = (&entry.url, HeaderMap::new(), is_page(&entry.path));
-    let is_moved_to_folder = |answer: &FinalResponse| {
-        answer
-            .redirect
-            .as_ref()
-            .is_some_and(|it| it.url.path().ends_with('/'))
-    };
     let has_links = |answer: &FinalResponse| {
         let headers = answer.response.headers();
         let length = text(headers, CONTENT_LENGTH).and_then(|it| it.parse::<usize>().ok());
@@ -64,16 +65,27 @@ async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFai
     {
         return Ok(Kind::File);
     }
-    let (answer, slashed) = (
-        requester.send(Method::GET, url.clone(), &none).await?,
-        with_slash(url),
-    );
+    let answer = requester.ask(Method::GET, url.clone(), &none).await?;
+    let slashed = with_slash(url);
+    let is_astray = answer
+        .hops
+        .last()
+        .is_some_and(|it| !is_same_path(&it.to, &slashed));
+    // Caddy does not escape the folder's name in its redirect, and a server behind a proxy names its inner path.
+    if is_astray
+        && is_moved_to_folder(&answer)
+        && let Ok(direct) = requester.send(Method::GET, slashed.clone(), &none).await
+        && direct.redirect.is_none()
+    {
+        return Ok(Kind::Folder(slashed));
+    }
+    let answer = requester.accept(&Method::GET, answer)?;
     if let Some(moved) = answer
         .redirect
         .as_ref()
-        .filter(|_| is_moved_to_folder(&answer))
+        .filter(|it| it.url.path().ends_with('/'))
     {
-        if crate::file_names::is_same_path(&moved.url, &slashed) {
+        if !is_astray {
             return Ok(Kind::Folder(slashed));
         }
         // Some servers redirect from `index.html` to its folder.
