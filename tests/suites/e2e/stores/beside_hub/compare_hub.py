@@ -131,9 +131,11 @@ def compare(seeds, pool):
     for one, theirs, done in zip(inputs["get"], outcomes["new"], gets, strict=True):
         if done:
             exits = (0,) if "value" in theirs else EXITS.get(theirs["error"], ())
-            # `get` lists before it reads, so it knows that a gated repository lacks a file.
-            is_absent = one.verb == "file" and one.path not in one.hub.files and done.returncode == 4
-            judge(one, "get", theirs, not done.returncode, done.returncode in exits or is_absent, done)
+            # `get` lists before it reads, so it knows that a gated repository lacks a file or a revision.
+            is_absent = one.path not in one.hub.files or one.asked["revision"] == "absent"
+            if theirs.get("error") == "GatedRepoError" and one.verb == "file" and is_absent:
+                exits = (4,)
+            judge(one, "get", theirs, not done.returncode, done.returncode in exits, done)
             if not done.returncode:
                 one.check_cache()
     for way, all_of_way in inputs.items():
