@@ -130,3 +130,13 @@ fn a_pin_stays_until_its_successor_is_ready() {
     });
     assert!(node.has(&new));
 }
+
+#[test]
+fn the_members_clocks_confirm_an_expiry() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [sharer, replica] = cluster.each();
+    share(sharer, b"text", &["--replicas", "1", "--wait"]);
+    sharer.set_clock(8 * DAY);
+    replica.set_clock(8 * DAY);
+    wait_until("the removal", || sharer.tasks() + replica.tasks() == 0);
+}
