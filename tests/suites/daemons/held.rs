@@ -16,7 +16,7 @@ fn a_refused_pin_stays_and_becomes_private() {
     let (url, out) = (cluster.source.publish("file", &content), node.path("out"));
     let gets =
         |flags: &[&str]| node.run(&[&["get", &url, "-o", &out], flags].concat()).code == Some(0);
-    node.ok(&["pin", &url, "--wait"]);
+    node.ok(&["pin", &url, "--hosts", "1", "--wait"]);
     assert!(!gets(&["--digest", &format!("sha256:{}", "0".repeat(64))]));
     cluster
         .source
@@ -40,7 +40,7 @@ fn holds_count_without_a_daemon() {
     let [node] = cluster.each();
     let [pinned, other] =
         [1, 2].map(|it| cluster.source.publish(&it.to_string(), &noise(it, LENGTH)));
-    node.ok(&["pin", &pinned, "--wait"]);
+    node.ok(&["pin", &pinned, "--hosts", "1", "--wait"]);
     node.get(&other);
     let file = node.path("file");
     fs::write(&file, noise(3, LENGTH)).unwrap();
@@ -81,6 +81,6 @@ fn a_deleted_share_leaves_room_for_pins() {
     node.stop();
     node.start();
     let url = cluster.source.publish("pinned", &noise(2, LENGTH));
-    node.ok(&["pin", &url, "--wait"]);
+    node.ok(&["pin", &url, "--hosts", "1", "--wait"]);
     assert!(node.has(&url) && node.get(shared.trim()) == content);
 }

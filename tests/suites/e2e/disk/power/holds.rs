@@ -52,7 +52,7 @@ fn acknowledged_content_survives_power_cuts() {
             _ => {
                 origin.publish(&name, &content);
                 url = origin.url(&name);
-                ok(victim, &["pin", &url, "--wait"]);
+                ok(victim, &["pin", &url, "--hosts", "2", "--wait"]);
             }
         }
         cluster.node_mut(1).kill();
