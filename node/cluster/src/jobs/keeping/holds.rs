@@ -18,7 +18,7 @@ use crate::jobs::progress::Problem;
 
 const PINNED_BYTES: Metric = Metric::new(
     "pinned_bytes",
-    "Bytes of the pins that this host holds or fetches",
+    "Bytes of the pins and shares that this host holds",
 );
 
 pub(super) struct Holds {
