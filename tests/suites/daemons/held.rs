@@ -11,12 +11,12 @@ const LENGTH: usize = 1_000_000;
 
 #[test]
 fn a_refused_pin_stays_and_becomes_private() {
-    let cluster = Cluster::start(&[""]);
-    let ([node], content) = (cluster.each(), noise(1, LENGTH));
+    let cluster = Cluster::start(&["zone = 'z'", ""]);
+    let ([node, other], content) = (cluster.each(), noise(1, LENGTH));
     let (url, out) = (cluster.source.publish("file", &content), node.path("out"));
     let gets =
         |flags: &[&str]| node.run(&[&["get", &url, "-o", &out], flags].concat()).code == Some(0);
-    node.ok(&["pin", &url, "--hosts", "1", "--wait"]);
+    node.ok(&["pin", &url, "--zone", "z", "--wait"]);
     assert!(!gets(&["--digest", &format!("sha256:{}", "0".repeat(64))]));
     cluster
         .source
@@ -25,6 +25,8 @@ fn a_refused_pin_stays_and_becomes_private() {
     assert!(gets(&["--no-source"]), "one user's header changes nothing");
     assert!(!gets(&["--max-age", "0"]));
     assert!(!gets(&["--no-source"]));
+    let elsewhere = other.run(&["get", &url, "-o", &out, "--no-source"]);
+    assert_ne!(elsewhere.code, Some(0));
     node.stop();
     node.start();
     assert!(!gets(&["--no-source"]));

@@ -268,6 +268,13 @@ impl Table {
                 self.leases.versions = 0;
             }
         }
+        // A holder keeps a pinned version that the source has begun to refuse, and calls it private from then on.
+        let is_private = register.meta.as_ref().is_some_and(|theirs| !theirs.public);
+        let is_withdrawn = same && is_private && !register.wants && register.holds == Holds::All;
+        if is_withdrawn && let Some(ours) = self.leases.meta.as_mut().filter(|ours| ours.public) {
+            ours.public = false;
+            self.changed(cx.now);
+        }
         if same || unknown {
             for lease in register.leases {
                 self.leases.note_lease(cx.now, from, lease);

@@ -175,6 +175,8 @@ impl Tasks {
         tracker.forget(now, &task);
         tracker.restore(now, task, stored.meta, stored.have, stored.batches);
         restore_confirmation(now, tracker, task, version, stored.about.validated_at_ms);
+        // The coordinator would go on telling other hosts that the version is public.
+        tracker.register_held(now, &task);
     }
 }
 
