@@ -87,14 +87,14 @@ impl Files {
 /// Of a file that was listed twice, this keeps the later version.
 impl FromIterator<File> for Files {
     fn from_iter<I: IntoIterator<Item = File>>(listed: I) -> Self {
-        let (mut places, mut files) = (BTreeMap::new(), Vec::new());
-        for file in listed {
-            let place = *places.entry(file.task).or_insert(files.len());
-            match files.get_mut(place) {
-                Some(earlier) => *earlier = file,
-                None => files.push(file),
-            }
+        // This works in place, because a list may take 10 MB.
+        let (mut places, mut files) = (BTreeMap::new(), Vec::from_iter(listed));
+        for index in 0..files.len() {
+            let next = places.len();
+            let place = *places.entry(files[index].task).or_insert(next);
+            files.swap(place, index);
         }
+        files.truncate(places.len());
         // Content that has moved to the task of its own authority may never be complete in the common one.
         let is_moved = |file: &&File| file.task == TaskId::of_authority(file.version);
         let moved: BTreeSet<_> = files

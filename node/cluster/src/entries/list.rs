@@ -173,17 +173,18 @@ impl Reader {
             ),
             None => Default::default(),
         };
-        let mut later = Vec::new();
+        let later: usize = self.pages.iter().map(|(_, page)| page.files.len()).sum();
+        let mut files: Vec<File> = Vec::with_capacity(earlier.len() + later);
+        files.extend_from_slice(&earlier);
         for (digest, page) in self.pages.into_iter().rev() {
             pages.push(digest);
-            later.push(page.files);
+            files.extend(page.files);
             notes.extend(page.notes);
         }
-        let files = earlier.iter().cloned().chain(later.into_iter().flatten());
         Arc::new(List {
             id: self.id,
             pages,
-            files: files.collect(),
+            files: files.into_iter().collect(),
             notes,
         })
     }

@@ -48,7 +48,8 @@ impl Listing {
             child_key(job, FILES),
             self.long.take().map(|it| it.id.clone()),
         );
-        let mut list = record.make_list(key.clone(), earlier, (files, &[]))?;
+        let files: Files = files.iter().cloned().collect();
+        let mut list = record.make_list(key.clone(), earlier, (&files, &[]))?;
         if self.additions.is_multiple_of(MAX_ADDITIONS) {
             list = record.make_list(key, None, (&list.files, &[]))?;
         }
@@ -112,7 +113,7 @@ pub(super) fn write_notes(
             feed.notes = Some(1);
         }
         _ => {
-            let list = record.make_list(child_key(job, NOTES), None, (&[], notes))?;
+            let list = record.make_list(child_key(job, NOTES), None, (&Files::default(), notes))?;
             (feed.notes, feed.note_list) = (Some(0), Some(list.id.clone()));
         }
     }

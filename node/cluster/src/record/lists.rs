@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::entries::job::{Feed, File, Spec, feed_key};
+use crate::entries::job::{Feed, Files, Spec, feed_key};
 use crate::entries::list::{self, FILES, List, ListId, Lists, MAX_PAGE_BYTES, NOTES, Reader};
 use crate::error::Error;
 
@@ -144,24 +144,33 @@ impl ListStore {
         wanted: &Wanted,
         key: String,
         earlier: Option<ListId>,
-        (files, notes): (&[File], &[JobNote]),
+        (files, notes): (&Files, &[JobNote]),
     ) -> Result<Arc<List>, Error> {
-        let (mut texts, id) = list::pages(earlier, files, notes);
+        let (texts, id) = list::pages(earlier.clone(), files, notes);
         let id = id.filter(|id| wanted.has_room(&key, id)).ok_or_else(|| {
             let what = if key.starts_with(SHARE_PREFIX) { "shares" } else { "pins and running preheats" };
             Error::Failed(format!("the cluster's {what} have too many files together; end some, which `dfnode jobs` lists"))
         })?;
-        let mut reader = self.reader(&key, id);
-        while let Some(text) = texts.pop().filter(|_| reader.wanted().is_some()) {
-            reader.take(&text);
+        let pages: Vec<String> = texts.iter().map(|text| list::digest_of(text)).collect();
+        let mut reader = self.reader(&key, id.clone());
+        let is_new = reader.wanted().is_some();
+        for text in texts.into_iter().filter(|_| is_new) {
             self.add_page(text);
         }
-        if self.read_pages(&mut reader).is_some() {
+        let list = if is_new && earlier.is_none() {
+            Arc::new(List {
+                id,
+                pages,
+                files: files.clone(),
+                notes: notes.to_vec(),
+            })
+        } else if self.read_pages(&mut reader).is_none() {
+            reader.finish()
+        } else {
             return Err(Error::Failed(
                 "this host has lost the list of files; try again".to_owned(),
             ));
-        }
-        let list = reader.finish();
+        };
         self.state.lock().made.insert(key.clone(), Instant::now());
         self.insert(key, Arc::clone(&list));
         Ok(list)

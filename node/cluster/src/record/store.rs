@@ -23,7 +23,7 @@ use super::removals::{Outcome, Removals};
 use super::saved::{RecordFile, Saved};
 use super::witness::Witness;
 use crate::context::Context;
-use crate::entries::job::{self, AllJobs, File};
+use crate::entries::job::{self, AllJobs, Files};
 use crate::entries::list::{List, ListId};
 use crate::entries::share::Share;
 use crate::entries::{describe, makes_room};
@@ -226,7 +226,7 @@ impl RecordStore {
         &self,
         key: String,
         earlier: Option<ListId>,
-        items: (&[File], &[JobNote]),
+        items: (&Files, &[JobNote]),
     ) -> Result<Arc<List>, Error> {
         let wanted = Wanted::of(&self.lock());
         self.lists.make(&wanted, key, earlier, items)
