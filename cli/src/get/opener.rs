@@ -235,10 +235,10 @@ impl Opened {
         let said = reason.as_deref().map(quoted).unwrap_or_default();
         let (url, error) = (&self.request.url, &failure.error);
         let explained = match (error.downcast_ref(), &self.login) {
-            (Some(GetError::SourceRefused { .. }), Some(login)) => {
-                let advice = login
-                    .advice(url, self.auth.as_ref(), reason.is_some())
-                    .await;
+            (Some(GetError::SourceRefused { status }), Some(login)) => {
+                // A 401 is about the credential, whatever its reason.
+                let has_reason = reason.is_some() && *status != 401;
+                let advice = login.advice(url, self.auth.as_ref(), has_reason).await;
                 let gap = if advice.is_empty() { "" } else { "; " };
                 anyhow!("{error:#}{said}{gap}{advice}")
             }

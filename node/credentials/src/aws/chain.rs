@@ -77,6 +77,7 @@ impl Config<'_> {
                     "has `mfa_serial`, and dfnode cannot ask for a code; {EXPORT}"
                 )));
             }
+            check_lines(&name, &profile)?;
             roles.push((name.clone(), profile.clone()));
             let next = match (
                 profile.get("source_profile"),
@@ -124,6 +125,7 @@ impl Config<'_> {
 
     /// The key of a profile that needs no other.
     async fn of_profile(&self, name: &str, profile: &Section) -> Lookup {
+        check_lines(name, profile)?;
         if let Some(path) = profile.get(TOKEN_FILE).filter(|it| !it.is_empty()) {
             return self.assume_web_identity(profile, path).await.map(Some);
         }
@@ -204,6 +206,24 @@ impl Config<'_> {
 
 fn is_role(profile: &Section) -> bool {
     profile.contains_key("role_arn") && !profile.contains_key(TOKEN_FILE)
+}
+
+/// Fails if a value that selects the identity has swallowed the next line.
+fn check_lines(name: &str, profile: &Section) -> Result<(), String> {
+    let selects = |key: &str| {
+        ["aws_", "sso_", "role_", "external_"]
+            .iter()
+            .any(|it| key.starts_with(it))
+    };
+    match profile
+        .iter()
+        .find(|(key, value)| selects(key) && value.contains('\n'))
+    {
+        Some((key, _)) => Err(format!(
+            "the profile `{name}` has an indented line after `{key}`, which counts as a part of its value"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// The key that is written in a section. `about` names that in an error.

@@ -26,7 +26,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(String, Section)>, (usize, &'stat
                 return Err((number, "write KEY = VALUE"));
             }
         } else if let Some((name, _)) = line.strip_prefix('[').and_then(|it| it.rsplit_once(']')) {
-            if name != INHERITED && sections.iter().any(|it| it.0 == name) {
+            if sections.iter().any(|it| it.0 == name) {
                 return Err((number, "this section is repeated; join the two"));
             }
             sections.push((name.to_owned(), Section::new()));

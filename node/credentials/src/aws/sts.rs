@@ -58,8 +58,7 @@ impl Config<'_> {
                 .map(String::as_str)
                 .filter(|it| !it.is_empty())
         };
-        let arn = get("role_arn").filter(|it| !it.contains('\n'));
-        let arn = arn.ok_or("`role_arn` or AWS_ROLE_ARN must name the role")?;
+        let arn = get("role_arn").ok_or("`role_arn` or AWS_ROLE_ARN must name the role")?;
         let form = Serializer::new(String::new())
             .extend_pairs(
                 fields

@@ -74,6 +74,7 @@ async fn an_unusable_setting_is_named() {
             "credential_process = /bin/sh -c 'echo log in >&2; exit 1'",
             "log in",
         ),
+        ("sso_role_name = r\n sso_account_id = 1", "indented"),
         ("hidden", "line 2"),
     ] {
         let (environment, _file) = with_profile(text, |_| false);

@@ -3,6 +3,7 @@
 Arguments: HOME SEED COUNT. botocore's transport is replaced, so nothing is sent anywhere.
 """
 
+import functools
 import gc
 import hashlib
 import io
@@ -15,6 +16,7 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 import botocore.credentials
+import botocore.hooks
 import botocore.httpsession
 import botocore.loaders
 import botocore.session
@@ -165,6 +167,8 @@ def observe(bucket: str) -> dict:
         url, body = request.url.split("?")[0].rstrip("/"), ""
         signature = re.search(r"Credential=(.*?)/\d+/(.*?)/", str(request.headers.get("Authorization")))
         signer = list(signature.groups()) if signature else []
+        if "bucket.192." in url:
+            raise ValueError("botocore has put the bucket before an address, and no such host exists")
         if url.endswith("/object"):
             roots = None if transport._verify is True else Path(transport._verify).read_text()
             # The first region has two names, and dfnode uses the one under which hosts share.
@@ -192,6 +196,10 @@ def observe(bucket: str) -> dict:
 
 
 def main() -> None:
+    # Each session would check the same handlers and names again, which takes a third of its time.
+    botocore.hooks.accepts_kwargs = lambda _: True
+    alias = functools.cache(botocore.hooks.EventAliaser(None)._alias_event_name)
+    botocore.hooks.EventAliaser._alias_event_name = staticmethod(alias)
     for provider in [botocore.credentials.SSOProvider, botocore.tokens.SSOTokenProvider]:
         provider._SSO_TOKEN_CACHE_DIR = f"{HOME}/.aws/sso/cache"
     (HOME / ".aws/sso/cache").mkdir(parents=True, exist_ok=True)
