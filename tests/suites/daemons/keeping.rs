@@ -140,3 +140,29 @@ fn the_members_clocks_confirm_an_expiry() {
     replica.set_clock(8 * DAY);
     wait_until("the removal", || sharer.tasks() + replica.tasks() == 0);
 }
+
+#[test]
+fn lost_holds_are_taken_again_whatever_the_settings() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], model) = (cluster.each(), noise(1, 1_000_000));
+    let pinned = cluster.source.publish("pinned", &model);
+    share(node, &model, &["--name", "team/model"]);
+    node.ok(&["pin", &pinned, "--hosts", "1", "--wait"]);
+    node.stop();
+    let files = fs::read_dir(node.data().join("cache")).unwrap().flatten();
+    let holds = files.filter(|it| it.file_name().to_string_lossy().starts_with("hold.job-"));
+    assert_eq!(
+        holds
+            .filter(|it| fs::write(it.path(), "damaged").is_ok())
+            .count(),
+        2
+    );
+    node.configure("cache-size = '500K'");
+    node.set_clock(400 * DAY);
+    node.start();
+    node.run(&["rm", "--all"]);
+    node.stop();
+    node.set_clock(0);
+    node.start();
+    assert!(node.has(&pinned) && node.get(NAME) == model);
+}

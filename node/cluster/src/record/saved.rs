@@ -38,8 +38,6 @@ pub struct Saved {
     pub(super) passed: u64,
     /// Whether the file was there, and undamaged.
     pub(super) is_intact: bool,
-    /// Whether it was there, but damaged or unreadable.
-    pub(super) is_damaged: bool,
     zone: String,
     policy: Arc<Policy>,
 }
@@ -90,7 +88,6 @@ impl Saved {
         let entries = record.stored().cloned().collect();
         Self {
             name: path.file_name().unwrap_or_default().display().to_string(),
-            is_damaged: !is_intact && path.exists(),
             data: data.to_owned(),
             record,
             file: Arc::new(Mutex::new(RecordFile {

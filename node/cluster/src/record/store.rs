@@ -82,7 +82,7 @@ impl RecordStore {
             failure: Mutex::default(),
             file: saved.file,
             name: saved.name,
-            was_damaged: saved.is_damaged,
+            was_damaged: !saved.is_intact,
             witness: Mutex::new(Witness {
                 passed: saved.passed,
                 last: (Instant::now(), unix_millis()),
@@ -106,7 +106,7 @@ impl RecordStore {
         job::read(record, &self.lists.all(), &AllJobs::new(), unix_millis())
     }
 
-    /// Whether the file was damaged or unreadable when the daemon started.
+    /// Whether the file was missing, damaged or unreadable when the daemon started.
     pub(crate) const fn was_damaged(&self) -> bool {
         self.was_damaged
     }

@@ -102,13 +102,12 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     let (jobs, record) = (&shares.jobs, &shares.jobs.record);
     let address = request.check().map_err(Error::Invalid)?;
     let files = files_of(jobs, &request.parts)?;
-    if let Some(store) = jobs.cx.node.hooks().store() {
-        store.try_flush().await.map_err(|error| {
-            Error::Failed(format!(
-                "this host cannot save the share: {error}; nothing has changed; check the disk of the node's data folder"
-            ))
-        })?;
-    }
+    let _held = Box::pin(jobs::keeping::Preliminary::take(
+        jobs,
+        actor.caller().uid,
+        &files,
+    ))
+    .await?;
     // Two commands must not take one slot, or one name.
     let turn = shares.publishing.lock().await;
     let share = next_version(jobs, actor, request, address)?;

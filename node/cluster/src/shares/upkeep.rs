@@ -9,8 +9,10 @@ use std::time::Duration;
 use dfnode_node::get::{Caller, RemoveError, RemoveRequest, TaskName};
 use dfnode_node::hooks::HoldKind;
 use dfnode_node::store::Store;
+use dfnode_record::SHARE_PREFIX;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::Shares;
@@ -40,6 +42,12 @@ pub(super) fn start(shares: &Arc<Shares>) {
 async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
     let jobs = &shares.jobs;
     let (mut changes, hooks) = (jobs.subscribe(), jobs.cx.node.hooks());
+    known.extend(
+        cached(jobs)
+            .await
+            .into_iter()
+            .map(|task| (task, Instant::now())),
+    );
     while let Some(store) = hooks.store() {
         let (all, now) = (changes.borrow_and_update().clone(), Instant::now());
         known.extend(shares.offers.tasks().into_iter().map(|task| (task, now)));
@@ -57,6 +65,34 @@ async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
             () = sleep(PERIOD), if has_shares || !known.is_empty() => jobs.refresh(),
         }
     }
+}
+
+/// The cached files of shares. The daemon may have stopped between the end of a hold and the removal of its files.
+async fn cached(jobs: &Jobs) -> Vec<TaskId> {
+    let had_shares = jobs
+        .record
+        .lock()
+        .stored()
+        .any(|it| it.body.key.starts_with(SHARE_PREFIX));
+    let Some(store) = jobs
+        .cx
+        .node
+        .hooks()
+        .store()
+        .filter(|_| had_shares && !jobs.record.was_damaged())
+    else {
+        return Vec::new();
+    };
+    let mut all = spawn_blocking(move || store.list())
+        .await
+        .unwrap_or_default();
+    all.retain(|it| {
+        it.about
+            .url
+            .as_ref()
+            .is_some_and(|url| url.parse::<Address>().is_ok())
+    });
+    all.iter().map(|it| it.task).collect()
 }
 
 /// Removes a task if it is a share's, whatever an entry has said of it. Returns `false` if it is in use.

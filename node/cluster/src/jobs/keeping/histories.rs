@@ -263,6 +263,7 @@ impl World {
             members,
             began: host.began,
             inherited: &memory.inherited,
+            has_unclaimed: false,
             cache: Cache {
                 bytes: host.cache_bytes,
                 references: &[],
@@ -290,6 +291,13 @@ impl World {
         };
         let ((all, plan), others) = (self.plan(at, members), self.neighbours(at));
         let mut past: BTreeMap<_, _> = all.keys().map(|id| (*id, Past::NoDuty)).collect();
+        for (id, past) in &mut past {
+            if plan.ends.get(id) == Some(&Reason::Expired)
+                || self.hosts[at].memory.past.get(id) == Some(&Past::Expired)
+            {
+                *past = Past::Expired;
+            }
+        }
         let (mut declined, mut duties) = (BTreeSet::new(), BTreeMap::new());
         for (job, decision) in plan.decisions {
             let Ok(duty) = decision else {
@@ -406,8 +414,11 @@ impl World {
         self.settle(1);
         // Shares must also end on a host that is alone, and on one whose clock is far behind.
         (self.hosts[1].side, self.skew) = (4, (2, -500 * DAY_MS.cast_signed()));
-        self.pass(DAY_MS);
-        self.settle(1);
+        // The latter takes on shares that have expired, and more when it replaces the former, each for one lifetime.
+        for _ in 0..3 {
+            self.pass(DAY_MS);
+            self.settle(1);
+        }
         assert!(
             self.hosts.iter().all(|it| it.disk.holds.is_empty()),
             "seed {seed}: a hold stays for ever"

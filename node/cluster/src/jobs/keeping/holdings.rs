@@ -15,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::holds::Holds;
 use super::plan::{Duty, Past, Plan, Situation};
+use super::requests::end_preliminary;
 use super::room::Cache;
 use super::rule::{Reason, Standing, Testimony};
 use super::witnesses;
@@ -32,7 +33,7 @@ const PINS_MISSING: Metric =
 const PERIOD: Duration = Duration::from_secs(2);
 /// The pause before another attempt at a hold that could not be saved.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// How long a host that has lost both its holds and its record keeps everything, if it meets no member.
+/// How long a host that cannot trust its record waits for a member.
 const UNCLAIMED_TIMEOUT: Duration = Duration::from_hours(24);
 /// How long a job that the record does not accept stays declined after the last question about it.
 const UNACCEPTED_MEMORY: Duration = Duration::from_mins(10);
@@ -43,6 +44,8 @@ struct Holdings {
     holds: Holds,
     /// Whether the store keeps everything, because it does not know which holds it had.
     has_unclaimed: bool,
+    /// Whether the daemon has stopped after a revocation, perhaps before the entries that were signed again had arrived.
+    was_interrupted: bool,
     /// The jobs from the disk.
     inherited: BTreeSet<u32>,
     /// The listed jobs of the last plan, and those of them whose holds have expired.
@@ -70,10 +73,17 @@ struct Work {
 
 /// Returns when the first plan has been carried out.
 pub(crate) async fn start(jobs: &Arc<Jobs>) {
+    end_preliminary(jobs).await;
+    let holds = Holds::read(jobs);
+    let was_interrupted = holds
+        .standings(&jobs.all())
+        .values()
+        .any(|it| *it == Standing::Revoked);
     let mut holdings = Holdings {
         jobs: Arc::clone(jobs),
         began: Instant::now(),
-        holds: Holds::read(jobs),
+        holds,
+        was_interrupted,
         has_unclaimed: jobs
             .cx
             .node
@@ -193,6 +203,7 @@ impl Holdings {
             members,
             began: self.began,
             inherited: &self.inherited,
+            has_unclaimed: self.has_unclaimed,
             cache: Cache {
                 bytes: store.stats().cache_bytes,
                 references: &store.references(),
@@ -324,7 +335,9 @@ impl Holdings {
             |job: &Arc<Job>| job.spec.is_pin && job.feed.lists.is_some() && !job.is_listed;
         let is_claimed =
             !all.values().any(lacks_list) && self.duties.values().all(|it| it.write_at.is_none());
-        if is_trusted && is_claimed || running > UNCLAIMED_TIMEOUT {
+        if is_trusted && is_claimed && self.holds.take_unseen(all).await
+            || running > UNCLAIMED_TIMEOUT
+        {
             self.has_unclaimed = self.jobs.cx.node.hooks().end_hold(UNCLAIMED).await.is_err();
         }
     }
@@ -361,9 +374,10 @@ impl Holdings {
             || holds.any(|it| it.witnesses_of_expiry(now, unix_ms, Testimony::default()) > 0)
         {
             let (jobs, (answer, hearing)) = (Arc::clone(&self.jobs), oneshot::channel());
+            let may_be_alone = !self.was_interrupted || now - self.began > UNCLAIMED_TIMEOUT;
             self.hearing = Some(hearing);
             self.jobs.cx.spawn(async move {
-                let _ = answer.send(witnesses::hear(&jobs, wants_entries).await);
+                let _ = answer.send(witnesses::hear(&jobs, wants_entries, may_be_alone).await);
             });
         }
     }

@@ -1,10 +1,11 @@
 //! The jobs' holds in the store: takes, renews and ends them, and reports their state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_node::metrics::Metric;
 use dfnode_node::{Warning, WarningKind};
+use dfnode_record::Record;
 use indicatif::BinaryBytes;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -12,7 +13,7 @@ use tracing::{debug, warn};
 use super::receipt::{Receipt, hold_id, stored};
 use super::room::{Budget, Cache};
 use super::rule::{Kept, Reason, Standing};
-use crate::entries::job::{AllJobs, Job};
+use crate::entries::job::{self, AllJobs, Job};
 use crate::jobs::Jobs;
 use crate::jobs::progress::Problem;
 
@@ -79,6 +80,31 @@ impl Holds {
         Ok(())
     }
 
+    /// Takes holds for the cached pins and shares that only this host's clock or admin keys hide, so that the rule
+    /// judges them too. Returns whether all have one.
+    pub(super) async fn take_unseen(&mut self, all: &AllJobs) -> bool {
+        let mut open = Record::new(BTreeSet::new());
+        open.restore(0, self.jobs.record.lock().stored().cloned().collect());
+        let mut unseen = job::read(&open, &self.jobs.record.lists.all(), all, 0);
+        let has = |task| {
+            self.jobs
+                .cx
+                .node
+                .hooks()
+                .store()
+                .is_some_and(|it| it.has_all(task))
+        };
+        unseen.retain(|id, job| {
+            job.spec.is_pin && !all.contains_key(id) && job.files.iter().any(|it| has(it.task))
+        });
+        for job in unseen.values() {
+            if self.take(job).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Ends a hold, and returns whether that worked. The next plan tries again.
     pub(super) async fn end(&mut self, id: u32, reason: Reason) -> bool {
         if let Err(error) = self.jobs.cx.node.hooks().end_hold(&hold_id(id)).await {
@@ -135,10 +161,15 @@ impl Holds {
             }
         }
         for (id, standing) in self.standings(all) {
-            if standing == Standing::Open && self.kept[&id].share.is_none() {
+            let kind = if self.kept[&id].share.is_some() {
+                "share"
+            } else {
+                "pin"
+            };
+            if standing == Standing::Open && self.receipts[&id].needs_operator(&self.jobs) {
                 found.push((
-                    format!("this host keeps the files of pin {id}, which is not in effect in its record"),
-                    format!("if the pin does not return from the other hosts, run `dfnode unpin {id}` here"),
+                    format!("this host keeps the files of {kind} {id}, which is not in effect in its record"),
+                    format!("if it does not return from the other hosts, run `dfnode unpin {id}` here"),
                 ));
             }
         }

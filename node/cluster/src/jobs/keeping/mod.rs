@@ -19,5 +19,5 @@ mod witnesses;
 pub(crate) use self::holdings::start;
 pub(super) use self::receipt::{has_expired, restore_entries};
 pub(super) use self::requests::is_orphan;
-pub(crate) use self::requests::{check_share, own_problem, wait_for_release};
+pub(crate) use self::requests::{Preliminary, check_share, own_problem, wait_for_release};
 pub(crate) use self::witnesses::{ReadClock, read_clock};

@@ -26,6 +26,8 @@ pub(super) struct Situation<'a> {
     pub(super) began: Instant,
     /// The jobs from the disk. The first members that a node sees are not all, so it might take itself for chosen.
     pub(super) inherited: &'a BTreeSet<u32>,
+    /// Whether it may have promised any of its files, as after an upgrade from a release without holds.
+    pub(super) has_unclaimed: bool,
     pub(super) cache: Cache<'a>,
     pub(super) past: &'a dyn Fn(u32) -> Past,
     pub(super) standing: &'a dyn Fn(u32) -> Standing,
@@ -189,7 +191,8 @@ impl Situation<'_> {
             replaced_by(&job.spec),
         );
         // The command has checked the room for this host's own share, which may have no other copy.
-        let is_due = is_share && job.asking_host == self.me && self.has_files(job)
+        let is_due = (self.has_unclaimed || is_share && job.asking_host == self.me)
+            && self.has_files(job)
             || job.is_listed && self.cache.has_holds_on(budget, files);
         match room.check(files, bytes) {
             Err(_) if is_due => {}
@@ -246,6 +249,7 @@ mod tests {
             inherited: &since_restart
                 .map(|_| all.keys().copied().collect())
                 .unwrap_or_default(),
+            has_unclaimed: false,
             cache: Cache {
                 bytes: 100,
                 references: &[],

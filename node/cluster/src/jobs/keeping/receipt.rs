@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::rule::{Kept, Standing};
 use crate::entries::end::has_ended;
-use crate::entries::job::Job;
+use crate::entries::job::{Job, key_of};
 use crate::entries::share::Share;
 use crate::jobs::Jobs;
 
@@ -106,6 +106,11 @@ impl Receipt {
         }
     }
 
+    /// Whether only an operator can end it soon if its job is missing: it is a pin, or a share of another cluster.
+    pub(super) fn needs_operator(&self, jobs: &Jobs) -> bool {
+        self.seconds_left.is_none() || self.record != jobs.record.name
+    }
+
     /// Whether both name the same entries.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         (&self.record, &self.entry, &self.children)
@@ -141,7 +146,9 @@ impl Receipt {
             && record.grant_of(author).is_some_and(|it| it.is_revoked)
         {
             Standing::Revoked
-        } else if has_ended(record, &body.key, body.number, id) {
+        } else if has_ended(record, &body.key, body.number, id)
+            || has_ended(record, &key_of(id), 0, id)
+        {
             Standing::Ended
         } else {
             Standing::Open

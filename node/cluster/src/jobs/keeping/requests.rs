@@ -1,14 +1,17 @@
 //! What commands need of this host's holds: a check before a share is written, and the waits for a hold and its end.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::ambient::unix_millis;
-use dfnode_node::hooks::HoldKind;
+use dfnode_base::ambient::{seed, unix_millis};
+use dfnode_node::hooks::{Hold, HoldError, HoldKind, Keeping};
 use dfnode_node::ops::OpError;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::receipt::{hold_id, stored};
 use super::room::{Budget, Cache};
+use super::rule::majority;
 use super::witnesses;
 use crate::entries::job::File;
 use crate::entries::share::Share;
@@ -20,10 +23,13 @@ const POLL_PAUSE: Duration = Duration::from_millis(5);
 const CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Clocks that differ by less are not wrong.
 const MAX_SKEW_MS: u64 = 60_000;
+/// A share is refused if this host's clock is further ahead than this.
+const MAX_LEAD_MS: u64 = 30 * 86_400_000;
+const PRELIMINARY_PREFIX: &str = "offer-";
 const HOLD_TIMEOUT: Duration = Duration::from_mins(10);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Refuses a share that this host could not keep, or that would have expired for the other members. It may use the
+/// Refuses a share that this host could not keep, or whose end its clock would get wrong. It may use the
 /// room of the `ended` ones.
 pub(crate) async fn check_share(
     jobs: &Jobs,
@@ -32,18 +38,100 @@ pub(crate) async fn check_share(
     ended: &[u32],
 ) -> Result<(), Error> {
     check_room(jobs, files, ended)?;
-    // Of two hosts, either may be wrong.
-    if jobs.members.roster().others().len() > 1
-        && let Some(time) = witnesses::time(jobs, CLOCK_TIMEOUT).await
-        && time >= share.expires.max(unix_millis() + MAX_SKEW_MS)
-    {
-        let behind = Duration::from_secs(time.saturating_sub(unix_millis()) / 1000);
-        return Err(Error::Failed(format!(
-            "this host's clock is {} behind the other hosts', for which the share would have expired; set the clock",
-            humantime::format_duration(behind)
-        )));
+    let live = jobs.members.roster().others().len();
+    let (clocks, now) = (witnesses::clocks(jobs, CLOCK_TIMEOUT).await, unix_millis());
+    let late = clocks
+        .iter()
+        .filter(|it| **it >= share.expires.max(now + MAX_SKEW_MS));
+    let early = clocks
+        .iter()
+        .filter(|it| now.saturating_sub(**it) > MAX_LEAD_MS);
+    let what = if late.count() >= majority(live) {
+        "is so far behind the other hosts' that the share would have expired for them"
+    } else if early.count() >= majority(live).max(2) {
+        "is over 30 days ahead of the other hosts', which would keep the share that much longer"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Failed(format!(
+        "this host's clock {what}; set the clock that is wrong"
+    )))
+}
+
+/// Holds the files of a share that has no entry yet. Dropping it ends that hold.
+pub(crate) struct Preliminary {
+    jobs: Arc<Jobs>,
+    id: String,
+}
+
+impl Preliminary {
+    /// Brings the files to the disk, so that a failure comes before the name moves and its oldest version ends.
+    pub(crate) async fn take(jobs: &Arc<Jobs>, owner: u32, files: &[File]) -> Result<Self, Error> {
+        let (hooks, id) = (
+            jobs.cx.node.hooks(),
+            format!("{PRELIMINARY_PREFIX}{}", seed()),
+        );
+        let tasks: Vec<_> = files
+            .iter()
+            .filter(|it| it.length > 0)
+            .map(|it| it.task)
+            .collect();
+        let hold = Hold {
+            id: id.clone(),
+            kind: HoldKind::Share,
+            owner,
+            payload: Vec::new(),
+            tasks: tasks.as_slice().into(),
+        };
+        let failed = |error: HoldError| {
+            Error::Failed(format!(
+                "this host cannot save the share: {error}; nothing has changed; check the disk of the node's data folder"
+            ))
+        };
+        // The write goes on if the command is interrupted, and the hold must end after it.
+        let (own, (sender, written)) = (
+            Self {
+                jobs: Arc::clone(jobs),
+                id,
+            },
+            oneshot::channel(),
+        );
+        jobs.cx.spawn(async move {
+            let outcome = own.jobs.cx.node.hooks().put_hold(hold).await;
+            let _ = sender.send(outcome.map(|()| own));
+        });
+        let own = written
+            .await
+            .map_err(|_| OpError::stopping())?
+            .map_err(failed)?;
+        hooks
+            .secure(&tasks, Keeping::MayRefer)
+            .await
+            .map_err(failed)?;
+        Ok(own)
     }
-    Ok(())
+}
+
+impl Drop for Preliminary {
+    fn drop(&mut self) {
+        let (node, id) = (self.jobs.cx.node.clone(), std::mem::take(&mut self.id));
+        // The next start ends those that are left.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            self.jobs
+                .cx
+                .spawn(async move { drop(node.hooks().end_hold(&id).await) });
+        }
+    }
+}
+
+/// Ends the preliminary holds of an earlier daemon.
+pub(super) async fn end_preliminary(jobs: &Jobs) {
+    let hooks = jobs.cx.node.hooks();
+    for hold in hooks.holds() {
+        if hold.id.starts_with(PRELIMINARY_PREFIX) {
+            let _ = hooks.end_hold(&hold.id).await;
+        }
+    }
 }
 
 fn check_room(jobs: &Jobs, files: &[File], ended: &[u32]) -> Result<(), Error> {
@@ -96,21 +184,21 @@ pub(crate) async fn own_problem(jobs: &Jobs, id: u32) -> Option<String> {
     outcome.unwrap_or_else(|_| Some("has not brought it to its disk in ten minutes".to_owned()))
 }
 
-fn kind_of_hold(jobs: &Jobs, id: u32) -> Option<HoldKind> {
+fn has_hold(jobs: &Jobs, id: u32) -> bool {
     let (holds, id) = (jobs.cx.node.hooks().holds(), hold_id(id));
-    holds.iter().find(|it| it.id == id).map(|it| it.kind)
+    holds.iter().any(|it| it.id == id)
 }
 
-/// Whether this host holds a pin that its record lacks.
+/// Whether this host holds a pin that its record lacks, or another cluster's share.
 pub(in crate::jobs) fn is_orphan(jobs: &Jobs, id: u32) -> bool {
-    jobs.get(id).is_none() && kind_of_hold(jobs, id) == Some(HoldKind::Pin)
+    jobs.get(id).is_none() && stored(jobs).any(|it| it.0 == id && it.1.needs_operator(jobs))
 }
 
 /// Waits for a while until the hold of an ended job is gone, so that the next command finds its room free.
 pub(crate) async fn wait_for_release(jobs: &Jobs, id: u32) {
     jobs.needs_plan.notify_one();
     let released = async {
-        while kind_of_hold(jobs, id).is_some() {
+        while has_hold(jobs, id) {
             sleep(POLL_PAUSE).await;
         }
     };

@@ -39,19 +39,20 @@ fn choose(roster: &Roster) -> (Vec<&Host>, usize) {
     (hosts.collect(), known)
 }
 
-/// The time that most members' clocks have reached, if enough of them answer within `limit`.
-pub(super) async fn time(jobs: &Jobs, limit: Duration) -> Option<u64> {
+/// The clocks of those of some members that answer within `limit`.
+pub(super) async fn clocks(jobs: &Jobs, limit: Duration) -> Vec<u64> {
     let roster = jobs.members.roster();
-    let (hosts, known) = choose(&roster);
+    let (hosts, _) = choose(&roster);
     let asks: Vec<_> = hosts
         .into_iter()
         .map(|it| jobs.members.ask(it, ReadClock {}, limit))
         .collect();
-    agreed_time(join_all(asks).await.into_iter().flatten().collect(), known)
+    join_all(asks).await.into_iter().flatten().collect()
 }
 
-/// Asks for the members' clocks, and with `wants_entries` for their records. A host that knows no member lacks no entry.
-pub(super) async fn hear(jobs: &Jobs, wants_entries: bool) -> Testimony {
+/// Asks for the members' clocks, and with `wants_entries` for their records. If it `may_be_alone`, a host that knows no
+/// member lacks no entry.
+pub(super) async fn hear(jobs: &Jobs, wants_entries: bool, may_be_alone: bool) -> Testimony {
     let roster = jobs.members.roster();
     let ((hosts, known), mut pulled) = (choose(&roster), 0);
     if wants_entries {
@@ -60,8 +61,8 @@ pub(super) async fn hear(jobs: &Jobs, wants_entries: bool) -> Testimony {
         }
     }
     Testimony {
-        unix_ms: time(jobs, CLOCK_TIMEOUT).await,
-        is_caught_up: wants_entries && pulled >= majority(known).min(known),
+        unix_ms: agreed_time(clocks(jobs, CLOCK_TIMEOUT).await, known),
+        is_caught_up: wants_entries && (pulled >= majority(known) || may_be_alone && known == 0),
     }
 }
 
