@@ -118,6 +118,10 @@ fn a_refused_share_does_not_move_its_name() {
     let share = ["share", &next, "--name", "team/model", "--ttl", "8d"];
     expect_refusal(node, &share[..2], "one user may share");
     expect_refusal(node, &share, "--ttl 7days");
+    let large = node.path("large");
+    fs::write(&large, noise(6, 100_000)).unwrap();
+    expect_refusal(node, &["share", &large, "--copy"], "one user may share");
+    assert!(node.figure("cache_bytes") < 100_000);
     expect_refusal(leech, &share, "never uploads");
     node.configure("share-limit = 'off'");
     node.ok(&["reload"]);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::{Descriptor, run_aside};
 use dfnode_node::hooks::Offered;
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::store::Pin;
@@ -12,8 +12,8 @@ use dfnode_source::share::{Address, Key};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, Semaphore};
-use tokio::time::Instant;
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::time::{Instant, timeout};
 
 use crate::actor::Actor;
 use crate::jobs::Jobs;
@@ -23,6 +23,8 @@ const PATIENCE: Duration = Duration::from_mins(5);
 /// The limit on one user's files that wait for their share, and on those that are read at once.
 const MAX_WAITING: usize = 4096;
 const MAX_READS: usize = 4;
+/// How long a file system has to name the length of a file.
+const STAT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Makes the open file that comes with it available to the cluster. The descriptor proves the user's right to it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,9 +84,37 @@ pub(super) struct Offers {
 #[derive(Debug)]
 struct Waiting {
     last: Instant,
-    pins: BTreeMap<TaskId, Pin>,
+    files: BTreeMap<TaskId, Offer>,
     /// Each running offer has a reference.
     reads: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+struct Offer {
+    at: Instant,
+    /// What it takes of the cache.
+    copied_bytes: u64,
+    pin: Option<Pin>,
+}
+
+impl Waiting {
+    /// Adds a file. Only the newest copies that fit `room` stay safe from eviction, because no share can have more.
+    fn add(&mut self, task: TaskId, offer: Offer, room: u64) {
+        self.files.insert(task, offer);
+        let mut copies: Vec<_> = self
+            .files
+            .values_mut()
+            .filter(|it| it.copied_bytes > 0)
+            .collect();
+        copies.sort_by_key(|it| std::cmp::Reverse(it.at));
+        let mut bytes = 0;
+        for copy in copies {
+            bytes = copy.copied_bytes.saturating_add(bytes);
+            if bytes > room {
+                copy.pin = None;
+            }
+        }
+    }
 }
 
 impl Offers {
@@ -92,7 +122,7 @@ impl Offers {
         let mut users = self.users.lock();
         let waiting = users.entry(uid).or_insert_with(|| Waiting {
             last: Instant::now(),
-            pins: BTreeMap::new(),
+            files: BTreeMap::new(),
             reads: Arc::new(Semaphore::new(MAX_READS)),
         });
         waiting.last = Instant::now();
@@ -102,7 +132,9 @@ impl Offers {
     /// Hands over the pins of these tasks.
     pub(super) fn take(&self, uid: u32, tasks: impl Iterator<Item = TaskId>) -> Vec<Pin> {
         self.of_user(uid, |waiting| {
-            tasks.filter_map(|it| waiting.pins.remove(&it)).collect()
+            tasks
+                .filter_map(|it| waiting.files.remove(&it)?.pin)
+                .collect()
         })
     }
 
@@ -110,7 +142,7 @@ impl Offers {
     pub(super) fn tasks(&self) -> BTreeSet<TaskId> {
         let mut users = self.users.lock();
         users.retain(|_, it| it.last.elapsed() < PATIENCE || Arc::strong_count(&it.reads) > 1);
-        let all = users.values().flat_map(|waiting| waiting.pins.keys());
+        let all = users.values().flat_map(|waiting| waiting.files.keys());
         all.copied().collect()
     }
 }
@@ -123,14 +155,20 @@ pub(crate) async fn offer_file(
     let (uid, offers) = (Actor::local(who, None).caller().uid, &shares.offers);
     let file = request.file;
     let file = file.ok_or_else(|| OpError::failed("the request must come with the open file"))?;
-    shares.check(0, Duration::ZERO).map_err(OpError::failed)?;
     let reads = offers.of_user(uid, |waiting| {
-        (waiting.pins.len() < MAX_WAITING).then(|| Arc::clone(&waiting.reads))
+        (waiting.files.len() < MAX_WAITING).then(|| Arc::clone(&waiting.reads))
     });
     let reads = reads.ok_or_else(|| {
         OpError::failed("too many of your files belong to unfinished shares; try in five minutes")
     })?;
     let _turn = reads.acquire().await;
+    // A file that is too large by itself is refused before it is read.
+    if shares.check(u64::MAX, Duration::ZERO).is_err() {
+        let length = length_of(Arc::clone(&file)).await.unwrap_or(0);
+        shares
+            .check(length, Duration::ZERO)
+            .map_err(OpError::failed)?;
+    }
     let hooks = shares.jobs.cx.node.hooks();
     let offered = hooks.offer_share(file, request.key, request.copy).await?;
     let Offered {
@@ -139,11 +177,27 @@ pub(crate) async fn offer_file(
         is_lasting,
         pin,
     } = offered;
-    offers.of_user(uid, |it| it.pins.insert(address.task(), pin));
+    let offer = Offer {
+        at: Instant::now(),
+        copied_bytes: if request.copy { length } else { 0 },
+        pin: Some(pin),
+    };
+    // The other half of the cache is for operators' pins.
+    let room = hooks
+        .store()
+        .map_or(0, |store| store.stats().cache_bytes / 2);
+    offers.of_user(uid, |it| it.add(address.task(), offer, room));
     offers.added.notify_one();
     Ok(OfferedFile {
         address,
         length,
         is_lasting,
     })
+}
+
+/// A user's file system may never answer.
+async fn length_of(file: Arc<Descriptor>) -> Option<u64> {
+    let (sender, found) = oneshot::channel();
+    run_aside(move || drop(sender.send(file.file().metadata())));
+    Some(timeout(STAT_TIMEOUT, found).await.ok()?.ok()?.ok()?.len())
 }
