@@ -78,15 +78,7 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
             let task = find_task(&ids(&all_tasks(&args.data_dir).await?), id)?;
             Box::pin(removal::remove_task(&args, TaskName::Id(task))).await?
         }
-        Some(RemoveTarget::Named(target)) => {
-            let mut removal = Box::pin(remove_named(&args, target)).await?;
-            for other in &target.spellings()[1..] {
-                if !removal.has_matched() {
-                    removal = Box::pin(remove_named(&args, other)).await?;
-                }
-            }
-            removal
-        }
+        Some(RemoveTarget::Named(target)) => remove_in_any_spelling(&args, target).await?,
     };
     if args.json {
         return print::json(&removal.json()).and_then(|_| removal.exit());
@@ -98,6 +90,24 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     }
     print::line(removal.text())?;
     removal.exit()
+}
+
+/// Removes the first spelling of `target` that matches. If none does, the outcome is that of the user's own.
+async fn remove_in_any_spelling(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {
+    let is_final = |outcome: &Result<Removal, Failure>| match outcome {
+        Ok(removal) => removal.has_matched(),
+        Err(failure) => failure.exit != Exit::NotFound,
+    };
+    let first = Box::pin(remove_named(args, target)).await;
+    if !is_final(&first) {
+        for other in &target.spellings()[1..] {
+            let outcome = Box::pin(remove_named(args, other)).await;
+            if is_final(&outcome) {
+                return outcome;
+            }
+        }
+    }
+    first
 }
 
 async fn remove_named(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {

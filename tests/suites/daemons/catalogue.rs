@@ -289,10 +289,9 @@ fn why_explains_the_named_pull_and_the_weights() {
     // On a slow machine, any file may be the one that was waited for.
     let largest = |name: &str| {
         let download = node.json(&["why", name])["download"].take();
-        assert!(
-            download["name"].as_str().unwrap().starts_with(name),
-            "{download:#}"
-        );
+        let rest = download["name"].as_str().unwrap().strip_prefix(name);
+        let is_named = rest.is_some_and(|it| !it.starts_with(char::is_alphanumeric));
+        assert!(is_named, "{download:#}");
         let has_waited = download["waited_seconds"] != serde_json::json!({});
         assert!(has_waited || download["length"] == 50_000, "{download:#}");
         (!has_waited).then_some(download)

@@ -228,7 +228,7 @@ impl Subject {
             || Text::from(self.title()).matches(search)
     }
 
-    /// Stands for the name in a question to members that may not be told it.
+    /// Stands for the name in a question to members that may not be told it. A member can still confirm a guess.
     pub fn alias(&self) -> Text {
         blake3::hash(format!("{} {}", self.id, self.name).as_bytes()).to_hex()[..32].into()
     }
