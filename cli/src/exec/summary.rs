@@ -21,6 +21,12 @@ pub(crate) fn lines(usage: &Usage) -> Vec<String> {
     passed.sort_by_key(|row| Reverse(row.bytes));
     let passed = passed.into_iter().take(MAX_LINES).filter_map(|row| {
         let (bytes, host, why) = (HumanBytes(row.bytes), &row.host, why(row)?);
+        if row.reason == "xet" {
+            // The node sees the offer, but not the bytes.
+            return Some(format!(
+                "{host} may have sent files past the cluster: {why}"
+            ));
+        }
         Some(format!("{bytes} from {host} went past the cluster: {why}"))
     });
     [shared(usage)].into_iter().chain(passed).collect()
@@ -93,6 +99,7 @@ mod tests {
         assert!(lines(&Usage::default())[0].contains("no request reached the node"));
         for (reason, bytes, advice) in [
             ("no-registry", 2 << 20, ": its own"),
+            ("xet", 0, "h:1 may have sent files"),
             ("distrust", 0, "ca install"),
         ] {
             let row = json!({"host": "h:1", "reason": reason, "why": "its own", "count": 1, "bytes": bytes});

@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use dfnode_content::hub_cache::Snapshot;
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::Entry;
+use dfnode_source::Pause;
 
 use super::listing;
 use super::shared::Shared;
@@ -11,7 +12,7 @@ use crate::exit::Failure;
 use crate::print;
 
 /// The limit on the pages that are read only for this list. One file of a huge data set must not use up the hub's quota.
-const MAX_PAGES: usize = 20;
+const MAX_PAGES: usize = 3;
 
 /// Writes the list. Unless `all` files are known, it asks for the commit's `top` folder.
 pub(super) async fn write(
@@ -23,7 +24,7 @@ pub(super) async fn write(
     if all.is_none() {
         all = list(shared, top).await;
     }
-    if let Some(all) = all {
+    if let Some(all) = all.filter(|all| all.iter().all(|it| it.length.is_some())) {
         snapshot
             .write_tree(&all)
             .context("cannot write to the hub's cache")?;
@@ -38,9 +39,9 @@ pub(super) async fn write(
 async fn list(shared: &Shared, top: &Fetch) -> Option<Vec<Entry>> {
     let (mut all, mut cursor) = (Vec::new(), None);
     for _ in 0..MAX_PAGES {
-        let page = Box::pin(listing::page(shared, top.clone(), cursor))
-            .await
-            .ok()?;
+        // The download does not depend on this list, so it is worth no pause.
+        let listing = listing::page_after(shared, top.clone(), cursor, Pause::MAX_IN_A_ROW);
+        let page = Box::pin(listing).await.ok()?;
         all.extend(page.entries);
         cursor = page.next;
         if cursor.is_none() {

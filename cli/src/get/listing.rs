@@ -105,10 +105,20 @@ pub(super) async fn page(
     request: Fetch,
     cursor: Option<String>,
 ) -> Result<Page, Failure> {
+    page_after(shared, request, cursor, 0).await
+}
+
+/// Like [`page`], as if so many `pauses` had been waited out already.
+pub(super) async fn page_after(
+    shared: &Shared,
+    request: Fetch,
+    cursor: Option<String>,
+    mut pauses: u32,
+) -> Result<Page, Failure> {
     if let Some(helper) = helper_of(&request.url) {
         return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
     }
-    let (mut corrections, mut pauses) = (0, 0);
+    let mut corrections = 0;
     loop {
         let opened = shared.opener.open(request.clone()).await?;
         let mut errand = ListFolder {

@@ -168,11 +168,10 @@ impl<'a> Session<'a> {
                 Err(Attempt::Failed(failure)) => {
                     let has_progressed = self.reached > before;
                     pauses = if has_progressed { 0 } else { pauses };
-                    if let Some(pause) = pause::next(&self.request.url, &failure, &mut pauses) {
-                        self.progress.show_pause(pause);
-                        let left = self.remaining_request()?.timeout.unwrap_or(Duration::MAX);
-                        let waiting = self.stop.run_until_cancelled(sleep(pause.length.min(left)));
-                        waiting.await.ok_or_else(interrupted)?;
+                    if self
+                        .waits_out(&opened.request.url, &failure, &mut pauses)
+                        .await?
+                    {
                         continue;
                     }
                     corrections = if has_progressed { 0 } else { corrections + 1 };
@@ -193,6 +192,17 @@ impl<'a> Session<'a> {
                 }
             }
         }
+    }
+
+    /// Waits if `failure` asks for a pause. Returns whether it has.
+    async fn waits_out(&self, url: &Url, failure: &Failure, n: &mut u32) -> Result<bool, Failure> {
+        let Some(pause) = pause::next(url, failure, n) else {
+            return Ok(false);
+        };
+        self.progress.show_pause(pause);
+        let left = self.remaining_request()?.timeout.unwrap_or(Duration::MAX);
+        let waiting = self.stop.run_until_cancelled(sleep(pause.length.min(left)));
+        waiting.await.map(|()| true).ok_or_else(interrupted)
     }
 
     /// Shows problems with the cluster early. Without a progress display, they are printed at the end.

@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap};
 
-/// Upper bound on `Retry-After`.
-const MAX_RETRY_AFTER: Duration = Duration::from_mins(10);
+use crate::pause::{Pause, until_renewal};
+
 /// Retry delay for a busy source that sends no valid `Retry-After`.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(2);
 
@@ -62,8 +62,8 @@ fn retry_after_ms(headers: &HeaderMap) -> u64 {
         let until: SystemTime = httpdate::parse_http_date(after).ok()?;
         Some(until.duration_since(now).unwrap_or_default())
     });
-    let asked = asked.max(crate::pause::until_renewal(headers));
-    let wait = asked.unwrap_or(DEFAULT_RETRY_AFTER).min(MAX_RETRY_AFTER);
+    let asked = asked.max(until_renewal(headers));
+    let wait = asked.unwrap_or(DEFAULT_RETRY_AFTER).min(Pause::MAX);
     u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)
 }
 

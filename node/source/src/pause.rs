@@ -20,13 +20,14 @@ pub struct Pause {
 impl Pause {
     /// Up to this length, a pause is like those between any attempts.
     pub const SHORT: Duration = Duration::from_secs(8);
-    /// The limit on a pause. Hugging Face counts requests in windows of five minutes.
-    pub const MAX: Duration = Duration::from_mins(6);
+    /// A longer pause is cut to this. Hugging Face counts requests in windows of five minutes.
+    pub const MAX: Duration = Duration::from_mins(10);
     /// The limit on the pauses that a caller waits out without progress.
     pub const MAX_IN_A_ROW: u32 = 5;
 
     fn new(status: u16, length: Duration) -> Option<Self> {
-        (Self::SHORT < length && length <= Self::MAX).then_some(Self { status, length })
+        let length = length.min(Self::MAX);
+        (Self::SHORT < length).then_some(Self { status, length })
     }
 
     /// The pause that `failure` asks for.
@@ -45,7 +46,7 @@ impl Pause {
     pub fn in_text(text: &str) -> Option<Self> {
         let (_, rest) = text.rsplit_once(" is busy (status ")?;
         let (status, rest) = rest.split_once(')')?;
-        let (_, seconds) = rest.strip_suffix(" s")?.split_once(" a pause of ")?;
+        let (_, seconds) = rest.strip_suffix(" s")?.rsplit_once(' ')?;
         Self::new(
             status.parse().ok()?,
             Duration::from_secs(seconds.parse().ok()?),
@@ -57,9 +58,14 @@ impl Pause {
 impl fmt::Display for Pause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (status, seconds) = (self.status, self.length.as_secs());
+        let cut = if self.length == Self::MAX {
+            "at least "
+        } else {
+            ""
+        };
         write!(
             f,
-            "is busy (status {status}) and asks for a pause of {seconds} s"
+            "is busy (status {status}) and asks for a pause of {cut}{seconds} s"
         )
     }
 }
@@ -114,7 +120,11 @@ mod tests {
         let of = |seconds| Pause::new(429, Duration::from_secs(seconds));
         assert_eq!(Pause::in_text(&format!("it {}", of(301).unwrap())), of(301));
         assert_eq!(
-            [of(2), of(600), Pause::in_text("it is busy (status 429)")],
+            Pause::in_text(&format!("it {}", of(3600).unwrap())),
+            of(600)
+        );
+        assert_eq!(
+            [of(2), of(8), Pause::in_text("it is busy (status 429)")],
             [None; 3]
         );
     }

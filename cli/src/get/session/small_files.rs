@@ -75,7 +75,7 @@ impl Session<'_> {
         request.range = Some((0, Some(limit)));
         let mut opened = self.open(request.clone()).await?;
         let mut download = self.unless_stopped_begin(&opened.request).await?;
-        let (mut file, mut lost, mut corrections) = (None, 0, 0);
+        let (mut file, mut lost, mut corrections, mut pauses) = (None, 0, 0, 0);
         let stop = self.stop.clone();
         let bytes = loop {
             let event = tokio::select! {
@@ -90,9 +90,13 @@ impl Session<'_> {
                 Ok(GetEvent::Done(summary)) => break summary.bytes,
                 Err(DownloadError::Failed(error)) => {
                     let failure = Failure::from(error);
-                    corrections += 1;
-                    if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
-                        return Err(self.shared.explain(&opened, failure).await);
+                    if !self.waits_out(&request.url, &failure, &mut pauses).await? {
+                        corrections += 1;
+                        if corrections > MAX_CORRECTIONS
+                            || !opened.may_retry(&failure, false).await?
+                        {
+                            return Err(self.shared.explain(&opened, failure).await);
+                        }
                     }
                     opened = self.open(request.clone()).await?;
                     download = self.unless_stopped_begin(&opened.request).await?;
