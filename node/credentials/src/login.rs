@@ -9,7 +9,7 @@ use dfnode_source::hubs::Place as HubPlace;
 use dfnode_source::{Auth, normalize};
 use parking_lot::Mutex;
 use reqsign_core::time::Timestamp;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 use url::Url;
 
@@ -20,6 +20,8 @@ use crate::providers::{self, Place};
 const MAX_MARGIN: Duration = Duration::from_mins(10);
 /// How long a valid credential is used after its renewal has failed, before the next attempt.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(30);
+/// How long downloads wait for an early renewal.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parameters of a URL that select its server.
 const SERVER: [&str; 2] = ["endpoint", "addressing"];
@@ -221,7 +223,18 @@ impl Login {
     ) -> Result<Option<Auth>, String> {
         let mut current = self.current.lock().await;
         if current.as_ref().is_none_or(is_due) {
-            let (found, now) = (Box::pin(self.look_up()).await, Instant::now());
+            let began = Instant::now();
+            let is_early = |it: &Current| {
+                it.renew_at <= Some(began) && it.expires_at > Some(began + 2 * RENEWAL_TIMEOUT)
+            };
+            let limit = if current.as_ref().is_some_and(is_early) {
+                RENEWAL_TIMEOUT
+            } else {
+                Duration::MAX
+            };
+            let found = timeout(limit, Box::pin(self.look_up())).await;
+            let found = found.unwrap_or_else(|_| Err("its source is busy or slow".to_owned()));
+            let now = Instant::now();
             let trouble = found
                 .as_ref()
                 .map_or_else(|why| Some(why.clone()), |it| it.trouble.clone());

@@ -208,7 +208,16 @@ impl NodeKeys {
                     );
                 }
                 let auth = if admits(key) {
-                    self.access(&login, url).await.map_err(about)?
+                    let found = self.access(&login, url).await;
+                    // The proxy logs its errors, and a service's reason may name accounts.
+                    let brief = "cannot get its credential; `dfnode get` tells its users why";
+                    found.map_err(|why| {
+                        about(if user == User::Authorized {
+                            brief.to_owned()
+                        } else {
+                            why
+                        })
+                    })?
                 } else {
                     None
                 };
@@ -234,7 +243,8 @@ impl NodeKeys {
             login.set_region(url, &region);
             auth = login.auth(url, REREAD_AFTER).await?;
         }
-        let roots = login.configured_roots()?;
+        // The node may trust the store anyway, and `dfnode config check` reports an unusable file.
+        let roots = login.configured_roots().unwrap_or_default();
         Ok(auth.map(|auth| KeyAccess { auth, roots }))
     }
 

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+
 use super::ini::{self, Section};
 use crate::environment::{self, Environment};
 use crate::login::Options;
@@ -34,6 +37,19 @@ impl<'a> Config<'a> {
             ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
         ];
         let [first, second] = paths.map(|(name, usual)| env.even_if_empty(name).unwrap_or(usual));
+        let has_server = options.endpoint.is_some()
+            || env
+                .get(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "S3_ENDPOINT_URL"])
+                .is_some();
+        // The file may name another server than Amazon's.
+        if !has_server
+            && env.get(&["AWS_CONFIG_FILE"]).is_some()
+            && access(env.expand(first), Access::READ_OK) == Err(Errno::ACCESS)
+        {
+            return Err(format!(
+                "this user may not read {first}, which AWS_CONFIG_FILE names"
+            ));
+        }
         let sections = read_sections(env, first)?;
         let variables = ["AWS_DEFAULT_PROFILE", "AWS_PROFILE"];
         let mut config = Self {

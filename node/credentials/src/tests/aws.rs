@@ -134,3 +134,11 @@ fn a_urls_own_style_gets_no_key() {
     let login = login("s3", &[("AWS_ENDPOINT_URL", "http://m.test")]);
     assert!(!login.is_for(&"s3://other/k?addressing=virtual".parse().unwrap()));
 }
+
+#[test]
+fn the_global_endpoint_moves_to_the_region() {
+    let login = login("s3", &[("AWS_ENDPOINT_URL", "https://s3.amazonaws.com")]);
+    login.set_region(&object(), "eu-west-1");
+    let url = served_at(&normalize(&login.locate(&object())).unwrap());
+    assert_eq!(url.host_str(), Some("bucket.s3.eu-west-1.amazonaws.com"));
+}

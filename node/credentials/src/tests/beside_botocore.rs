@@ -29,9 +29,12 @@ const FIELDS: [&str; 7] = [
     "account_id",
     "role_name",
 ];
-/// botocore's errors after which any key would be a guess.
-const WITHOUT_KEY: [&str; 4] = [
-    "NoCredentialsError",
+/// botocore's errors after which any request would have a guessed server or identity.
+const MUST_FAIL: [&str; 7] = [
+    "ProfileNotFound",
+    "InvalidConfigError",
+    "CredentialRetrievalError",
+    "MissingDependencyException",
     "PartialCredentialsError",
     "InfiniteLoopConfigError",
     "ConfigParseError",
@@ -168,8 +171,9 @@ async fn random_profiles_give_the_same_request() {
         let strays = strays.lock().clone();
         theirs += usize::from(input.error.is_none());
         let is_right = match (&ours, input.error.as_deref()) {
-            (Ok(Some(_)), Some(error)) => !WITHOUT_KEY.contains(&error),
-            (_, Some(_)) => true,
+            (Ok(request), Some("NoCredentialsError")) => request.is_none(),
+            (Ok(_), Some(error)) => !MUST_FAIL.contains(&error),
+            (Err(_), Some(_)) => true,
             (Ok(request), None) => {
                 both += 1;
                 *request == input.request && strays.is_empty()

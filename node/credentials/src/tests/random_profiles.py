@@ -191,7 +191,8 @@ def observe(bucket: str) -> dict:
         used = session.get_credentials().get_frozen_credentials()
         seen["request"] |= {"secret": used.secret_key, "token": used.token}
     except Exception as error:
-        seen["error"] = type(error).__name__
+        # dfnode takes AWS_PROFILE=default like no variable.
+        seen["error"] = "NoDefault" if "profile (default) could not" in str(error) else type(error).__name__
     return seen
 
 

@@ -61,18 +61,29 @@ fn front(endpoint: &str) -> Option<&str> {
 
 /// Whether `endpoint` is S3's own. Customers' servers and load balancers have names in Amazon's domains too.
 pub(super) fn is_s3(endpoint: &str) -> bool {
-    let global = [
-        "s3",
-        "s3-external-1",
-        "s3-accelerate",
-        "s3-accelerate.dualstack",
-    ];
-    region_of(endpoint).is_some() || front(endpoint).is_some_and(|it| global.contains(&it))
+    let is_accelerated = matches!(
+        front(endpoint),
+        Some("s3-accelerate" | "s3-accelerate.dualstack")
+    );
+    region_of(endpoint).is_some() || is_global(endpoint) || is_accelerated
+}
+
+/// Whether `endpoint` is one that sends requests on to the bucket's region.
+pub(super) fn is_global(endpoint: &str) -> bool {
+    matches!(front(endpoint), Some("s3" | "s3-external-1"))
 }
 
 /// The region in the name of one of S3's endpoints.
 pub fn region_of(endpoint: &str) -> Option<&str> {
-    let (front, services) = (front(endpoint)?, ["s3.", "s3-fips.", "s3-fips-", "s3-"]);
+    let front = front(endpoint)?;
+    let services = [
+        "s3.",
+        "s3-accesspoint.",
+        "s3-accesspoint-fips.",
+        "s3-fips.",
+        "s3-fips-",
+        "s3-",
+    ];
     let rest = services.into_iter().find_map(|it| front.strip_prefix(it))?;
     Some(rest.trim_start_matches("dualstack."))
         .filter(|it| is_region(it) && !matches!(*it, "accelerate" | "external-1"))
@@ -93,6 +104,9 @@ pub(super) fn check_bucket(endpoint: &str, bucket: &str) -> Result<(), String> {
 pub fn in_region(url: &Url, region: &str) -> Url {
     let others = url.query_pairs().filter(|(name, _)| name != "region");
     let others = others.map(|(name, value)| {
+        if let Some(old) = front(&value).filter(|_| name == "endpoint" && is_global(&value)) {
+            return (name, value.replacen(old, &format!("s3.{region}"), 1));
+        }
         let old = region_of(&value).filter(|_| name == "endpoint");
         let moved = old.map_or_else(|| value.to_string(), |old| value.replacen(old, region, 1));
         (name, moved)

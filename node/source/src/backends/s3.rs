@@ -116,8 +116,9 @@ impl S3 {
             Some(_) => false,
             None => matches!(response.status().as_u16(), 301 | 302 | 307 | 400),
         };
-        let used = self.region_of(&object.endpoint).or(of_key)?;
-        (is_about_region && named != used).then(|| named.to_owned())
+        let used = self.region_of(&object.endpoint).or(of_key);
+        let is_other = used.is_some_and(|it| it != named) || amazon::is_global(&object.endpoint);
+        (is_about_region && is_other).then(|| named.to_owned())
     }
 
     /// Requests a page of the listing. Some stores refuse its second version, and others answer with the first.
