@@ -44,7 +44,13 @@ ROWS: dict[str, tuple[dict, str, str]] = {
     "closed-folder": ({"": links("a.bin s/"), "s/": ">../sso?to=s", "sso?to=s": links("b.bin")}, "a.bin", "no listing"),
     "closed-file": ({"": links("a.bin b"), "b": ">in", "b/": ">../in", "in": SIGN_IN}, "a.bin", "sign-in"),
     "scripted": ({"": links("a.bin s/"), "s/": "<script>list()</script>"}, "a.bin", "no listing"),
-    "empty": ({"": links("a.bin s/ t/"), "s/": links(""), "t/": links("../")}, "a.bin", ""),
+    "empty": ({"": links("a.bin s/ t/"), "s/": links(""), "t/": "<a href=../>..</a>"}, "a.bin", ""),
+    "menu": ({"": links("a.bin s/ t/"), "s/": "Sorry" + links("../ ../t/"), "t/": links("")}, "a.bin", "no listing"),
+    "maintenance": (dict.fromkeys(["", "index.html", "dfnode-no-such-file.html"], "Sorry"), "", "no listing"),
+    "by-query": ({"": links("?d=x"), "?d=x": links("?d=x/1"), "?d=x/1": links("x/1/a.bin")}, "x/1/a.bin", ""),
+    "script": ({"": links("l.php"), "l.php": links("?p=2"), "l.php?p=2": links("a.bin")}, "l.php a.bin", ""),
+    "away": ({"": links("home"), "home": ">/deep/"}, "home", ""),
+    "broken": ({"": links("a.bin b"), "b": 500}, "a.bin", "missing"),
     "latest": ({"": links("new/"), "new/": ">../1/", "1/": links("a.bin")}, "new/a.bin", ""),
     "loops": ({"": links("a.bin s/ t/"), "s/": ">../", "t/": ">../"}, "a.bin", "repeats"),
     "views": ({"": links("a.bin?edit a.bin?raw a.bin")}, "a.bin", ""),
@@ -52,11 +58,14 @@ ROWS: dict[str, tuple[dict, str, str]] = {
     "escaped-slash": ({"": links("s/a.bin s%2Fa.bin")}, "s/a.bin", "same name"),
     "legacy": ({"": links("\udce9.bin %E8.bin")}, "\udce9.bin \udce8.bin", ""),
 }
+PORTS_WITH_SECRET = set()
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         _, row, path = self.path.split("/", 2)
+        if "secret" in str(self.headers):
+            PORTS_WITH_SECRET.add(self.connection.getsockname()[1])
         is_file = path.split("?")[0].endswith(".bin")
         answer = ROWS[row][0].get(path, path if is_file else 404)
         if isinstance(answer, int):
@@ -96,3 +105,9 @@ Path("case").mkdir()
 Path("case/a.bin").touch()
 Path("case/A.bin").symlink_to("a.bin")
 expect("case", [f"{url}/deep/a.bin", f"{url}/deep/A.bin"], "a.bin A.bin", "lower case")
+
+mirror = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+threading.Thread(target=mirror.serve_forever, daemon=True).start()
+ROWS["moved"] = ({"": f">http://127.0.0.1:{mirror.server_port}/pages/"}, "", "")
+expect("moved", ["-r", f"{url}/moved/", "-H", "Authorization: Bearer secret", "-H", "X-Key: secret"], "a.bin b.bin")
+assert PORTS_WITH_SECRET == {server.server_port}

@@ -12,7 +12,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use url::Url;
 
 use super::folder::{Folder, names_of, shows_more};
-use super::html::Role;
+use super::html::{Link, Role};
 use super::index_page::{IndexPage, has_type};
 use super::probe::{self, Kind};
 use crate::failure::final_;
@@ -54,11 +54,29 @@ pub(super) async fn entries(
     let page = IndexPage::parse(first.url.clone(), &first.headers, &first.body)?;
     let folder = Folder::new(requester.url(), &page.url, depth);
     check_is_open(requester.url(), &folder, &page)?;
+    // After a redirect to another server, the further requests go there, and must not carry the caller's credentials.
+    let mut request = requester.request.clone();
+    if folder.url.origin() != requester.url().origin() {
+        (request.what.headers, request.auth) = (Vec::new(), None);
+    }
+    request.what.url.clone_from(&folder.url);
+    let requester = &Requester {
+        request: &request,
+        ..*requester
+    };
     let file = if page.is_standard && !page.is_dated {
         None
     } else {
         probe::index_file(requester, &folder, &first).await?
     };
+    let anchors = page.links().filter(|(link, _)| link.role != Role::Embedded);
+    // An error page may have the site's menu, but links to no data elsewhere.
+    let has_entries = anchors
+        .filter_map(|(_, url)| folder.entry(&url))
+        .any(|it| !it.is_outside() || probe::is_named_like_data(&it));
+    if file.is_some() && !has_entries && probe::is_everywhere(requester, &first).await {
+        return Err(no_listing(&page.url));
+    }
     let mut crawl = Crawl {
         folder,
         found: file
@@ -79,13 +97,14 @@ pub(super) async fn entries(
             Some(next) => {
                 crawl
                     .read_further(requester, next, first.headers.get(CONTENT_TYPE))
-                    .await?
+                    .await?;
             }
             None => crawl.probe_some(requester).await?,
         }
     }
+    let is_empty = !has_entries && crawl.found.values().flatten().all(Entry::is_outside);
     // The caller reports an empty download by itself.
-    if crawl.found.is_empty() && depth > 0 && !is_empty_listing(&crawl.folder, &page) {
+    if is_empty && depth > 0 && !is_empty_listing(&crawl.folder, &page) {
         return Err(no_listing(&page.url));
     }
     Ok(crawl.found.into_values().flatten().collect())
@@ -125,8 +144,14 @@ fn is_empty_listing(folder: &Folder, page: &IndexPage) -> bool {
     );
     let is_plain =
         !outline.has_text || outline.title.contains(&format!("/{}", name.to_lowercase()));
+    let shows_place = |(link, url): (&Link, Url)| {
+        let label = link.label.to_lowercase();
+        let says_up = label == "up" || label.contains("..") || label.contains("parent");
+        folder.is_in(&url) && (says_up || is_plain || page.is_listing)
+            || folder.is_at(&url) && link.label.trim_matches(['/', ' ']) == name
+    };
     page.is_standard
-        || page.links().any(|(_, link)| folder.is_in(&link))
+        || page.links().any(shows_place)
         || (page.is_listing || is_plain) && !outline.is_active
 }
 
@@ -140,11 +165,21 @@ impl Crawl {
             if link.role == Role::Embedded && !is_file && (page.is_listing || !is_relative) {
                 continue;
             }
-            if self.folder.is_at(&url) {
+            // A script in the folder may have further pages too.
+            let is_same_script = !page.is_dated
+                && is_same_path(&url, &page.url)
+                && self.folder.entry(&url).is_some_and(|it| !it.is_outside());
+            if self.folder.is_at(&url) || is_same_script {
                 let is_more = link.role == Role::Next
                     || link.role == Role::Anchor && shows_more(&page.url, &url);
                 if is_more {
                     self.budget.spend(url.as_str().len())?;
+                    // Pages without files differ in their links, such as `?dir=a/1`, unless those only count up.
+                    for (name, value) in url.query_pairs() {
+                        if link.role == Role::Anchor && value.parse::<u64>().is_err() {
+                            content.update(name.as_bytes()).update(value.as_bytes());
+                        }
+                    }
                     further.push(url);
                 }
             } else if let Some(entry) = self.folder.entry(&url) {
@@ -231,7 +266,7 @@ impl Crawl {
         let found = requester.document(answer, &url).await?;
         let page = IndexPage::parse(found.url, &found.headers, &found.body)?;
         check_is_open(&self.folder.url, &self.folder, &page)?;
-        if !self.folder.is_at(&page.url) && !page.shows_files() {
+        if !self.folder.is_at(&page.url) && page.url != url && !page.shows_files() {
             return Err(no_listing(&page.url));
         }
         self.take(&page, false)
@@ -257,14 +292,15 @@ impl Crawl {
         }
         let kinds = try_join_all(probes).await?;
         for (entry, kind) in batch.into_iter().zip(kinds) {
-            if let Some(end) = extension(&entry.path) {
+            if let Some(end) = extension(&entry.path).filter(|_| !matches!(kind, Kind::Unreadable))
+            {
                 let files = self.samples.entry(end.to_owned()).or_insert(Some(0));
                 *files = files
                     .filter(|_| matches!(kind, Kind::File))
                     .map(|it| it + 1);
             }
             match kind {
-                Kind::File => {}
+                Kind::File | Kind::Unreadable => {}
                 Kind::Page(page) => self.take(&page, true)?,
                 Kind::Folder(url) => {
                     self.found.remove(&entry.path);

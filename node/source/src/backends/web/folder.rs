@@ -15,10 +15,12 @@ const VIEWS: [&str; 21] = [
 /// The words of links that do something with a folder. They are never followed.
 const ACTIONS: [&str; 18] = [
     "delete", "del", "remove", "rm", "rename", "move", "copy", "edit", "upload", "mkdir", "login",
-    "logout", "signout", "archive", "zip", "tar", "tar_gz", "tgz",
+    "logout", "signout", "archive", "zip", "tar", "trash", "tgz",
 ];
 /// The parameters whose value may be such a word.
-const VERBS: [&str; 6] = ["action", "act", "do", "op", "cmd", "download"];
+const VERBS: [&str; 9] = [
+    "a", "mode", "task", "action", "act", "do", "op", "cmd", "download",
+];
 
 pub(crate) struct Folder {
     /// Its path ends in `/`. Its query may hold a token for all that is in it.
@@ -61,7 +63,7 @@ impl Folder {
         Self { url, names, depth }
     }
 
-    /// `link` with this folder's scheme and login, unless it leads to another server. So the caller's headers go to none.
+    /// `link` with this folder's scheme and login, unless it leads to another server.
     fn own(&self, link: &Url) -> Option<Url> {
         // A server behind a proxy does not know that its clients use TLS.
         let is_own =
@@ -124,7 +126,15 @@ impl Folder {
 /// Whether a `link` from `page` to the same folder may show other entries.
 pub(super) fn shows_more(page: &Url, link: &Url) -> bool {
     let is_action = |(name, value): (&str, &str)| {
-        ACTIONS.contains(&if VERBS.contains(&name) { value } else { name })
+        let name = name.to_ascii_lowercase();
+        let words = if VERBS.contains(&&*name) {
+            value.to_ascii_lowercase()
+        } else {
+            name
+        };
+        words
+            .split(['_', '-', '.'])
+            .any(|it| ACTIONS.contains(&it) || it.starts_with("delete"))
     };
     let known: BTreeSet<_> = pairs(page).collect();
     let is_news = |pair: &str| !known.contains(pair) && !VIEWS.contains(&split(pair).0);

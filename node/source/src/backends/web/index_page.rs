@@ -13,7 +13,7 @@ use crate::{head, xml};
 
 /// How the titles of listings begin.
 const TITLES: [&str; 2] = ["index of ", "directory listing "];
-/// The servers whose listings name every entry, and end the link to each folder with a slash. Caddy's do too.
+/// The servers whose listings name every entry, and end the link to each folder with a slash.
 const SERVERS: [&str; 6] = [
     "nginx",
     "openresty",
@@ -22,6 +22,9 @@ const SERVERS: [&str; 6] = [
     "SimpleHTTP",
     "rclone",
 ];
+/// How nginx's listing begins, and links in Apache's and Caddy's. A CDN hides the server's name, but not these.
+const NGINX: &[u8] = b"</h1><hr><pre><a href=\"../\">../</a>\r\n";
+const MARKS: [&str; 2] = ["?C=N;O=D", "https://caddyserver.com"];
 const SIGN_IN: [&str; 5] = ["sign in", "sign-in", "log in", "login", "sign on"];
 
 pub(crate) struct IndexPage {
@@ -66,8 +69,10 @@ impl IndexPage {
         if outline.links.len() > MAX_LINKS {
             return Err(final_(format!("the index page has over {MAX_LINKS} links")));
         }
-        let is_caddys = |link: &Link| link.target == "https://caddyserver.com";
-        let is_signed = names.is_some() || outline.links.last().is_some_and(is_caddys);
+        let start = &body[..body.len().min(4096)];
+        let is_signed = names.is_some()
+            || start.windows(NGINX.len()).any(|it| it == NGINX)
+            || outline.links.iter().any(|it| MARKS.contains(&&*it.target));
         let has_title = TITLES.iter().any(|it| outline.title.starts_with(it));
         let server = head::text(headers, SERVER).unwrap_or_default();
         let base = outline.base.as_ref().and_then(|it| url.join(it).ok());

@@ -1,8 +1,11 @@
 //! Asks a web server what a link without a final slash leads to, and whether a folder's page is a file.
 
+use std::time::Duration;
+
 use dfnode_tracker::SourceFailure;
 use hyper::Method;
 use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LAST_MODIFIED, LOCATION};
+use tokio::time::sleep;
 use url::Url;
 
 use super::folder::{Folder, with_slash};
@@ -16,12 +19,16 @@ use crate::url_parts::below;
 
 /// The files that servers send in the place of a listing.
 const INDEX_FILES: [&str; 2] = ["index.html", "index.htm"];
+/// The pauses before a link that has failed is tried again.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
 
 pub(super) enum Kind {
     File,
     /// A file with links.
     Page(Box<IndexPage>),
     Folder(Url),
+    /// It counts as a file, whose download tells the user what is wrong.
+    Unreadable,
 }
 
 const fn may_pass(failure: &SourceFailure) -> bool {
@@ -31,16 +38,37 @@ const fn may_pass(failure: &SourceFailure) -> bool {
     )
 }
 
-/// What `entry` is. If the server refuses it, it counts as a file, whose download tells the user why.
+pub(super) fn is_named_like_data(entry: &Entry) -> bool {
+    extension(&entry.path).is_some() && !is_page(&entry.path)
+}
+
+/// What `entry` is. Fails only if the server is busy, because one broken link must not cost the whole folder.
 pub(super) async fn kind_of(
     requester: &Requester<'_>,
     entry: &Entry,
 ) -> Result<Kind, SourceFailure> {
-    let is_named_like_data = extension(&entry.path).is_some() && !is_page(&entry.path);
-    match ask(requester, entry).await {
-        Err(failure) if is_named_like_data || !may_pass(&failure) => Ok(Kind::File),
-        kind => kind,
+    let mut pauses = RETRY_PAUSES.into_iter();
+    loop {
+        match (ask(requester, entry).await, pauses.next()) {
+            (Err(failure), Some(pause)) if may_pass(&failure) => sleep(pause).await,
+            (kind @ (Ok(_) | Err(SourceFailure::Busy { .. })), _) => return kind,
+            // It must not be saved with its links unread. As a folder, it is listed later or fails alone.
+            (Err(SourceFailure::Transient { .. } | SourceFailure::Final { .. }), _)
+                if !is_named_like_data(entry) =>
+            {
+                return Ok(Kind::Folder(with_slash(&entry.url)));
+            }
+            (Err(_), _) => return Ok(Kind::Unreadable),
+        }
     }
+}
+
+/// Whether the server sends the folder's `page` for a name that no file has, too.
+pub(super) async fn is_everywhere(requester: &Requester<'_>, page: &Document) -> bool {
+    let other = requester
+        .get(below(requester.url(), "dfnode-no-such-file.html"))
+        .await;
+    other.is_ok_and(|it| it.body == page.body)
 }
 
 fn is_moved_to_folder(answer: &FinalResponse) -> bool {
@@ -80,24 +108,22 @@ async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFai
         return Ok(Kind::Folder(slashed));
     }
     let answer = requester.accept(&Method::GET, answer)?;
-    if let Some(moved) = answer
-        .redirect
-        .as_ref()
-        .filter(|it| it.url.path().ends_with('/'))
-    {
-        if !is_astray {
-            return Ok(Kind::Folder(slashed));
-        }
-        // Some servers redirect from `index.html` to its folder.
-        if !is_named_page && has_links(&answer) {
-            return Ok(Kind::Folder(moved.url.clone()));
-        }
+    if answer.redirect.is_some() && !is_astray {
+        return Ok(Kind::Folder(slashed));
     }
     if !has_links(&answer) {
         return Ok(Kind::File);
     }
     let found = requester.document(answer, url).await?;
     let page = IndexPage::parse(found.url, &found.headers, &found.body)?;
+    // `latest` may lead to `1.2/`, but `home` must not bring a whole site. Some servers lead `index.html` to its folder.
+    if !is_named_page && page.url.path().ends_with('/') {
+        let here = Folder::new(requester.url(), requester.url(), 0);
+        let is_above = url.path().starts_with(page.url.path());
+        if here.entry(&page.url).is_some() || page.shows_files() && !is_above {
+            return Ok(Kind::Folder(page.url));
+        }
+    }
     let folder = Folder::new(&slashed, &slashed, 0);
     // A sign-in page must not be saved as the file. As a folder, this entry alone fails.
     let mut is_folder = page.is_sign_in() && (page.url != *url || !is_named_page && !page.is_dated)
