@@ -82,6 +82,11 @@ impl Watcher<'_> {
         };
         let was_seen = self.seen.replace(*address) == Some(*address);
         let refusal = owner.as_ref().and_then(|owner| self.refusal(owner));
+        if owner.is_none() && self.is_guarded() && !was_seen {
+            print::warnings([
+                "the daemon is too old to say who owns the name, so the command runs for any owner; upgrade the daemon",
+            ]);
+        }
         if refusal.is_some() || self.delivered == self.seen {
             print::warnings(refusal.filter(|_| !was_seen));
             return Ok(());
@@ -101,10 +106,15 @@ impl Watcher<'_> {
         Ok(())
     }
 
+    /// Whether only the first owner's versions are taken.
+    const fn is_guarded(&self) -> bool {
+        self.args.share.exec.is_some() && !self.args.share.any_owner
+    }
+
     /// Why a version of this owner must not reach the user's command, if it must not.
     fn refusal(&mut self, owner: &ShareOwner) -> Option<String> {
+        let is_guarded = self.is_guarded();
         let first = self.owner.get_or_insert_with(|| owner.clone());
-        let is_guarded = self.args.share.exec.is_some() && !self.args.share.any_owner;
         (is_guarded && first.id != owner.id).then(|| {
             format!(
                 "the owner of {} has changed from {} to {}, so the output stays and the command does not run; if you trust the new owner, start this command again, or add --any-owner",

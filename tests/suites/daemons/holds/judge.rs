@@ -19,8 +19,8 @@ use super::world::{FILES, Verdict, World, pinned_bytes};
 /// Long enough for hosts to find each other again, and to replace a copy.
 const PATIENCE: Duration = Duration::from_secs(100);
 
-/// Returns the number of promises that were due.
-pub(super) fn judge(world: &World, ledger: &Ledger) -> Verdict<usize> {
+/// Returns the subjects of the promises that were due.
+pub(super) fn judge(world: &World, ledger: &Ledger) -> Verdict<Vec<Subject>> {
     for host in world.hosts() {
         world.run(host, "rm --all")?;
     }
@@ -41,7 +41,7 @@ pub(super) fn judge(world: &World, ledger: &Ledger) -> Verdict<usize> {
     for host in world.hosts() {
         eventually(|| leftovers(world, host))?;
     }
-    Ok(ledger.due().count())
+    Ok(ledger.due().map(|it| it.subject).collect())
 }
 
 pub(super) fn wait_for_members(world: &World) -> Verdict {

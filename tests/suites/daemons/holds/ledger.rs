@@ -7,7 +7,7 @@ use super::story::Share;
 /// The number of versions that a name keeps.
 const KEPT_VERSIONS: usize = 3;
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) enum Subject {
     Share(Share),
     /// One of the source's folders.

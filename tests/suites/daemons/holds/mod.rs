@@ -15,6 +15,7 @@ use std::{env, thread};
 use dfnode_tests::sizes::full;
 use parking_lot::Mutex;
 
+use self::ledger::Subject;
 use self::play::Player;
 use self::story::{QUICK_SEEDS, Story};
 use self::world::World;
@@ -23,8 +24,8 @@ fn variable(name: &str) -> Option<u64> {
     env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
-/// Plays and judges one history. Returns the number of promises that were due, or the report of a violation.
-fn check(seed: u64) -> Result<usize, String> {
+/// Plays and judges one history. Returns what was due, or the report of a violation.
+fn check(seed: u64) -> Result<Vec<Subject>, String> {
     let story = Story::new(seed);
     let world = World::new(story.hosts);
     let outcome = catch_unwind(AssertUnwindSafe(|| {
@@ -57,7 +58,7 @@ fn whatever_was_promised_is_kept() {
                     let began = tokio::time::Instant::now();
                     let outcome = check(seed);
                     match &outcome {
-                        Ok(due) => eprintln!("{seed}: {due} kept, {:.0?}", began.elapsed()),
+                        Ok(due) => eprintln!("{seed}: {} kept, {:.0?}", due.len(), began.elapsed()),
                         Err(report) => eprintln!("{report}"),
                     }
                     outcomes.lock().push(outcome);
@@ -66,12 +67,15 @@ fn whatever_was_promised_is_kept() {
         }
     });
     let outcomes = outcomes.into_inner();
-    let due: usize = outcomes.iter().flatten().sum();
+    let kept = || outcomes.iter().flatten().flatten();
+    let due = kept().count();
+    let has_pin = kept().any(|it| matches!(it, Subject::Pin(_)));
+    let has_replica = kept().any(|it| matches!(it, Subject::Share(share) if share.replicas > 0));
     let violations = outcomes.iter().filter(|it| it.is_err()).count();
     eprintln!("{count} histories, {due} promises kept, {violations} violations");
     assert_eq!(violations, 0);
     assert!(
-        count < QUICK_SEEDS || due as u64 >= count,
+        count < QUICK_SEEDS || (due as u64 >= count && has_pin && has_replica),
         "too little was acknowledged to judge"
     );
 }
