@@ -224,7 +224,7 @@ async fn run_until_stopped(
             let _ = timeout(drain_timeout, proxy.drain()).await;
             proxy.stop().await;
         }
-        handle.shutdown();
+        shut_down(&handle).await;
         return timeout(STOP_TIMEOUT, stopped)
             .await
             .map(|()| None)
@@ -234,7 +234,7 @@ async fn run_until_stopped(
         handle.announce_stop();
         info!("stopping; send the signal again to stop immediately");
         drain(&handle, proxy, drain_timeout).await;
-        handle.shutdown();
+        shut_down(&handle).await;
         timeout(STOP_TIMEOUT, stopped).await
     };
     tokio::select! {
@@ -242,6 +242,14 @@ async fn run_until_stopped(
         () = process.shutdown_requested() => Ok(Some(Exit::Interrupted)),
         outcome = stop => outcome.map(|()| Some(Exit::Ok)).map_err(too_slow),
     }
+}
+
+/// Tells the node to stop, once its cache has the shared files that were deleted. That may take long.
+async fn shut_down(node: &Handle) {
+    if let Some(store) = node.hooks().store() {
+        Box::pin(store.copy_deleted()).await;
+    }
+    node.shutdown();
 }
 
 /// Ends the start. Then reloads the configuration on `SIGHUP` and for `dfnode reload`, and follows the cluster's settings.

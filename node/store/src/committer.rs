@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
+use rustix::io::Errno;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -197,11 +198,20 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
             continue;
         };
         let file = if snapshot.needs_sync {
-            entry.file_to_sync()?
+            entry.file_to_sync()
         } else {
-            None
+            Ok(None)
         };
-        match file.map_or(Ok(()), |file| file.sync_data()) {
+        match file.and_then(|file| file.map_or(Ok(()), |file| file.sync_data())) {
+            Err(error)
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::MFILE | Errno::NFILE)
+                ) =>
+            {
+                warn!(%error, "cannot open a cached file to sync it; trying again");
+                return Err(error);
+            }
             Ok(()) => taken.push((entry, snapshot)),
             // The content is still in the referenced file.
             Err(error) if entry.reference_count() > 0 && inner.catalog().is_held(entry.task) => {

@@ -206,6 +206,18 @@ async fn without_source(
                 filter: Vec::new(),
                 tag: String::new(),
             };
+            let hooks = shared.node.hooks();
+            let task = hooks.task_of(what.clone()).await;
+            if task
+                .zip(hooks.store())
+                .is_some_and(|(task, store)| store.is_held(task))
+            {
+                // The node makes a pinned file private if the source refuses it without this client's headers too.
+                let mut plain = get.clone();
+                (plain.headers, plain.max_age) = (Vec::new(), Some(Duration::ZERO));
+                drop(Box::pin(open(shared, plain, wanted)).await);
+                return None;
+            }
             let request = RemoveRequest {
                 what,
                 cluster: false,

@@ -14,8 +14,12 @@ fn a_refused_pin_stays_and_becomes_private() {
     let cluster = Cluster::start(&["zone = 'z'", ""]);
     let ([node, other], content) = (cluster.each(), noise(1, LENGTH));
     let (url, out) = (cluster.source.publish("file", &content), node.path("out"));
-    let gets =
-        |flags: &[&str]| node.run(&[&["get", &url, "-o", &out], flags].concat()).code == Some(0);
+    let gets = |flags: &[&str]| {
+        node.run(&[&["get", &url, "-o", &out], flags].concat())
+            .code
+            .unwrap()
+            == 0
+    };
     node.ok(&["pin", &url, "--zone", "z", "--wait"]);
     assert!(!gets(&["--digest", &format!("sha256:{}", "0".repeat(64))]));
     cluster
@@ -26,7 +30,7 @@ fn a_refused_pin_stays_and_becomes_private() {
     assert!(!gets(&["--max-age", "0"]));
     assert!(!gets(&["--no-source"]));
     let elsewhere = other.run(&["get", &url, "-o", &out, "--no-source"]);
-    assert_ne!(elsewhere.code, Some(0));
+    assert_ne!(elsewhere.code.unwrap(), 0);
     node.stop();
     node.start();
     assert!(!gets(&["--no-source"]));
@@ -49,7 +53,7 @@ fn holds_count_without_a_daemon() {
     let shared = node.ok(&["share", &file]);
     fs::remove_file(&file).unwrap();
     node.stop();
-    assert_ne!(node.run(&["rm", &pinned]).code, Some(0));
+    assert_ne!(node.run(&["rm", &pinned]).code.unwrap(), 0);
     node.configure("cache-size = '1M'");
     node.start();
     assert!(node.has(&pinned) && !node.has(&other));

@@ -137,8 +137,7 @@ impl Tasks {
             // A refusal of headers that one user has chosen says nothing about the others.
             let is_for_all = machines.access.callers_of(task).any(|(_, caller)| {
                 let request = &caller.request;
-                !caller.credential.is_secret()
-                    && (request.headers.is_empty() || request.is_for_proxy())
+                !caller.credential.is_secret() && request.headers.is_empty()
             });
             if is_for_all {
                 self.make_private(now, machines, task);
@@ -166,7 +165,7 @@ impl Tasks {
         };
         entry.meta = Some(stored.meta.clone());
         entry.close_file();
-        warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for callers that the source authorizes");
+        warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for callers that the source authorizes; to make it public again, unpin it, remove it and pin it again");
         self.stopped.push_back(task);
         let Machines { tracker, access } = machines;
         access.restart(task);

@@ -162,6 +162,10 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
         }
     }
     let is_only_reference = is_reference && found.have.is_empty();
+    if failure.is_some() && inner.catalog().is_held(found.task) {
+        // The owner of the missing file must not depend on another user's, so the cache takes a copy.
+        entry.release_reference();
+    }
     if let Some(error) = failure.filter(|_| !entry.has_outside()) {
         let (task, url) = (found.task.short(), &found.record.about.url);
         if is_reference && !found.record.complete && inner.catalog().is_held(found.task) {

@@ -91,17 +91,26 @@ impl Store {
         has_room
     }
 
+    /// Copies the held files that are deleted. This has no time limit, because a descriptor may be all that is left of
+    /// the content.
+    #[doc(hidden)]
+    pub async fn copy_deleted(&self) {
+        for entry in self.inner().outside_entries() {
+            if self.is_held(entry.task) && entry.is_outside_deleted() {
+                info!(task = %entry.task.short(), "copying a deleted shared or pinned file into the cache before the node stops");
+                if !self.copy_outside(entry.task).await {
+                    warn!(task = %entry.task.short(), url = entry.about().url, "the cache has no room for the deleted file; this host loses its content, unless an equal file is shared too");
+                }
+            }
+        }
+    }
+
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
     /// Also records where referenced files are, which may have been renamed, and copies the held ones that are deleted.
     #[doc(hidden)]
     pub async fn recall_drafts(&self) {
+        self.copy_deleted().await;
         let entries = self.inner().outside_entries();
-        // This has no time limit, because the descriptor may be all that is left of the content.
-        for entry in entries.iter().filter(|it| self.is_held(it.task)) {
-            if entry.is_outside_deleted() && !self.copy_outside(entry.task).await {
-                warn!(task = %entry.task.short(), url = entry.about().url, "a shared or pinned file was deleted, and the cache has no room for its content; this host loses that copy");
-            }
-        }
         let is_draft = |custody: Custody| custody != Custody::Kept && !custody.is_reference();
         let drafts = entries
             .iter()
@@ -109,7 +118,7 @@ impl Store {
         let drafts: Vec<_> = drafts.collect();
         let recall = async {
             let mut references = entries.clone();
-            references.retain(|entry| entry.custody() == Some(Custody::Referenced));
+            references.retain(|entry| entry.reference_count() > 0);
             let _ =
                 spawn_blocking(move || references.iter().for_each(|it| record::update(it))).await;
             for entry in drafts {
@@ -198,8 +207,16 @@ impl Inner {
 
     /// Closes and forgets the outside files of a task if they have no block to give. Blocking.
     fn let_go(&self, entry: &Arc<Entry>) {
+        let is_spoilt = entry.reference_count() > 0
+            && !entry.is_complete()
+            && self.catalog().is_held(entry.task);
         if entry.release_empty_outside() {
-            record::remove(entry);
+            // The record of a spoilt reference stays for the next start, because a read may have failed only once.
+            if !is_spoilt {
+                record::remove(entry);
+            } else if !self.catalog().is_pinned(entry.task) {
+                self.release_reservation(entry);
+            }
             self.committer.touch(entry, 0);
         }
     }
