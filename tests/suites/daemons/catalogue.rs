@@ -265,6 +265,10 @@ fn a_file_has_one_row_and_several_spellings() {
         assert_eq!(rows(node, &[name]), [&*web]);
     }
     node.ok(&["unpin", "s3://bucket/set/"]);
+    wait_until("the local removal", || {
+        node.run(&["rm", &typed]);
+        !node.has(&web)
+    });
     wait_until("the removal", || {
         node.run(&["rm", "--cluster", &typed]);
         !other.has(&web)
