@@ -58,7 +58,7 @@ ROWS: dict[str, tuple[dict, str, str]] = {
     "escaped-slash": ({"": links("s/a.bin s%2Fa.bin")}, "s/a.bin", "same name"),
     "legacy": ({"": links("\udce9.bin %E8.bin")}, "\udce9.bin \udce8.bin", ""),
 }
-PORTS_WITH_SECRET = set()
+PORTS_WITH_SECRET: set[int] = set()
 
 
 class Handler(BaseHTTPRequestHandler):
