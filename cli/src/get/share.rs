@@ -63,6 +63,7 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
                 let found = find(args, FindShare::Get(ShareTarget::Address(address))).await;
                 versions = match found {
                     Err(blocked) if blocked.exit == Exit::Cluster => return Err(blocked),
+                    Err(expired) if expired.exit == Exit::NotFound => return Err(expired),
                     found => found.unwrap_or_default(),
                 };
                 // People leave out the last `/`.
