@@ -236,7 +236,8 @@ fn an_authorization_covers_one_credential_and_version() {
     let users = scene
         .access
         .private_users(scene.last.task, Some(&scene.meta));
-    assert_eq!(users, Some(&BTreeSet::from([1])));
+    // Each caller is another user. The first and the last had Alice's credential.
+    assert_eq!(users, Some(&BTreeSet::from([1, 4])));
     scene.access.restart(scene.last.task);
     scene.meta = meta(PRIVATE, 6);
     assert_eq!(scene.review(), Is::Asked);
