@@ -135,6 +135,7 @@ pub(crate) struct KeyArg {
 
 /// Arguments of `dfnode preheat` and `pin`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct JobArgs {
     /// Images as docker names them, and URLs of files or folders as `get` takes them
     #[arg(value_name = "IMAGE|URL", required = true)]

@@ -96,7 +96,7 @@ pub(super) fn reopen(
     }
     let mut lost = BTreeSet::new();
     for_task_files(folder, |task, _| {
-        lost.extend(is_lost(&inner, task).then_some(task))
+        lost.extend(is_lost(&inner, task).then_some(task));
     })
     .map_err(failed)?;
     for task in lost

@@ -146,7 +146,8 @@ impl ListStore {
         earlier: Option<ListId>,
         (files, notes): (&Files, &[JobNote]),
     ) -> Result<Arc<List>, Error> {
-        let (texts, id) = list::pages(earlier.clone(), files, notes);
+        let is_first = earlier.is_none();
+        let (texts, id) = list::pages(earlier, files, notes);
         let id = id.filter(|id| wanted.has_room(&key, id)).ok_or_else(|| {
             let what = if key.starts_with(SHARE_PREFIX) { "shares" } else { "pins and running preheats" };
             Error::Failed(format!("the cluster's {what} have too many files together; end some, which `dfnode jobs` lists"))
@@ -157,7 +158,7 @@ impl ListStore {
         for text in texts.into_iter().filter(|_| is_new) {
             self.add_page(text);
         }
-        let list = if is_new && earlier.is_none() {
+        let list = if is_new && is_first {
             Arc::new(List {
                 id,
                 pages,

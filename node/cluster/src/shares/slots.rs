@@ -49,9 +49,9 @@ pub(super) fn displaced<'a>(
             versions += usize::from(!is_spare);
             return is_spare || is_here && versions > KEPT_VERSIONS;
         }
-        let reserves =
+        let keeps_name =
             |name| passed < old.until() && reserved.len() < MAX_RESERVED && reserved.insert(name);
-        is_here && old.uid == new.uid && has_expired && !old.name.clone().is_some_and(reserves)
+        is_here && old.uid == new.uid && has_expired && !old.name.clone().is_some_and(keeps_name)
     });
     all
 }

@@ -134,7 +134,7 @@ impl Config<'_> {
             return found.map_err(|why| format!("the SSO profile `{name}`: {why}"));
         }
         let about = format!("the profile `{name}`");
-        or_next!(of_section(&about, self.in_credentials.get(name)));
+        or_next!(of_section(&about, self.credentials_file.get(name)));
         if profile.contains_key("login_session") {
             return Err(format!(
                 "{about} has `login_session`, which dfnode cannot use; {EXPORT}"
@@ -144,7 +144,7 @@ impl Config<'_> {
             let found = process::run(self.env, command).await.map(Some);
             return found.map_err(|why| format!("`credential_process` of {about}: {why}"));
         }
-        of_section(&about, self.in_config.get(name))
+        of_section(&about, self.config_file.get(name))
     }
 
     /// The files of EC2's first tools, and those of boto 2.

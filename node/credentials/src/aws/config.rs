@@ -23,9 +23,9 @@ pub(crate) struct Config<'a> {
     /// Its settings from both files.
     pub(super) chosen: Section,
     /// The profiles of `~/.aws/config`.
-    pub(super) in_config: Sections,
+    pub(super) config_file: Sections,
     /// The profiles of `~/.aws/credentials`.
-    pub(super) in_credentials: Sections,
+    pub(super) credentials_file: Sections,
     pub(super) services: Sections,
     pub(super) sso_sessions: Sections,
 }
@@ -57,8 +57,8 @@ impl<'a> Config<'a> {
             options,
             name: env.get(&variables).unwrap_or_else(|| "default".to_owned()),
             chosen: Section::new(),
-            in_config: of_kind(&sections, "profile"),
-            in_credentials: read_sections(env, second)?.into_iter().collect(),
+            config_file: of_kind(&sections, "profile"),
+            credentials_file: read_sections(env, second)?.into_iter().collect(),
             services: of_kind(&sections, "services"),
             sso_sessions: of_kind(&sections, "sso-session"),
         };
@@ -78,7 +78,7 @@ impl<'a> Config<'a> {
 
     /// The settings of a profile. Those in `~/.aws/credentials` take precedence.
     pub(super) fn profile(&self, name: &str) -> Option<Section> {
-        let parts = [&self.in_config, &self.in_credentials].map(|it| it.get(name));
+        let parts = [&self.config_file, &self.credentials_file].map(|it| it.get(name));
         let parts = parts.into_iter().flatten().cloned();
         parts.reduce(|first, second| first.into_iter().chain(second).collect())
     }

@@ -156,7 +156,7 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
         match in_time(move || open_regular(path.as_ref(), beside.as_deref(), length, &record)) {
             Ok(file) if entry.has_outside() => _ = entry.add_twin(file, true, false),
             Ok(file) => {
-                _ = entry.adopt_outside(file, Digests::of(&found.batches).undisputed(), custody)
+                _ = entry.adopt_outside(file, Digests::of(&found.batches).undisputed(), custody);
             }
             Err(error) => failure = Some(error),
         }

@@ -61,7 +61,7 @@ pub(super) fn wait_for_agreement(world: &World) -> Verdict {
         ("config list", &["key", "value"]),
     ];
     lists.into_iter().try_for_each(|(command, fields)| {
-        let row = |it: &Value| Value::from_iter(fields.iter().map(|field| it[*field].clone()));
+        let row = |it: &Value| -> Value { fields.iter().map(|field| it[*field].clone()).collect() };
         let view = |host| -> Verdict<BTreeSet<_>> {
             let listed = list(world, host, command)?;
             Ok(listed.iter().map(|it| row(it).to_string()).collect())
@@ -135,7 +135,7 @@ fn read(world: &World, ledger: &Ledger, promise: &Promise) -> Verdict<Option<Str
 fn end_all(world: &World) -> Verdict<Option<String>> {
     let mut commands = BTreeSet::new();
     for share in list(world, 0, "shares")? {
-        let target = share["name"].as_str().or(share["address"].as_str());
+        let target = share["name"].as_str().or_else(|| share["address"].as_str());
         commands.insert(format!("unshare {}", target.unwrap()));
     }
     let pins = list(world, 0, "jobs")?;
@@ -154,6 +154,6 @@ fn leftovers(world: &World, host: usize) -> Verdict<Option<String>> {
         return Ok(None);
     }
     let tasks = list(world, host, "tasks")?;
-    let urls = Value::from_iter(tasks.iter().map(|it| it["url"].clone()));
+    let urls: Value = tasks.iter().map(|it| it["url"].clone()).collect();
     Ok(Some(format!("kept for ever: host-{host} has {urls}")))
 }

@@ -47,7 +47,7 @@ fn check(seed: u64) -> Result<Vec<Subject>, String> {
 fn whatever_was_promised_is_kept() {
     let first = variable("DFNODE_HOLDS_SEED");
     let usual = if full() { 300 } else { QUICK_SEEDS };
-    let count = variable("DFNODE_HOLDS_HISTORIES").unwrap_or(first.map_or(usual, |_| 1));
+    let count = variable("DFNODE_HOLDS_HISTORIES").unwrap_or_else(|| first.map_or(usual, |_| 1));
     let first = first.unwrap_or(1);
     let (seeds, outcomes) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));
     let next_seed = || seeds.lock().next();

@@ -312,7 +312,7 @@ impl Holdings {
             match &outcome {
                 Ok(()) => work.shields.clear(),
                 Err(why) if work.duty == Duty::Copy => {
-                    report(&self.jobs, &work.job, Some(why.clone()))
+                    report(&self.jobs, &work.job, Some(why.clone()));
                 }
                 Err(_) => {}
             }

@@ -197,7 +197,7 @@ impl Situation<'_> {
         match room.check(files, bytes) {
             Err(_) if is_due => {}
             Err(_) if !replaced.is_empty() => {
-                self.room(budget, all, plan, replaced).check(files, bytes)?
+                self.room(budget, all, plan, replaced).check(files, bytes)?;
             }
             outcome => outcome?,
         }
@@ -317,7 +317,7 @@ mod tests {
                 .push(end.sign(&SecretKey::from_bytes([1; 32])));
             job
         };
-        for (jobs, held, expected) in [
+        for (jobs, held, expected) in vec![
             ([pin(1, 1, 30), pin(2, 2, 20)], 0, "copy 1, copy 2"),
             ([pin(1, 1, 30), pin(2, 2, 21)], 0, "copy 1, decline 2"),
             ([pin(1, 1, 30), pin(2, 2, 21)], 2, "decline 1, copy 2"),
