@@ -237,14 +237,47 @@ pub(super) async fn tree(
     let listing = requester.get(tree).await?;
     let mut items: Vec<Item> =
         serde_json::from_str(&listing.text).map_err(|_| requester.malformed())?;
-    items.retain(|item| item.r#type == "file");
     // Only the query of the link is used, so the token goes nowhere else.
-    let mut links = text(&listing.headers, LINK).unwrap_or_default().split('<');
+    let values = listing.headers.get_all(LINK).iter();
+    let mut links = values
+        .filter_map(|it| it.to_str().ok())
+        .flat_map(|it| it.split('<'));
     let next = links.find_map(|link| {
         let (url, _) = link
             .split_once('>')
             .filter(|(_, about)| about.contains("next"))?;
         Some(url.split_once('?')?.1.to_owned())
     });
+    if query == FIRST_QUERY && next.is_none() && omits_subfolders(&items) {
+        return Err(final_(
+            "the hub names subfolders but does not list their files; name the files in a list, with -i",
+        ));
+    }
+    items.retain(|item| item.r#type == "file");
     Ok((items, next))
+}
+
+/// Whether a whole listing has folders but only one level. Git has no empty folders, so `recursive` was ignored.
+fn omits_subfolders(items: &[Item]) -> bool {
+    let level = |item: &Item| item.path.matches('/').count();
+    let folder = items.iter().find(|item| item.r#type == "directory");
+    folder
+        .map(level)
+        .is_some_and(|top| items.iter().all(|item| level(item) == top))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_without_its_files_is_noticed() {
+        let text = r#"[{"type": "file", "path": "a"}, {"type": "directory", "path": "d"},
+            {"type": "file", "path": "d/b"}]"#;
+        let items: Vec<Item> = serde_json::from_str(text).unwrap();
+        assert_eq!(
+            [1, 2, 3].map(|end| omits_subfolders(&items[..end])),
+            [false, true, false]
+        );
+    }
 }

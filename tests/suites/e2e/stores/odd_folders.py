@@ -43,6 +43,7 @@ ROWS: dict[str, tuple[dict, str, str]] = {
     "sign-in": ({"": SIGN_IN, "help": "<p>"}, "", "sign-in"),
     "closed-folder": ({"": links("a.bin s/"), "s/": ">../sso?to=s", "sso?to=s": links("b.bin")}, "a.bin", "no listing"),
     "closed-file": ({"": links("a.bin b"), "b": ">in", "b/": ">../in", "in": SIGN_IN}, "a.bin", "sign-in"),
+    "inner": ({"": links("a.bin s/"), "s/": "<a href=../>..</a><a href=/s/b>b</a>"}, "a.bin", "another path"),
     "scripted": ({"": links("a.bin s/"), "s/": "<script>list()</script>"}, "a.bin", "no listing"),
     "empty": ({"": links("a.bin s/ t/"), "s/": links(""), "t/": "<a href=../>..</a>"}, "a.bin", ""),
     "menu": ({"": links("a.bin s/ t/"), "s/": "Sorry" + links("../ ../t/"), "t/": links("")}, "a.bin", "no listing"),

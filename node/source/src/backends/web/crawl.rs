@@ -103,6 +103,11 @@ pub(super) async fn entries(
         }
     }
     let is_empty = !has_entries && crawl.found.values().flatten().all(Entry::is_outside);
+    if is_empty && lists_elsewhere(&crawl.folder, &page) {
+        return Err(final_(
+            "the listing links to its files under another path or server; use that URL, or name the files in a list, with -i",
+        ));
+    }
     // The caller reports an empty download by itself.
     if is_empty && depth > 0 && !is_empty_listing(&crawl.folder, &page) {
         return Err(no_listing(&page.url));
@@ -134,6 +139,23 @@ fn check_is_open(asked: &Url, folder: &Folder, page: &IndexPage) -> Result<(), S
         return Err(no_listing(&page.url));
     }
     Ok(())
+}
+
+/// Whether `page` lists a folder of this name outside the download, as a server behind a reverse proxy may.
+fn lists_elsewhere(folder: &Folder, page: &IndexPage) -> bool {
+    let here = names_of(&folder.url);
+    !page.is_standard
+        && page.links().any(|(link, url)| {
+            let there = names_of(&url);
+            let [.., parent, name] = &there[..] else {
+                return false;
+            };
+            here.last()
+                .is_some_and(|it| it.eq_ignore_ascii_case(parent))
+                && link.label.trim_end_matches('/') == name.as_str()
+                && !here.starts_with(&there)
+                && folder.entry(&url).is_none()
+        })
 }
 
 /// Whether a `page` that names no entry shows an empty folder, and is not an error or a script that would list it.

@@ -22,9 +22,13 @@ const SERVERS: [&str; 6] = [
     "SimpleHTTP",
     "rclone",
 ];
-/// How nginx's listing begins, and links in Apache's and Caddy's. A CDN hides the server's name, but not these.
+/// How nginx's listing begins, and links in Apache's, Caddy's and rclone's. A CDN hides only the server's name.
 const NGINX: &[u8] = b"</h1><hr><pre><a href=\"../\">../</a>\r\n";
-const MARKS: [&str; 2] = ["?C=N;O=D", "https://caddyserver.com"];
+const MARKS: [&str; 3] = [
+    "?C=N;O=D",
+    "https://caddyserver.com",
+    "?sort=namedirfirst&order=asc",
+];
 const SIGN_IN: [&str; 5] = ["sign in", "sign-in", "log in", "login", "sign on"];
 
 pub(crate) struct IndexPage {
@@ -90,6 +94,13 @@ impl IndexPage {
     pub(crate) fn links(&self) -> impl Iterator<Item = (&Link, Url)> {
         self.outline.links.iter().filter_map(|link| {
             let mut url = self.base.join(&link.target).ok()?;
+            // The start of a name with a time in it, such as `log-12:30`, reads like a scheme.
+            let has_time = url.cannot_be_a_base()
+                && url.scheme().ends_with(char::is_numeric)
+                && url.path().starts_with(char::is_numeric);
+            if has_time && link.label == link.target {
+                url = self.base.join(&format!("./{}", link.target)).ok()?;
+            }
             url.set_fragment(None);
             Some((link, url))
         })
@@ -153,4 +164,26 @@ fn names_in(body: &[u8]) -> Option<Vec<(String, bool)>> {
         Some((name.to_owned(), fields.has("directory")))
     };
     Some(listing.records.iter().filter_map(name).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page(body: &str) -> IndexPage {
+        let url = "http://h/d/".parse().unwrap();
+        IndexPage::parse(url, &HeaderMap::new(), body.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn rclone_is_known_without_a_title() {
+        assert!(page("<a href='?sort=namedirfirst&order=asc'></a>").is_standard);
+    }
+
+    #[test]
+    fn a_time_in_a_name_is_no_scheme() {
+        let page = page("<a href='log-12:30'>log-12:30</a><a href='tel:1'>tel:1</a>");
+        let urls: Vec<_> = page.links().map(|(_, url)| String::from(url)).collect();
+        assert_eq!(urls, ["http://h/d/log-12:30", "tel:1"]);
+    }
 }
