@@ -190,6 +190,20 @@ pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked
     urls.try_for_each(|url| policy.check_url(&url))
 }
 
+/// The block of the shares that a pin or preheat names, which may have ended since. A job does not say which files
+/// belong to which share, so all of them must be blocked.
+pub(crate) fn block_of_named(policy: &Policy, spec: &Spec) -> Option<Blocked> {
+    if spec.share.is_some() || !policy.has_blocks() {
+        return None;
+    }
+    let urls = spec.names.iter().filter_map(|name| name.parse().ok());
+    let mut block = None;
+    for url in urls.filter(dfnode_source::share::is_share) {
+        block = Some(policy.check_url(&url).err()?);
+    }
+    block
+}
+
 /// Whether a line of [`describe`] is one that any user can cause.
 pub(crate) fn needs_no_role(what: &str) -> bool {
     what == ENDED || what.starts_with("shared ") || what.starts_with("moved the name ")

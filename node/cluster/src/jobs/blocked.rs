@@ -9,7 +9,7 @@ use dfnode_tracker::TaskId;
 
 use crate::entries::block::{at_source, check_name};
 use crate::entries::job::Job;
-use crate::entries::share::check_blocks;
+use crate::entries::share::{block_of_named, check_blocks};
 
 /// Whether a block covers one of these stored files. It serves for a hold whose job is not known.
 pub(super) fn is_any_blocked(policy: &Policy, store: &Store, tasks: &[TaskId]) -> bool {
@@ -60,5 +60,6 @@ pub(super) fn first_block(policy: &Policy, job: &Job) -> Option<String> {
     };
     let mut names = job.feed.resolved.iter().filter(|_| policy.has_blocks());
     let blocked = blocked.or_else(|| names.find_map(by_name));
+    let blocked = blocked.or_else(|| block_of_named(policy, &job.spec));
     blocked.map(|blocked| blocked.to_string())
 }

@@ -14,7 +14,7 @@ use url::Url;
 use super::target_removal::family_of;
 use crate::entries::block::check_name;
 use crate::entries::job::AllJobs;
-use crate::entries::share::check_blocks;
+use crate::entries::share::{block_of_named, check_blocks};
 
 /// What one block covers on this host.
 #[derive(Debug, Default)]
@@ -53,6 +53,8 @@ pub(super) fn find(
         if let Some(share) = &job.spec.share {
             let tasks = job.files.iter().map(|it| it.task);
             of_shares.add(tasks, check_blocks(policy, share).err().as_ref(), "");
+        } else if let Some(block) = block_of_named(policy, &job.spec) {
+            of_shares.add(job.files.iter().map(|it| it.task), Some(&block), "");
         }
     }
     for task in stored {
