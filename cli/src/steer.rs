@@ -64,7 +64,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
             let (rule, reason) = (Box::pin(located(rule)).await, reason.unwrap_or_default());
             Steer::of(&common)
                 .await?
-                .show(AddBlock { rule, reason }, change_text)
+                .show(AddBlock { rule, reason }, block_text)
                 .await
         }
         SteerCommand::Block {
@@ -87,6 +87,14 @@ async fn located(rule: String) -> String {
     let Ok(url) = rule.parse() else { return rule };
     let located = Opener::default().locate(&url).await.ok();
     located.filter(|it| *it != url).map_or(rule, String::from)
+}
+
+fn block_text(change: &BlockChange) -> String {
+    let mut text = change_text(change);
+    if change.report.is_empty() {
+        text.push_str("this host's node is too old to report, and refuses only this very spelling; a model or folder needs a final `/`\n");
+    }
+    text
 }
 
 fn change_text(change: &BlockChange) -> String {

@@ -83,6 +83,9 @@ impl Record {
         }
         let kind = match &self.end {
             Some((_, Outcome::Failed(error @ GetError::SourceRefused { .. }))) => error.to_string(),
+            Some((_, Outcome::Failed(GetError::Cluster { .. }))) => {
+                "it is blocked, or the node cannot join its cluster".to_owned()
+            }
             Some((_, Outcome::Failed(error))) => error.reason().to_owned(),
             Some(_) | None => "a read of the source failed".to_owned(),
         };

@@ -172,6 +172,15 @@ impl FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // It has the form of a tag at Docker Hub, which must not be asked for it.
+        if text
+            .strip_prefix("sha256:")
+            .is_some_and(|it| it.len() == 64)
+        {
+            return Err(
+                "write IMAGE@sha256:HEX or a URL; `dfnode block` takes a digest alone".to_owned(),
+            );
+        }
         let is_url =
             text.contains("://") && !text.starts_with("docker:") && !text.starts_with("oci:");
         match (text.parse(), text.parse()) {
@@ -197,6 +206,13 @@ impl fmt::Display for Target {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_digest_alone_is_no_image() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        assert!(digest.parse::<Target>().is_err());
+        assert!(format!("r.lan/a@{digest}").parse::<Target>().is_ok());
+    }
 
     fn kind(target: &Target) -> String {
         format!("{target:?}").split('(').take(1).collect()

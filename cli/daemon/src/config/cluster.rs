@@ -2,6 +2,7 @@
 
 use dfnode_cluster::commands::settings::ClusterSettings;
 use toml::{Table, Value};
+use tracing_subscriber::filter::LevelFilter;
 
 use super::{Origin, Settings, overlay, table_of};
 use crate::log;
@@ -9,7 +10,19 @@ use crate::settings::{NodeArgs, Scope, keys, keys_with};
 
 /// Checks a setting for the cluster, and fails with a message for the user.
 pub(crate) fn check(key: &str, text: &str) -> Result<(), String> {
-    value_of(key, text).map(drop)
+    let value = value_of(key, text)?;
+    // Any other word counts as a module's name, and would silence all hosts.
+    if key == "log-level"
+        && let Some(word) = value.as_str()
+        && word.chars().all(char::is_alphabetic)
+        && word != "dfnode"
+        && word.parse::<LevelFilter>().is_err()
+    {
+        return Err(format!(
+            "`{word}` is not a log level; write error, warn, info, debug or trace, or MODULE=LEVEL"
+        ));
+    }
+    Ok(())
 }
 
 /// Reads a value that is written as its flag takes it, or in TOML.
@@ -104,6 +117,7 @@ mod tests {
         for (key, text) in [
             ("total-limit", "fast"),
             ("log-level", "a=b=c"),
+            ("log-level", "warning"),
             ("hub-upstream", "http://h"),
             ("listen", "[::]:1"),
             ("x", ""),

@@ -175,7 +175,7 @@ pub(crate) async fn remove(
     let other = target.and_then(|it| check_name(policy, &it.key(), "").err());
     if entries.is_empty() {
         return Err(Error::NotFound(other.map_or_else(
-            || format!("{rule} is not blocked; `dfnode block` lists what is"),
+            || format!("no block has the name {rule}; `dfnode block` lists them"),
             |it| format!("{rule} has no block of its own; `dfnode unblock {}` ends the one that covers it", it.rule),
         )));
     }

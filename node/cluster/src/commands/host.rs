@@ -1,6 +1,6 @@
 //! The commands that look at the members, or concern only the asked host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_node::control::Service as _;
@@ -13,6 +13,7 @@ use crate::actor::Actor;
 use crate::error::Error;
 use crate::record::RecordStore;
 use crate::record::audit::AuditLine;
+use crate::view::members;
 
 /// Lists the members, and those that went down within a day.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -84,6 +85,10 @@ pub(super) fn all(record: &RecordStore) -> Vec<HostView> {
         .to_owned(),
     });
     let mut views: Vec<_> = views.collect();
+    // A host that was rebuilt is listed only with its new identity.
+    let down = members::down(&roster, &[]);
+    let down: BTreeSet<&str> = down.iter().map(|it| &*it.peer).collect();
+    views.retain(|it| it.state != "down" || down.contains(it.peer.as_str()));
     views.sort_by(|one, other| one.name.cmp(&other.name));
     views
 }

@@ -21,6 +21,8 @@ use crate::record::{RecordStore, blocks};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The limit on the hosts that one line names.
 const MAX_NAMED: usize = 8;
+/// What a host does that does not accept the signer.
+const REFUSES: &str = "refuses it";
 
 /// Gives a member the entry of a removal or a block, and asks what it has removed.
 #[derive(Serialize, Deserialize)]
@@ -45,7 +47,7 @@ pub(crate) async fn obey(
         .pop()
     {
         None | Some((_, Refusal::Outdated)) => {}
-        Some((_, why)) => return Err(OpError::forbidden(format!("refuses it: {why}"))),
+        Some((_, why)) => return Err(OpError::forbidden(format!("{REFUSES}: {why}"))),
     }
     let outcome = async {
         if !entry.body.key.starts_with(PREFIX) {
@@ -111,6 +113,12 @@ impl HostRemoval {
                     failed("did not answer, and may still have it")
                 }
                 Err(error) if error.kind == OpErrorKind::TooOld => failed(too_old),
+                Err(error)
+                    if error.kind == OpErrorKind::Forbidden
+                        && !error.message.starts_with(REFUSES) =>
+                {
+                    failed(&format!("{REFUSES}: {}", error.message))
+                }
                 Err(error) => failed(&error.message),
             };
             let name = known

@@ -77,6 +77,10 @@ pub async fn fetch(
     }
     let (prefix, repository) = (path.prefix, path.repository);
     url.set_path(&format!("{prefix}/v2/{repository}/manifests/{named}"));
+    // The block of another tag covers this digest in its repository.
+    if let Err(blocked) = registries.client.node.hooks().policy().check_url(&url) {
+        return Err(ManifestError::Blocked(blocked));
+    }
     let mut get = GetRequest::new(url);
     (get.headers, get.source) = (for_source(request.headers()), source);
     get.content = Some(path.content(named.clone(), &get.url, request.headers()));
