@@ -67,22 +67,35 @@ impl Store {
 impl Inner {
     /// The quota for a reservation of `entry`. The cache takes in deleted shares until they fill all of it, but pins are
     /// promised one half, so other files may exceed the quota by what shares have taken of that half.
+    ///
+    /// One user's shares must not cost another's only copy. So a deleted share may use twice the quota, if the shares of
+    /// one of its owners would fit into half of the quota.
     pub(crate) fn quota_beside_shares(&self, entry: &Entry) -> u64 {
-        let (quota, mut shared) = (self.config().cache_bytes, BTreeSet::new());
-        for hold in self
-            .holds
-            .saved()
-            .values()
-            .filter(|it| it.kind == HoldKind::Share)
-        {
-            shared.extend(hold.tasks.iter().copied());
+        let quota = self.config().cache_bytes;
+        let most = quota.saturating_mul(2);
+        let mut shares: Vec<Hold> = self.holds.saved().values().cloned().collect();
+        shares.retain(|it| it.kind == HoldKind::Share);
+        let other_bytes = |owner: Option<u32>| -> u64 {
+            let holds = shares
+                .iter()
+                .filter(|it| owner.is_none_or(|uid| uid == it.owner));
+            let mut tasks: BTreeSet<_> = holds.flat_map(|it| it.tasks.iter().copied()).collect();
+            tasks.remove(&entry.task);
+            let charge = |task| self.catalog().peek(task, Entry::charge);
+            tasks.into_iter().filter_map(charge).sum()
+        };
+        let own = shares.iter().filter(|it| it.tasks.contains(&entry.task));
+        let owners: BTreeSet<_> = own.map(|it| it.owner).collect();
+        if owners.is_empty() && entry.reference_count() == 0 {
+            return quota.saturating_add(other_bytes(None).min(most).saturating_sub(quota / 2));
         }
-        if shared.contains(&entry.task) || entry.reference_count() > 0 {
-            return quota;
+        let fits =
+            |owner| other_bytes(Some(owner)).saturating_add(entry.whole_bytes()) <= quota / 2;
+        if entry.is_outside_deleted() && owners.into_iter().any(fits) {
+            most
+        } else {
+            quota
         }
-        let charge = |task| self.catalog().peek(task, Entry::charge);
-        let bytes: u64 = shared.into_iter().filter_map(charge).sum();
-        quota.saturating_add(bytes.min(quota).saturating_sub(quota / 2))
     }
 
     fn put_hold(&self, mut hold: Hold) -> io::Result<()> {

@@ -191,6 +191,30 @@ async fn a_failed_copy_leaves_the_reference() {
 }
 
 #[tokio::test]
+async fn other_users_shares_cost_no_deleted_file() {
+    let scene = Scene::new();
+    let limits = |files: u64| StoreConfig {
+        cache_bytes: files * SIXTEEN,
+        spare_bytes: None,
+        ..config()
+    };
+    scene.store.set_limits(limits(8));
+    for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
+        scene.share(name, seed, Keeping::OwnCopy).await;
+    }
+    let task = scene.share("d", 4, Keeping::MayRefer).await;
+    scene.store.set_limits(limits(3));
+    fs::remove_file(scene.path("d")).unwrap();
+    assert!(!scene.store.copy_outside(task).await);
+    let other = Hold {
+        owner: 8,
+        ..hold("e", &[task])
+    };
+    scene.store.put_hold(other).await.unwrap();
+    scene.restart("").await.assert_serves(task, 4).await;
+}
+
+#[tokio::test]
 async fn changed_content_is_not_secured() {
     let scene = Scene::new();
     let reference = scene.share("a", 1, Keeping::MayRefer).await;
