@@ -92,7 +92,8 @@ async fn report(sharer: &Sharer<'_>, address: Address, id: u32) -> Result<Exit, 
     let view = async || {
         let id = Some(id);
         let found = steer.call(ListShares { share: None, id }).await?.pop();
-        found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!("the share has ended")))
+        let ended = "the share has ended, or one with fewer replicas has replaced it";
+        found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!(ended)))
     };
     let mut share = view().await?;
     if !steer.is_json {

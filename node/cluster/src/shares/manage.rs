@@ -9,6 +9,7 @@ use dfnode_source::share::{Address, Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Shares;
 use crate::actor::Actor;
 use crate::entries::job::Job;
 use crate::entries::share::{Share, claim};
@@ -66,7 +67,7 @@ pub struct ShareOwner {
 pub struct ListShares {
     /// Only those with this name or address.
     pub share: Option<String>,
-    /// Only the one with this id.
+    /// Only the one with this id, or the one that has renewed it.
     #[schemars(skip)]
     pub id: Option<u32>,
 }
@@ -165,7 +166,7 @@ pub(crate) async fn find(
 }
 
 pub(crate) async fn list(
-    jobs: Arc<Jobs>,
+    shares: Arc<Shares>,
     actor: Actor,
     request: ListShares,
 ) -> Result<Vec<ShareView>, Error> {
@@ -173,10 +174,12 @@ pub(crate) async fn list(
         .share
         .map(|text| parse(&text, "`dfnode jobs` shows pins and preheats"));
     let target = target.transpose()?;
+    let jobs = Arc::clone(&shares.jobs);
     let mut found = visible(&jobs, &actor, all(&jobs));
+    let ids = request.id.map(|id| shares.renewals.ids_since(id));
     found.retain(|(_, share)| {
         target.as_ref().is_none_or(|it| is_meant(&jobs, share, it))
-            && request.id.is_none_or(|id| id == share.id)
+            && ids.as_ref().is_none_or(|ids| ids.contains(&share.id))
     });
     if let Some(target) = target.filter(|_| found.is_empty()) {
         return Err(not_found(&target));

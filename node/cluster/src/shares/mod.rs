@@ -4,11 +4,13 @@
 //!
 //! - `offer` takes a user's open files, and `publish` writes the share that they make up, under a key from `slots`.
 //! - `manage` finds and lists shares, and `unshare` ends them.
+//! - `renewals` leads from the id of a share to that of the same content shared again.
 //! - `upkeep` removes the files of shares that have ended or are blocked.
 
 mod manage;
 mod offer;
 mod publish;
+mod renewals;
 mod slots;
 mod unshare;
 mod upkeep;
@@ -31,6 +33,7 @@ pub(crate) fn start(jobs: &Arc<Jobs>) -> Arc<Shares> {
     let shares = Arc::new(Shares {
         jobs: Arc::clone(jobs),
         offers: offer::Offers::default(),
+        renewals: renewals::Renewals::default(),
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });

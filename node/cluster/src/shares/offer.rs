@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
+use super::renewals::Renewals;
 use crate::actor::Actor;
 use crate::jobs::Jobs;
 
@@ -54,6 +55,7 @@ pub struct OfferedFile {
 pub(crate) struct Shares {
     pub(super) jobs: Arc<Jobs>,
     pub(super) offers: Offers,
+    pub(super) renewals: Renewals,
     /// A random name for this run of the daemon.
     pub(super) run: String,
     /// Held while a share is written.

@@ -117,9 +117,14 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
         jobs,
         &share,
         &files,
-        &Vec::from_iter(ended),
+        &ended.iter().copied().collect::<Vec<_>>(),
     ))
     .await?;
+    for (_, old) in jobs::shares::all(jobs) {
+        if ended.contains(&old.id) {
+            shares.renewals.note(&old, &share);
+        }
+    }
     let drafts = drafts(shares, &share, &files)?;
     // A long list must be on the disk before the entry that names it.
     record.save().await?;
