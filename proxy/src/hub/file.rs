@@ -14,7 +14,7 @@ use dfnode_node::hooks::Observer as _;
 use dfnode_source::hubs::{DigestKind, Expected, File, Hub, Mismatch, Place, Question, is_hash};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
-    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, RANGE,
     USER_AGENT, WARNING,
 };
 use hyper::{Method, Request, Response};
@@ -54,7 +54,12 @@ pub(super) async fn serve(
         Credential::of(headers, shared.registries.authorizations.hash_key()),
         key_of(&[fetch.url.as_str()]),
     );
-    let (file, witness) = match shared.hubs.announced.take(&key).filter(|_| !is_head) {
+    // A reader's further ranges get the branch's current commit, so its first must not get that of an earlier HEAD.
+    let is_one_of_many = headers
+        .get(RANGE)
+        .is_some_and(|it| !it.as_bytes().ends_with(b"-"));
+    let follows_head = !is_head && (!is_one_of_many || is_hash(&place.revision));
+    let (file, witness) = match shared.hubs.announced.take(&key).filter(|_| follows_head) {
         Some(announced) => announced,
         None => match describe(shared, site, place, &fetch).await? {
             Described::File(file, witness) => (file, witness),
