@@ -362,7 +362,11 @@ async fn fetch<'a>(
         .filter(|_| item.is_pinned && is_hub_branch(&entry.url));
     request.digest = digest.and_then(|digest| format!("sha256:{digest}").parse().ok());
     let name = lasting_name(&request, item.is_pinned);
-    let is_wrong = item.is_pinned && listed::is_wrong(path, entry).await;
+    let mut is_wrong = item.is_pinned && listed::is_wrong(path, entry).await;
+    if !is_wrong && let Some((snapshot, link)) = snapshot.as_ref().zip(item.links.first()) {
+        let link = snapshot.folder().join(link);
+        is_wrong = Box::pin(listed::is_overwritten(path, &link, entry)).await;
+    }
     let keep = Keep {
         is_wrong,
         entry: (!item.is_pinned && listed::binds_length(entry)).then(|| entry.clone()),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +22,8 @@ use crate::exit::{Exit, Failure};
 /// The limit on the pages that are searched for one file. A later file is taken to have changed.
 const MAX_PAGES: usize = 16;
 const SHA1_DIGITS: usize = 40;
+/// How much of a blob is hashed at a time. A signal takes effect between two steps.
+const STEP_BYTES: u64 = 1 << 20;
 
 /// Whether `path` holds something else than the hub's file `entry`. Older releases saved files in git unchecked.
 pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
@@ -43,6 +46,43 @@ pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
         hasher.check(&digest).is_err()
     };
     spawn_blocking(check).await.unwrap_or(true)
+}
+
+/// Whether a program has written other bytes into `blob`, the LFS file `entry` in a hub's cache. A blob that is older than
+/// its `link` in the snapshot is not read.
+pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> bool {
+    let found = fs::metadata(blob).ok().filter(fs::Metadata::is_file);
+    let digest = entry.tag.as_deref().filter(|it| it.len() > SHA1_DIGITS);
+    let Some((found, digest)) = found.zip(digest) else {
+        return false;
+    };
+    let time = |it: &fs::Metadata| (it.mtime(), it.mtime_nsec());
+    if fs::symlink_metadata(link).is_ok_and(|it| it.is_symlink() && time(&it) > time(&found)) {
+        return false;
+    }
+    let Ok(mut file) = fs::File::open(blob) else {
+        return true;
+    };
+    // A short file may be one in git, if the repository uses SHA-256.
+    let kind = if found.len() <= MAX_GIT_BYTES {
+        DigestKind::Git
+    } else {
+        DigestKind::Sha256
+    };
+    let mut hasher = FileHasher::new(kind, digest, found.len());
+    for _ in 0..found.len().div_ceil(STEP_BYTES) {
+        let step = move || {
+            let mut bytes = Vec::new();
+            (&file).take(STEP_BYTES).read_to_end(&mut bytes).ok()?;
+            hasher.update(&bytes);
+            Some((file, hasher))
+        };
+        let Ok(Some(next)) = spawn_blocking(step).await else {
+            return true;
+        };
+        (file, hasher) = next;
+    }
+    hasher.check(digest).is_err()
 }
 
 /// Creates a file that neither peers nor the source could give, if its digest shows that it is empty. It replaces nothing.
@@ -130,4 +170,23 @@ pub(super) async fn check_change(
         cursor = page.next;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_write_through_a_snapshots_link_shows() {
+        let folder = tempfile::tempdir().unwrap();
+        let [blob, link] = ["blob", "link"].map(|name| folder.path().join(name));
+        let mut entry = Entry::new("w", "hf://team/model/w".parse().unwrap());
+        entry.tag =
+            Some("ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad".to_owned());
+        fs::write(&blob, "abc").unwrap();
+        assert!(!is_overwritten(&blob, &link, &entry).await);
+        std::os::unix::fs::symlink(&blob, &link).unwrap();
+        fs::write(&link, "xyz").unwrap();
+        assert!(is_overwritten(&blob, &link, &entry).await);
+    }
 }
