@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dfnode_node::get::{Auth, Fetch, GetRequest, SourcePolicy, check_header_count};
 use dfnode_node::traces::TraceParent;
+use dfnode_source::hubs::Place;
 use dfnode_source::is_web;
 use dfnode_source::share::Address;
 use dfnode_source::supply::FILE_SCHEME;
@@ -16,6 +17,7 @@ use crate::args::{GetArgs, GetOptions, NetrcArgs, StoreArgs};
 use crate::checksum::Checksum;
 use crate::config::certificates;
 use crate::exit::{Exit, Failure};
+use crate::print;
 use crate::text_file;
 use crate::value_parsers::Header;
 
@@ -127,6 +129,31 @@ pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), Fai
             "the URLs name several HDFS hosts, which would all get one credential; download them apart",
         ));
     }
+    check_revision(store, urls)
+}
+
+/// Refuses a `--revision` that contradicts a URL, and warns of one that has no effect.
+pub(super) fn check_revision(store: &StoreArgs, urls: &[Url]) -> Result<(), Failure> {
+    let Some(revision) = &store.revision else {
+        return Ok(());
+    };
+    for url in urls {
+        // A file's name may have an `@` too.
+        if let Some(Ok(place)) = Place::of(url)
+            && url.path().matches('@').count() > place.path.matches('@').count()
+            && place.revision != *revision
+        {
+            return Err(Failure::usage(
+                "the URL and --revision name different revisions; leave one of them out",
+            ));
+        }
+    }
+    let ignores_it = |url: &Url| is_web(url) || [FILE_SCHEME, "dfnode"].contains(&url.scheme());
+    if urls.iter().all(ignores_it) {
+        print::warnings([
+            "--revision is ignored: it applies only to URLs of hubs and stores, such as hf:// and s3://",
+        ]);
+    }
     Ok(())
 }
 
@@ -210,6 +237,18 @@ mod tests {
 
     use super::*;
     use crate::args::{Cli, Command};
+
+    #[test]
+    fn a_revision_must_agree_with_the_url() {
+        let store = StoreArgs {
+            revision: Some("dev".to_owned()),
+            ..StoreArgs::default()
+        };
+        let agrees = |url: &str| check_revision(&store, &[url.parse().unwrap()]).is_ok();
+        assert!(agrees("hf://team/model@dev/a"));
+        assert!(agrees("hf://team/model/a@2x.png"));
+        assert!(!agrees("hf://team/model@main/a"));
+    }
 
     fn build_of(words: &[&str]) -> Result<GetRequest, Failure> {
         let cli =

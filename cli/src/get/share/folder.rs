@@ -130,7 +130,12 @@ impl Version<'_> {
         previous: Option<Address>,
     ) -> Result<Option<(usize, usize)>, Failure> {
         let (path, request) = (&destination.path, self.request(self.address, previous));
-        let list = self.select(read_list(self.shared, request, self.address).await?);
+        let list = read_list(self.shared, request, self.address).await?;
+        let had_files = !list.files.is_empty();
+        let list = self.select(list);
+        if had_files && list.files.is_empty() {
+            return Err(anyhow!("found no matching file in the share; check the filters").into());
+        }
         if self.args.folder.dry_run {
             for file in &list.files {
                 print::line(
