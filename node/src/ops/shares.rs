@@ -12,14 +12,14 @@ use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
 use dfnode_base::limits::Limiter;
 use dfnode_source::share::{Address, Key};
 use dfnode_store::holds::Keeping;
-use dfnode_store::outside::{HashedFile, ShareName};
+use dfnode_store::outside::{HashedFile, OfferError, ShareName};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{Pin, Store};
 use dfnode_tracker::{Digest, TaskId};
 use rustix::fs::{Access, MemfdFlags, access, memfd_create};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
 use super::dispatch::Operations;
@@ -28,6 +28,9 @@ use crate::driver::Command;
 
 /// How long a file system has to describe itself and the file.
 const STAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an offer waits while the same content is being downloaded. A host that has lost a share keeps looking for it.
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(15);
+const IN_USE_PAUSE: Duration = Duration::from_millis(100);
 
 /// A file that the cluster can have.
 #[derive(Debug)]
@@ -104,7 +107,7 @@ async fn keep(
     node: &Operations,
     store: &Store,
     file: HashedFile,
-    must_copy: bool,
+    mut must_copy: bool,
 ) -> Result<bool, OpError> {
     let task = file.task();
     let no_room =
@@ -112,24 +115,33 @@ async fn keep(
     let mut left = add_twin(store, file).await?;
     // The store may have the content already, perhaps in a file that somebody else can change.
     if left.is_some() && copy(store, task).await {
-        return Ok(true);
-    }
-    let turn = node.offering.lock().await;
-    if let Some(file) = left {
-        // Another offer of the same content may have come first.
-        left = add_twin(store, file).await?;
-    }
-    let must_copy = match left {
-        None => must_copy,
-        Some(_) if store.has_whole(task, Keeping::MayRefer) => true,
-        Some(file) => {
-            let offered = node.ask_driver(|reply| Command::Offer(Box::new(file), reply));
-            let failed = |error| OpError::failed(format!("{error}; try again"));
-            offered.await?.map_err(failed)?;
-            must_copy
+        if store.verify_copy(task).await {
+            return Ok(true);
         }
-    };
-    drop(turn);
+        // Other shares may rely on a copy.
+        must_copy = true;
+    }
+    let deadline = Instant::now() + IN_USE_TIMEOUT;
+    while let Some(file) = left.take() {
+        let turn = node.offering.lock().await;
+        // Another offer of the same content may have come first.
+        let Some(file) = add_twin(store, file).await? else {
+            break;
+        };
+        if store.has_whole(task, Keeping::MayRefer) {
+            must_copy = true;
+            break;
+        }
+        let spare = file.try_clone().ok().filter(|_| Instant::now() < deadline);
+        let offered = node.ask_driver(|reply| Command::Offer(Box::new(file), reply));
+        match offered.await? {
+            Ok(()) => break,
+            Err(OfferError::InUse) if spare.is_some() => left = spare,
+            Err(error) => return Err(OpError::failed(format!("{error}; try again"))),
+        }
+        drop(turn);
+        sleep(IN_USE_PAUSE).await;
+    }
     if must_copy && !copy(store, task).await {
         return Err(no_room());
     }

@@ -90,3 +90,24 @@ fn a_deleted_share_leaves_room_for_pins() {
     node.ok(&["pin", &url, "--hosts", "1", "--wait"]);
     assert!(node.has(&url) && node.get(shared.trim()) == content);
 }
+
+#[test]
+fn sharing_again_replaces_a_damaged_copy() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let (file, content) = (node.path("file"), noise(1, LENGTH));
+    fs::write(&file, &content).unwrap();
+    node.ok(&["share", &file, "--copy"]);
+    node.stop();
+    let copy = fs::read_dir(node.data().join("cache"))
+        .unwrap()
+        .map(|it| it.unwrap().path())
+        .find(|it| fs::read(it).is_ok_and(|bytes| bytes == content));
+    let mut damaged = content.clone();
+    damaged[0] ^= 1;
+    fs::write(copy.unwrap(), damaged).unwrap();
+    node.start();
+    let shared = node.ok(&["share", &file, "--copy"]);
+    fs::write(&file, "").unwrap();
+    assert!(node.get(shared.trim()) == content);
+}

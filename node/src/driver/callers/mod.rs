@@ -175,6 +175,8 @@ impl Callers {
             }
             Report::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
             Report::Ended => self.running -= 1,
+            // A shared file has replaced the damaged copy since.
+            Report::Lost { task, .. } if self.context.store.has_all(task) => {}
             Report::Lost { task, block } => {
                 tasks.handle_lost(now, &mut machines.tracker, task, block);
             }

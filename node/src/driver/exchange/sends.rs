@@ -7,6 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, LocalTracker, TaskId, VersionId, WHOLE_FILE};
 use dfnode_transport::{BlockHeader, Link, SendBlockError};
+use rustix::io::Errno;
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
 
@@ -134,7 +135,7 @@ impl Exchange {
 pub(in crate::driver) enum Sent {
     /// The whole block was acknowledged. Compression `saved` so many of its `bytes`.
     All { bytes: u64, saved: u64 },
-    /// The receiver did not want it any more, or the link is gone.
+    /// The receiver did not want it any more, the link is gone, or this node has no descriptor left.
     BrokenOff,
     /// This node cannot send it.
     Unreadable,
@@ -156,6 +157,16 @@ async fn upload(
     };
     let body = match read {
         Ok(bytes) => bytes,
+        // A peer that is refused never asks for the block again. Without a refusal, its request times out.
+        Err(ReadError::Io(error))
+            if matches!(
+                Errno::from_io_error(&error),
+                Some(Errno::MFILE | Errno::NFILE)
+            ) =>
+        {
+            debug!(task = %task.short(), %block, %error, "a block to upload cannot be read yet");
+            return Sent::BrokenOff;
+        }
         Err(error) => {
             debug!(task = %task.short(), %block, %error, "a block to upload cannot be read");
             if let ReadError::Damaged(block) = error {

@@ -60,6 +60,18 @@ impl Store {
         outcome
     }
 
+    /// Verifies the blocks of a whole copy that may have changed on disk, even if it is secured. Returns whether all are
+    /// right. Damaged ones are dropped and reported as lost.
+    pub async fn verify_copy(&self, task: TaskId) -> bool {
+        let verify = move |inner: &Inner| {
+            let entry = inner.entry(task).ok_or(HoldError::Missing(task))?;
+            let verified = inner.drop_damaged(&entry);
+            entry.close_idle();
+            Ok(verified.is_ok() && is_whole(&entry, Keeping::OwnCopy))
+        };
+        self.blocking(verify).await.unwrap_or(false)
+    }
+
     async fn whole_entry(&self, task: TaskId, how: Keeping) -> Result<Arc<Entry>, HoldError> {
         let entry = self.inner().entry(task).filter(|it| it.is_complete());
         let entry = entry.ok_or(HoldError::Missing(task))?;
@@ -142,7 +154,7 @@ impl Inner {
         Ok(new)
     }
 
-    fn verify_and_sync(&self, entry: &Arc<Entry>) -> io::Result<()> {
+    fn drop_damaged(&self, entry: &Arc<Entry>) -> io::Result<()> {
         let damaged = self.audit(entry, &(0..u64::MAX), None);
         let damaged = damaged.map_err(io::Error::other)?;
         if !damaged.is_empty() {
@@ -151,6 +163,11 @@ impl Inner {
         for block in damaged {
             self.outside.report_lost(entry, block);
         }
+        Ok(())
+    }
+
+    fn verify_and_sync(&self, entry: &Arc<Entry>) -> io::Result<()> {
+        self.drop_damaged(entry)?;
         let synced = entry.file()?.sync_data();
         if synced.is_err() {
             // Another sync would succeed without writing anything.

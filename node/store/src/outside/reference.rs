@@ -43,7 +43,7 @@ pub struct HashedFile {
 }
 
 /// The task that a shared file becomes, instead of the one that its digest names.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ShareName {
     /// Its id.
     pub task: TaskId,
@@ -121,6 +121,20 @@ impl HashedFile {
     pub fn shared_as(mut self, name: ShareName) -> Self {
         self.share = Some(Box::new(name));
         self
+    }
+
+    /// The same file with another descriptor.
+    ///
+    /// # Errors
+    /// If the process has no descriptor left.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        Ok(Self {
+            file: self.file.try_clone()?,
+            digest: self.digest.clone(),
+            layout: self.layout,
+            blocks: self.blocks.clone(),
+            share: self.share.clone(),
+        })
     }
 
     /// Whether it is the content of a share.

@@ -1,11 +1,13 @@
 //! Takes the content of deleted outside files and abandoned drafts into the cache, and lets go of their descriptors.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, TaskId};
+use rustix::io::Errno;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -132,6 +134,12 @@ impl Store {
     }
 }
 
+/// Whether a write has failed for lack of space or descriptors, which may pass.
+fn is_shortage(failure: &WriteFailure) -> bool {
+    let of = |errno: Errno| WriteFailure::Io(io::Error::from(errno).to_string());
+    [WriteFailure::NoSpace, of(Errno::MFILE), of(Errno::NFILE)].contains(failure)
+}
+
 impl Inner {
     /// Reads and verifies an outside block. One that fails is dropped and reported. Blocking.
     pub(crate) fn read_outside(&self, entry: &Arc<Entry>, block: BlockIndex) -> Option<Bytes> {
@@ -243,9 +251,10 @@ impl Inner {
 
     /// Reserves space for all of a task. Only a download that may resume can exceed the quota. Blocking.
     fn reserve_rest(&self, entry: &Entry) -> bool {
-        let was_full = entry.progress.borrow().failure == Some(WriteFailure::NoSpace);
+        let failure = entry.progress.borrow().failure.clone();
+        let may_retry = failure.as_ref().is_some_and(is_shortage);
         let is_held = self.catalog().is_held(entry.task);
-        if was_full && is_held && self.would_fit(Some(entry.task), entry.whole_bytes()) {
+        if may_retry && is_held && self.would_fit(Some(entry.task), entry.whole_bytes()) {
             entry.refresh(&entry.meta(), About::default());
         }
         let is_copied = entry.progress.borrow().is_whole();
