@@ -18,6 +18,9 @@ use crate::record::sync::pull_all;
 pub(super) const MAX_JOBS: usize = 256;
 /// The limit on the jobs that this host declines because its record does not accept them.
 const MAX_UNACCEPTED: usize = 4096;
+/// While a longer list still grows, progress counts whole files of any version. Unpacking them all for each question would
+/// slow the job, and no host can be ready yet.
+const MAX_EXACT_FILES: usize = 256;
 const UNACCEPTED: &str = "does not accept the job; its clock or its admin-key may differ";
 
 /// Asks a member how far it is with these jobs.
@@ -100,8 +103,13 @@ pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
         ..Here::default()
     };
     let began_ms = jobs.began_ms(job);
+    let is_estimate = !job.is_listed && job.files.len() > MAX_EXACT_FILES;
     for file in &job.files {
-        let held = held(&store, began_ms, file, &changed);
+        let held = if is_estimate && store.has_all(file.task) {
+            Held::All
+        } else {
+            held(&store, began_ms, file, &changed)
+        };
         here.is_ready &= held == Held::All;
         here.lacks_files |= file.length > 0 && matches!(held, Held::Bytes(_));
         here.bytes = here.bytes.saturating_add(match held {

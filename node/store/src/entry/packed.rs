@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +13,8 @@ use crate::record::{Record as _, TaskRecord};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PackedEntry {
-    /// The body of its [`TaskRecord`].
-    record: Vec<u8>,
+    /// The body of its [`TaskRecord`]. serde would read a `Vec` byte by byte.
+    record: Bytes,
     is_part: bool,
     epoch: u32,
     first_batch: u64,
@@ -69,7 +70,7 @@ impl Entry {
         // The index's format refuses a layout that no release makes, but a peer may have sent one.
         TaskRecord::from_body(TaskRecord::VERSION, &record).ok()?;
         Some(PackedEntry {
-            record,
+            record: record.into(),
             is_part: self.is_part(),
             epoch: progress.epoch,
             first_batch: *first_batch,

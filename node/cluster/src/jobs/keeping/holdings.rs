@@ -212,7 +212,7 @@ impl Holdings {
             past: &|id| self.past(id),
             standing: &|id| standings.get(&id).copied().unwrap_or(Standing::Open),
             block_of: &|id| self.blocked.get(&id)?.1.clone(),
-            is_cached: &|task| store.summary(task).is_some(),
+            is_cached: &|task| store.has_any(task),
         };
         situation.plan(all)
     }
