@@ -37,7 +37,8 @@ pub(super) async fn saw_listing(
     if page.commit.is_some() {
         return catalogue.saw_paths(request, &page).await;
     }
-    if let Some(link) = link.filter(|link| link.contains("next")) {
+    let is_next = |link: &&str| link.split_once('>').is_some_and(|it| it.1.contains("next"));
+    if let Some(link) = link.and_then(|all| all.split('<').find(is_next)) {
         let next = link
             .split(['?', '>'])
             .nth(1)

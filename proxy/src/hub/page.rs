@@ -34,9 +34,10 @@ pub(super) async fn take(answer: Response<Body>) -> (Response<Body>, Option<HubP
         return (Response::from_parts(parts, body::full(bytes)), None);
     };
     set(&mut parts.headers, CONTENT_LENGTH, json.len().to_string());
-    let link = parts.headers.get(LINK).and_then(|link| link.to_str().ok());
+    let links = parts.headers.get_all(LINK).iter();
+    let links: Vec<_> = links.filter_map(|link| link.to_str().ok()).collect();
     let page = HubPage {
-        link: link.map(str::to_owned),
+        link: (!links.is_empty()).then(|| links.join(", ")),
         json: json.clone(),
     };
     (Response::from_parts(parts, body::full(json)), Some(page))
