@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dfnode_tracker::SourceFailure;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use url::Url;
 
 use super::folder::{Folder, names_of, shows_more};
-use super::html::{Link, Role};
+use super::html::{Link, MAX_TEXTS, Role};
 use super::index_page::{IndexPage, has_type};
 use super::probe::{self, Kind};
 use crate::failure::final_;
@@ -26,6 +26,8 @@ const MAX_PAGES: usize = 10_000;
 /// If so many links with one extension have all led to plain files, the others are taken to be files too.
 const SAMPLES: usize = 16;
 const PROBES_AT_ONCE: usize = 4;
+/// How many optional entries of a folder are looked for. The others count as any file does.
+const MAX_OPTIONAL: usize = 256;
 
 struct Crawl {
     folder: Folder,
@@ -33,6 +35,8 @@ struct Crawl {
     found: BTreeMap<String, Vec<Entry>>,
     /// The entries that may be folders or have links.
     unsure: VecDeque<Entry>,
+    /// The paths that need not exist: the pages' decoration, and what they link to under another case of the folder.
+    optional: BTreeSet<String>,
     /// The paths that have turned out to be folders.
     slashless: BTreeSet<String>,
     /// How many links with each extension have led to plain files. `None` once one has not.
@@ -51,9 +55,10 @@ pub(super) async fn entries(
     depth: usize,
 ) -> Result<Vec<Entry>, SourceFailure> {
     let first = requester.get(requester.url().clone()).await?;
-    let page = IndexPage::parse(first.url.clone(), &first.headers, &first.body)?;
+    let mut page = IndexPage::parse(first.url.clone(), &first.headers, &first.body)?;
     let folder = Folder::new(requester.url(), &page.url, depth);
     check_is_open(requester.url(), &folder, &page)?;
+    page.ignore_inner_base(&folder);
     // After a redirect to another server, the further requests go there, and must not carry the caller's credentials.
     let mut request = requester.request.clone();
     if folder.url.origin() != requester.url().origin() {
@@ -84,6 +89,7 @@ pub(super) async fn entries(
             .map(|it| (it.path.clone(), vec![it.clone()]))
             .collect(),
         unsure: VecDeque::new(),
+        optional: BTreeSet::new(),
         slashless: BTreeSet::new(),
         samples: BTreeMap::new(),
         further: VecDeque::new(),
@@ -102,6 +108,7 @@ pub(super) async fn entries(
             None => crawl.probe_some(requester).await?,
         }
     }
+    crawl.drop_absent(requester).await;
     let is_empty = !has_entries && crawl.found.values().flatten().all(Entry::is_outside);
     if is_empty && lists_elsewhere(&crawl.folder, &page) {
         return Err(final_(
@@ -164,8 +171,14 @@ fn is_empty_listing(folder: &Folder, page: &IndexPage) -> bool {
         &page.outline,
         names_of(&folder.url).pop().unwrap_or_default(),
     );
-    let is_plain =
-        !outline.has_text || outline.title.contains(&format!("/{}", name.to_lowercase()));
+    let end = format!("/{}", name.to_lowercase());
+    let path = format!("/{}", names_of(&folder.url).join("/").to_lowercase());
+    let is_heading = |text: &String| {
+        let place = text.trim_start_matches("index of ").trim_matches('/');
+        path.ends_with(&format!("/{place}"))
+    };
+    let is_plain = outline.texts.len() < MAX_TEXTS && outline.texts.iter().all(is_heading)
+        || outline.title.contains(&end);
     let shows_place = |(link, url): (&Link, Url)| {
         let label = link.label.to_lowercase();
         let says_up = label == "up" || label.contains("..") || label.contains("parent");
@@ -182,6 +195,9 @@ impl Crawl {
     fn take(&mut self, page: &IndexPage, is_file: bool) -> Result<(), SourceFailure> {
         let (mut further, mut content) = (Vec::new(), blake3::Hasher::new());
         for (link, url) in page.links() {
+            let respelled = self.folder.respelled(&url);
+            let is_respelled = respelled.is_some();
+            let url = respelled.unwrap_or(url);
             let is_relative = !link.target.starts_with('/') && !link.target.contains("://");
             // The icons of a listing are the server's.
             if link.role == Role::Embedded && !is_file && (page.is_listing || !is_relative) {
@@ -217,6 +233,14 @@ impl Crawl {
                             .starts_with(link.label.trim_end_matches(['.', '>', '@'])));
                 let is_part = link.role == Role::Embedded && extension(&entry.path).is_some();
                 let is_sure = is_listed || is_part && !is_page(&entry.path);
+                let is_optional = is_respelled || is_part && probe::is_decoration(&entry);
+                if !is_optional {
+                    self.optional.remove(&entry.path);
+                } else if self.optional.len() < MAX_OPTIONAL
+                    && !self.found.contains_key(&entry.path)
+                {
+                    self.optional.insert(entry.path.clone());
+                }
                 self.add(entry, is_sure, is_part)?;
             } else if link.role == Role::Next && !is_file {
                 return Err(final_(
@@ -286,12 +310,35 @@ impl Crawl {
             return self.add(Entry::new(&name, url), true, false);
         }
         let found = requester.document(answer, &url).await?;
-        let page = IndexPage::parse(found.url, &found.headers, &found.body)?;
+        let mut page = IndexPage::parse(found.url, &found.headers, &found.body)?;
         check_is_open(&self.folder.url, &self.folder, &page)?;
         if !self.folder.is_at(&page.url) && page.url != url && !page.shows_files() {
             return Err(no_listing(&page.url));
         }
+        page.ignore_inner_base(&self.folder);
         self.take(&page, false)
+    }
+
+    /// Forgets the optional entries that the server does not have.
+    async fn drop_absent(&mut self, requester: &Requester<'_>) {
+        let mut entries = Vec::new();
+        for path in &self.optional {
+            if let Some([entry]) = self.found.get(path).map(Vec::as_slice) {
+                entries.push(entry.clone());
+            }
+        }
+        for batch in entries.chunks(PROBES_AT_ONCE) {
+            let mut probes = Vec::new();
+            for entry in batch {
+                probes.push(probe::is_absent(requester, &entry.url));
+            }
+            let answers = join_all(probes).await;
+            for (entry, is_absent) in batch.iter().zip(answers) {
+                if is_absent {
+                    self.found.remove(&entry.path);
+                }
+            }
+        }
     }
 
     async fn probe_some(&mut self, requester: &Requester<'_>) -> Result<(), SourceFailure> {

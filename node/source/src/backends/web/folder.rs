@@ -93,6 +93,26 @@ impl Folder {
         ))
     }
 
+    /// `link` with this folder's spelling, if only the case of the folder's path keeps it out of the download.
+    pub(super) fn respelled(&self, link: &Url) -> Option<Url> {
+        let (mut rest, mut differs) = (link.path(), false);
+        for name in &self.names {
+            let (first, others) = rest.trim_start_matches('/').split_once('/')?;
+            let first = text(&of_segment(first));
+            if first.to_lowercase() != name.to_lowercase() {
+                return None;
+            }
+            differs |= first != *name;
+            rest = others;
+        }
+        if !differs || self.entry(link).is_some() {
+            return None;
+        }
+        let mut url = link.clone();
+        url.set_path(&format!("{}{rest}", self.url.path()));
+        Some(url)
+    }
+
     /// Whether `link` leads to this folder, or to the script that lists it.
     pub(super) fn is_at(&self, link: &Url) -> bool {
         let is_here = match names_of(link).strip_prefix(&self.names[..]) {

@@ -4,12 +4,17 @@ use std::sync::LazyLock;
 
 use html5gum::emitters::callback::{CallbackEmitter, CallbackEvent};
 use html5gum::{Span, Tokenizer, naive_next_state};
-use regex::Regex;
+use regex::{Regex, bytes};
 
-use crate::file_names::text;
+use crate::file_names::{of_segment, text};
 
 /// The limit on the links of a page, wherever they lead. One more is kept, to show that there are too many.
 pub(super) const MAX_LINKS: usize = 500_000;
+
+/// No longer target or title is searched for markup.
+const MAX_NAME_BYTES: usize = 4096;
+/// How many texts of a page are kept.
+pub(super) const MAX_TEXTS: usize = 4;
 
 /// The attributes that are read.
 const ATTRIBUTES: [&str; 11] = [
@@ -31,6 +36,24 @@ static IN_STYLE: LazyLock<Regex> = LazyLock::new(|| {
         r#"/\*(?s:.*?)\*/()|(?:url\(|@import)\s*(?:"([^"]*)"|'([^']*)')|url\(\s*([^\s)]*)"#;
     Regex::new(pattern).expect("the pattern is constant")
 });
+
+static ENTITY: LazyLock<bytes::Regex> = LazyLock::new(|| {
+    bytes::Regex::new("&[A-Za-z][A-Za-z0-9]+;?").expect("the pattern is constant")
+});
+
+/// Escapes each `&name` that lacks its semicolon. A browser would find a sign in the file name `a&copy.txt`.
+fn escape_ampersands(page: &[u8]) -> Vec<u8> {
+    let (mut escaped, mut done) = (Vec::with_capacity(page.len()), 0);
+    for found in ENTITY.find_iter(page) {
+        if !found.as_bytes().ends_with(b";") {
+            escaped.extend_from_slice(&page[done..found.start()]);
+            escaped.extend_from_slice(b"&amp;");
+            done = found.start() + 1;
+        }
+    }
+    escaped.extend_from_slice(&page[done..]);
+    escaped
+}
 
 /// What a page does with a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,11 +85,15 @@ pub(crate) struct Outline {
     pub(super) asks_for_password: bool,
     /// Whether it has a script, a form, or a link that the browser follows by itself.
     pub(super) is_active: bool,
-    pub(super) has_text: bool,
+    /// Its first texts, in lower case.
+    pub(super) texts: Vec<String>,
+    /// Whether an unescaped name has begun a comment, which hides links.
+    pub(super) is_garbled: bool,
 }
 
 impl Outline {
     pub(super) fn of_html(page: &[u8]) -> Self {
+        let page = escape_ampersands(page);
         let mut reader = Reader::default();
         let emitter = CallbackEmitter::new(|event: CallbackEvent<'_>, _: Span<()>| {
             let is_open = matches!(
@@ -79,7 +106,7 @@ impl Outline {
             // No script runs here, so the content of `noscript` is markup.
             naive_next_state(&reader.tag).filter(|_| is_open && reader.tag != b"noscript")
         });
-        let mut tokenizer = Tokenizer::new_with_emitter(page, emitter);
+        let mut tokenizer = Tokenizer::new_with_emitter(page.as_slice(), emitter);
         while let Some(Ok(state)) = tokenizer.next() {
             tokenizer.set_state(state);
         }
@@ -118,6 +145,9 @@ struct Reader {
     attribute: Option<usize>,
     /// The index of the link whose label is being read.
     anchor: Option<usize>,
+    /// That link's target, decoded and in lower case.
+    name: String,
+    is_in_heading: bool,
 }
 
 impl Reader {
@@ -126,6 +156,7 @@ impl Reader {
             CallbackEvent::OpenStartTag { name } => {
                 name.clone_into(&mut self.tag);
                 self.values.fill(None);
+                self.is_in_heading |= name == b"h1";
             }
             CallbackEvent::AttributeName { name } => {
                 let index = ATTRIBUTES.iter().position(|it| it.as_bytes() == name);
@@ -136,10 +167,19 @@ impl Reader {
                     self.values[index] = Some(text(value));
                 }
             }
+            CallbackEvent::CloseStartTag { .. }
+                if naive_next_state(&self.tag).is_some() && self.is_in_name(&text(&self.tag)) =>
+            {
+                self.tag.clear()
+            }
             CallbackEvent::CloseStartTag { .. } => self.take_tag(),
+            CallbackEvent::Comment { value } if self.is_in_name("!--") => {
+                self.outline.is_garbled |= text(value).to_lowercase().contains("href=");
+            }
             CallbackEvent::EndTag { name } => {
                 self.tag.clear();
                 self.anchor.take_if(|_| name == b"a");
+                self.is_in_heading = false;
             }
             CallbackEvent::String { value } => self.take_text(text(value).trim()),
             CallbackEvent::Comment { .. }
@@ -149,11 +189,20 @@ impl Reader {
         }
     }
 
+    /// Whether `<` and `markup` belong to the name of the linked file or of the folder, which the server has not escaped.
+    fn is_in_name(&self, markup: &str) -> bool {
+        let (start, title) = (format!("<{markup}"), &self.outline.title);
+        self.anchor.is_some() && self.name.contains(&start)
+            || self.is_in_heading && title.len() <= MAX_NAME_BYTES && title.contains(&start)
+    }
+
     fn take_text(&mut self, text: &str) {
         let outline = &mut self.outline;
-        outline.has_text |= !text.is_empty();
+        if !text.is_empty() && outline.texts.len() < MAX_TEXTS {
+            outline.texts.push(text.to_lowercase());
+        }
         match &self.tag[..] {
-            b"style" => outline.add_style(text),
+            b"style" => outline.add_style(&text.replace("&amp;", "&")),
             b"title" | b"h1" if outline.title.is_empty() => outline.title = text.to_lowercase(),
             _ => {
                 if let Some(link) = self.anchor.and_then(|it| outline.links.get_mut(it)) {
@@ -187,6 +236,10 @@ impl Reader {
             (b"a" | b"link", Some(href)) if has(rel, "next") => outline.add(href, Role::Next),
             (b"a" | b"area", Some(href)) => {
                 self.anchor = Some(outline.links.len());
+                self.name.clear();
+                if href.len() <= MAX_NAME_BYTES {
+                    self.name = text(&of_segment(href)).to_lowercase();
+                }
                 outline.add(href, Role::Anchor);
             }
             (b"link", Some(href)) => outline.add(href, Role::Embedded),
@@ -222,6 +275,14 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unescaped_names_hide_nothing() {
+        let page = br#"<a href="%3Ctitle%3E"><title></a><a href="a&copy.txt">a</a>"#;
+        let outline = Outline::of_html(page);
+        let targets: Vec<_> = outline.links.iter().map(|it| &it.target).collect();
+        assert_eq!(targets, ["%3Ctitle%3E", "a&copy.txt"]);
+    }
 
     #[test]
     fn links_are_read_as_a_browser_does() {

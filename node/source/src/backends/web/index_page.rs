@@ -1,10 +1,11 @@
 //! One page of a web server: HTML, a style sheet, or nginx's JSON or XML. Tells a listing from other pages.
 
 use dfnode_tracker::SourceFailure;
-use hyper::header::{CONTENT_TYPE, HeaderMap, LAST_MODIFIED, LINK, SERVER};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, LAST_MODIFIED, LINK, SERVER};
 use serde::Deserialize;
 use url::Url;
 
+use super::folder::{Folder, names_of};
 use super::html::{Link, MAX_LINKS, Outline, Role};
 use crate::failure::final_;
 use crate::file_names::{self, extension, is_page};
@@ -80,14 +81,45 @@ impl IndexPage {
         let has_title = TITLES.iter().any(|it| outline.title.starts_with(it));
         let server = head::text(headers, SERVER).unwrap_or_default();
         let base = outline.base.as_ref().and_then(|it| url.join(it).ok());
-        Ok(Self {
+        let page = Self {
             base: base.unwrap_or_else(|| url.clone()),
             url,
             outline,
             is_listing: is_signed || has_title,
             is_standard: is_signed || has_title && SERVERS.iter().any(|it| server.starts_with(it)),
             is_dated: headers.contains_key(LAST_MODIFIED),
-        })
+        };
+        if page.is_listing && !page.is_dated && names.is_none() {
+            if !headers.contains_key(CONTENT_LENGTH) && page.is_cut(body) {
+                return Err(final_("the folder's listing is cut off; try again"));
+            }
+            if page.outline.is_garbled {
+                return Err(final_(
+                    "the listing does not escape a name with <!-- in it; name the files in a list, with -i",
+                ));
+            }
+        }
+        Ok(page)
+    }
+
+    /// Whether this listing's `body` ends before its list does. An unknown server may leave out end tags.
+    fn is_cut(&self, body: &[u8]) -> bool {
+        let html = String::from_utf8_lossy(body).to_ascii_lowercase();
+        let ends = ["</html", "</body", "</pre", "</table", "</ul"];
+        let is_in_tag = html.rfind('<') > html.rfind('>');
+        (is_in_tag || self.is_standard && html.contains("<html"))
+            && !ends.iter().any(|it| html.contains(it))
+    }
+
+    /// Ignores a base that names `folder` by its path behind a reverse proxy, so that no link leads to an entry.
+    pub(super) fn ignore_inner_base(&mut self, folder: &Folder) {
+        let is_inner = self.outline.base.is_some()
+            && names_of(&self.base).last() == names_of(&folder.url).last()
+            && !folder.is_at(&self.base)
+            && self.links().all(|(_, url)| folder.entry(&url).is_none());
+        if is_inner {
+            self.base.clone_from(&self.url);
+        }
     }
 
     /// Its links, each with its whole URL.
@@ -178,6 +210,14 @@ mod tests {
     #[test]
     fn rclone_is_known_without_a_title() {
         assert!(page("<a href='?sort=namedirfirst&order=asc'></a>").is_standard);
+    }
+
+    #[test]
+    fn a_cut_listing_is_refused() {
+        let start = "<html><pre><a href='?C=N;O=D'>Name</a><a href=a>a</a>";
+        let url = "http://h/d/".parse().unwrap();
+        assert!(IndexPage::parse(url, &HeaderMap::new(), start.as_bytes()).is_err());
+        assert!(page(&format!("{start}</pre>")).is_standard);
     }
 
     #[test]

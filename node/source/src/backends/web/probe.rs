@@ -42,6 +42,29 @@ pub(super) fn is_named_like_data(entry: &Entry) -> bool {
     extension(&entry.path).is_some() && !is_page(&entry.path)
 }
 
+/// Whether `entry` is named like an image, a style sheet, a script or a font.
+pub(super) fn is_decoration(entry: &Entry) -> bool {
+    let kinds = [
+        "ico", "png", "gif", "jpg", "jpeg", "svg", "webp", "css", "js", "woff", "woff2", "ttf",
+        "eot",
+    ];
+    extension(&entry.path).is_some_and(|end| kinds.iter().any(|it| end.eq_ignore_ascii_case(it)))
+}
+
+/// Whether the server says that it has nothing at `url`. Not every server knows HEAD, so only its success counts.
+pub(super) async fn is_absent(requester: &Requester<'_>, url: &Url) -> bool {
+    let none = HeaderMap::new();
+    if requester
+        .send(Method::HEAD, url.clone(), &none)
+        .await
+        .is_ok()
+    {
+        return false;
+    }
+    let answer = requester.send(Method::GET, url.clone(), &none).await;
+    matches!(answer, Err(SourceFailure::NotFound))
+}
+
 /// What `entry` is. Fails only if the server is busy, because one broken link must not cost the whole folder.
 pub(super) async fn kind_of(
     requester: &Requester<'_>,
