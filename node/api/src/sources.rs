@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+pub use dfnode_credentials::without_key_reason;
 use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
 use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::share::{Target, is_share};

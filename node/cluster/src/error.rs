@@ -1,5 +1,6 @@
 //! Why a command failed.
 
+use dfnode_api::sources::without_key_reason;
 use dfnode_node::get::GetError;
 use dfnode_node::ops::OpError;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,13 @@ pub enum Error {
     Failed(String),
 }
 
+impl Error {
+    /// Its text for the record, which every member reads.
+    pub(crate) fn for_record(&self) -> String {
+        printable(&without_key_reason(&self.to_string()))
+    }
+}
+
 impl From<OpError> for Error {
     fn from(error: OpError) -> Self {
         Self::Failed(error.message)
@@ -47,4 +55,22 @@ pub(crate) fn printable(text: &str) -> String {
         .chars()
         .map(|it| if it.is_control() { ' ' } else { it });
     plain.take(MAX_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_is_not_told_why_a_key_failed() {
+        let recorded = |what: &str| {
+            let what = what.to_owned();
+            Error::Source("s3://b/a".to_owned(), GetError::Usage { what }).for_record()
+        };
+        assert_eq!(
+            recorded("the node's [source.lake]: [account 123]: denied"),
+            "s3://b/a: the node's [source.lake]: cannot get its credential; `dfnode get` tells its users why"
+        );
+        assert_eq!(recorded("no bucket"), "s3://b/a: no bucket");
+    }
 }

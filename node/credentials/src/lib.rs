@@ -16,5 +16,5 @@ mod tests;
 
 pub use self::environment::Environment;
 pub use self::login::{Login, Options};
-pub use self::node_keys::{KeyAccess, NodeKey, NodeKeys, User};
+pub use self::node_keys::{KeyAccess, NodeKey, NodeKeys, User, without_key_reason};
 pub use self::providers::user_name;

@@ -133,6 +133,20 @@ pub struct KeyAccess {
     pub roots: Option<Arc<[u8]>>,
 }
 
+/// How each error of a key begins.
+const ERROR_START: &str = "the node's [source.";
+/// What all but a key's users are told of its failure.
+const BRIEF: &str = "cannot get its credential; `dfnode get` tells its users why";
+
+/// `message` for readers who may not use the node's keys. The reason for a key's failure can quote a service or a program.
+pub fn without_key_reason(message: &str) -> String {
+    let Some((before, rest)) = message.split_once(ERROR_START) else {
+        return message.to_owned();
+    };
+    let name = rest.split_once("]: ").map_or("", |(name, _)| name);
+    format!("{before}{ERROR_START}{name}]: {BRIEF}")
+}
+
 /// The logins of a node's keys.
 #[derive(Debug)]
 pub struct NodeKeys {
@@ -191,7 +205,7 @@ impl NodeKeys {
         };
         covering.sort_by_cached_key(|(_, key)| (admits(key), key.url.path().len()));
         for (name, key) in covering.into_iter().rev() {
-            let about = |error| format!("the node's [source.{name}]: {error}");
+            let about = |error| format!("{ERROR_START}{name}]: {error}");
             let login = self.login(name, key).await.map_err(about)?;
             // The key's region replaces the caller's.
             let url = if key.region.is_some() { &bare } else { url };
@@ -210,10 +224,9 @@ impl NodeKeys {
                 let auth = if admits(key) {
                     let found = self.access(&login, url).await;
                     // The proxy logs its errors, and a service's reason may name accounts.
-                    let brief = "cannot get its credential; `dfnode get` tells its users why";
                     found.map_err(|why| {
                         about(if user == User::Authorized {
-                            brief.to_owned()
+                            BRIEF.to_owned()
                         } else {
                             why
                         })

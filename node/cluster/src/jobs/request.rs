@@ -233,7 +233,7 @@ pub(crate) async fn record_failure(
         ..request.spec().map_err(Error::Invalid)?
     };
     let feed = Feed {
-        error: Some(printable(&why.to_string())),
+        error: Some(why.for_record()),
         ..Feed::default()
     };
     let (id, _) = write(jobs, actor, &spec, &feed).await?;

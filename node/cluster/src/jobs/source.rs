@@ -27,7 +27,7 @@ use super::listing::{Listing, write_notes};
 use super::{Jobs, ending, region, survey};
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, Job, feed_key, key_of};
-use crate::error::{Error, printable};
+use crate::error::Error;
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
@@ -117,7 +117,7 @@ impl JobSource {
         // The credentials are not needed any longer.
         drop((std::mem::take(&mut self.files), permit));
         if let Err(error) = outcome.and_then(|()| self.finish(&jobs, id, &mut feed)) {
-            feed.error = Some(printable(&error.to_string()));
+            feed.error = Some(error.for_record());
         }
         conclude(&jobs, id, &feed);
         jobs.reading.lock().remove(&id);
