@@ -38,7 +38,7 @@ pub(crate) use shared::options;
 pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
     // A batch checks its URLs when it has read them all.
     if share::is_asked(&args) || !batch::is_batch(&args) {
-        request::check_revision(&args.store, &args.urls)?;
+        crate::print::warnings(request::revision_warning(&args.store, &args.urls));
     }
     if share::is_asked(&args) {
         return Box::pin(share::command(&args)).await;

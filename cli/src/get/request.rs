@@ -129,32 +129,28 @@ pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), Fai
             "the URLs name several HDFS hosts, which would all get one credential; download them apart",
         ));
     }
-    check_revision(store, urls)
+    print::warnings(revision_warning(store, urls));
+    Ok(())
 }
 
-/// Refuses a `--revision` that contradicts a URL, and warns of one that has no effect.
-pub(super) fn check_revision(store: &StoreArgs, urls: &[Url]) -> Result<(), Failure> {
-    let Some(revision) = &store.revision else {
-        return Ok(());
-    };
+/// The warning for a `--revision` that overrides a URL's own, or has no effect.
+pub(super) fn revision_warning(store: &StoreArgs, urls: &[Url]) -> Option<&'static str> {
+    let revision = store.revision.as_ref()?;
     for url in urls {
         // A file's name may have an `@` too.
         if let Some(Ok(place)) = Place::of(url)
             && url.path().matches('@').count() > place.path.matches('@').count()
             && place.revision != *revision
         {
-            return Err(Failure::usage(
-                "the URL and --revision name different revisions; leave one of them out",
-            ));
+            return Some(
+                "the URL and --revision name different revisions; that of --revision is used",
+            );
         }
     }
     let ignores_it = |url: &Url| is_web(url) || [FILE_SCHEME, "dfnode"].contains(&url.scheme());
-    if urls.iter().all(ignores_it) {
-        print::warnings([
+    urls.iter().all(ignores_it).then_some(
             "--revision is ignored: it applies only to URLs of hubs and stores, such as hf:// and s3://",
-        ]);
-    }
-    Ok(())
+    )
 }
 
 /// Passes on the span that a build or a job names in `TRACEPARENT`, unless a header names one.
@@ -239,12 +235,12 @@ mod tests {
     use crate::args::{Cli, Command};
 
     #[test]
-    fn a_revision_must_agree_with_the_url() {
+    fn a_revision_that_overrides_the_url_gets_a_warning() {
         let store = StoreArgs {
             revision: Some("dev".to_owned()),
             ..StoreArgs::default()
         };
-        let agrees = |url: &str| check_revision(&store, &[url.parse().unwrap()]).is_ok();
+        let agrees = |url: &str| revision_warning(&store, &[url.parse().unwrap()]).is_none();
         assert!(agrees("hf://team/model@dev/a"));
         assert!(agrees("hf://team/model/a@2x.png"));
         assert!(!agrees("hf://team/model@main/a"));
