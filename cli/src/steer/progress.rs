@@ -89,6 +89,7 @@ pub(super) fn summary(job: &JobView) -> String {
             (!host.ready && ready > 0).then(|| format!("{} has {}", host.name, size(host.bytes)))
         }
     }));
+    parts.extend(job.error.clone());
     parts.join("; ")
 }
 

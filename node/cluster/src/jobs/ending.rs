@@ -139,6 +139,19 @@ mod tests {
     }
 
     #[test]
+    fn a_pin_without_its_list_says_so() {
+        let (mut job, now) = (Job::example(1, true, 1, 10), Instant::now());
+        let roster = Roster::default().next(now, vec![example(2, |_| {})]);
+        let placement = place(job.id, &job.spec, job.asking_host, &roster, now);
+        for is_listed in [true, false] {
+            job.is_listed = is_listed;
+            let view = JobView::of(&job, String::new(), &roster, &placement, &Survey::default());
+            assert_eq!(view.state, JobState::Running);
+            assert_eq!(view.error.is_none(), is_listed);
+        }
+    }
+
+    #[test]
     fn nobody_waits_for_ever_for_a_pin() {
         let (job, now) = (Job::example(1, true, 1, 10), Instant::now());
         let roster = Roster::default().next(now, vec![example(2, |_| {})]);

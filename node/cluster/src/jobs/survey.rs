@@ -143,8 +143,8 @@ async fn look(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
         let survey = surveys.entry(job.id).or_default();
         let mut view = JobView::of(job, by, &roster, placement, survey);
         if has_stalled(job, &view, survey.idle(now)) {
-            (view.state, view.error, view.forecast) =
-                (JobState::Short, Some(view.shortfall()), None);
+            let why = view.error.take().unwrap_or_else(|| view.shortfall());
+            (view.state, view.error, view.forecast) = (JobState::Short, Some(why), None);
         }
         // Checking a long list at each step of its progress would take too long.
         let is_open = job.feed.error.is_none() && !job.spec.is_cancelled;

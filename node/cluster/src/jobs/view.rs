@@ -290,7 +290,7 @@ impl JobView {
         } else if self.ready < placement.chosen.len()
             || !job.is_listed && placement.declining.is_empty()
         {
-            (JobState::Running, None)
+            (JobState::Running, self.missing_list(job))
         } else if is_short {
             (
                 if self.pin {
@@ -306,6 +306,15 @@ impl JobView {
         if self.state == JobState::Running {
             self.forecast = forecast(job, placement, survey);
         }
+    }
+
+    /// Explains a pin that was read to its end, if this host lacks its list and no host is ready.
+    fn missing_list(&self, job: &Job) -> Option<String> {
+        let why =
+            "this host waits for the list of its files; if no host has that any more, pin it again";
+        let is_missing = job.feed.lists.is_some() && !job.is_listed;
+        (self.pin && job.spec.share.is_none() && is_missing && self.ready == 0)
+            .then(|| why.to_owned())
     }
 
     /// The hosts that have all of it, for a sentence.
