@@ -89,6 +89,7 @@ impl TargetRemoval {
         } else {
             self.needed(&catalogue, &tasks, &all).await
         };
+        let mut placeholders = 0;
         for task in &visible {
             if let Some(name) = needed.get(&task.task) {
                 removed.needed += 1;
@@ -96,6 +97,10 @@ impl TargetRemoval {
                 continue;
             }
             match node.hooks().remove(who, task.task).await {
+                // Room was only reserved for it. More is freed if it had a previous version.
+                Ok(bytes) if !task.complete && task.done == 0 && Some(bytes) <= task.length => {
+                    placeholders += 1;
+                }
                 Ok(bytes) => {
                     removed.files += 1;
                     removed.freed_bytes += bytes;
@@ -105,6 +110,10 @@ impl TargetRemoval {
                 Err(RemoveError::NotFound) => {}
                 Err(error) => return Err(OpError::failed(error.to_string())),
             }
+        }
+        if removed.files == 0 {
+            // The name has matched, so the command must not say otherwise.
+            removed.files = placeholders;
         }
         // A user must not change what a name means for others.
         if removed.in_use == 0 && Audience::OPERATORS.includes(who) && !tasks.is_empty() {
