@@ -1,5 +1,6 @@
 //! `dfnode has`.
 
+use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
@@ -52,6 +53,9 @@ pub(super) async fn command(
         print::json(&reply)?;
     } else {
         print::line(if reply.has { "yes" } else { "no" })?;
+        if !reply.has && matches!(target, Target::File(_)) && stderr().is_terminal() {
+            print::note("a download with --tag does not count, although `dfnode ls` lists it");
+        }
     }
     Ok(if reply.has { Exit::Ok } else { Exit::NotFound })
 }
