@@ -193,3 +193,26 @@ fn ending_or_blocking_one_share_spares_the_others() {
     });
     node.ok(&["get", &other, "-o", &output]);
 }
+
+#[test]
+fn a_block_covers_a_pinned_share_that_has_ended() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [sharer, other] = cluster.each();
+    let folder = sharer.path("in");
+    fs::create_dir(&folder).unwrap();
+    fs::write(format!("{folder}/a"), "content").unwrap();
+    let address = share(sharer, &[&folder, "--name", "team/model"]);
+    sharer.ok(&["pin", NAME, "--hosts", "all", "--wait"]);
+    sharer.ok(&["unshare", "team/model"]);
+    wait_until("the end of the share", || {
+        other.run(&["shares", "team/model"]).code == NOT_FOUND
+    });
+    other.ok(&["get", &address, "-o", &other.path("before")]);
+    other.wait_until_idle();
+
+    sharer.ok(&["block", NAME]);
+    wait_until("the removal, in spite of the pin", || {
+        sharer.tasks() + other.tasks() == 0
+    });
+    other.wait_for_line(&["jobs"], &["refuses it"]);
+}
