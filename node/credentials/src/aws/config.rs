@@ -73,6 +73,15 @@ impl<'a> Config<'a> {
             return Err(format!("{variable} names the profile `{name}`, but {why}"));
         }
         config.chosen = chosen.unwrap_or_default();
+        // The rest of the profile, with its server, may be in a file that was not read.
+        if let Some(session) = config.chosen.get("sso_session")
+            && !config.sso_sessions.contains_key(session)
+        {
+            return Err(format!(
+                "the profile `{}` has an `sso_session`, but {first} has no [sso-session {session}]",
+                config.name
+            ));
+        }
         Ok(config)
     }
 
