@@ -159,7 +159,7 @@ fn lists_elsewhere(folder: &Folder, page: &IndexPage) -> bool {
             };
             here.last()
                 .is_some_and(|it| it.eq_ignore_ascii_case(parent))
-                && link.label.trim_end_matches('/') == name.as_str()
+                && link.label.trim_end_matches('/').rsplit('/').next() == Some(name.as_str())
                 && !here.starts_with(&there)
                 && folder.entry(&url).is_none()
         })
