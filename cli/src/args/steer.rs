@@ -237,7 +237,7 @@ pub(crate) enum AccessCommand {
         /// Who gets the role
         name: String,
 
-        /// A viewer looks; an operator also preheats, pins, blocks, removes and sets
+        /// A preheater only preheats; a viewer looks; an operator also preheats, pins, blocks, removes and sets
         #[arg(long, value_name = "ROLE")]
         role: GrantedRole,
 
@@ -273,6 +273,7 @@ pub(crate) enum AccessCommand {
 /// The roles that can be granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum GrantedRole {
+    Preheater,
     Viewer,
     Operator,
 }

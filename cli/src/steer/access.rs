@@ -28,10 +28,10 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
             // clap would repeat a secret that was given by mistake.
             let public_key = public_key.map(|text| text.parse()).transpose();
             let public_key = public_key.map_err(|error| Failure::new(Exit::Usage, error))?;
-            let role = if role == GrantedRole::Viewer {
-                Role::Viewer
-            } else {
-                Role::Operator
+            let role = match role {
+                GrantedRole::Preheater => Role::Preheater,
+                GrantedRole::Viewer => Role::Viewer,
+                GrantedRole::Operator => Role::Operator,
             };
             let done = format!("gave {name} the role {role}");
             let request = GrantRole {

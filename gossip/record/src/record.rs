@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::budget::Budget;
 use crate::entry::{Entry, first_word};
 use crate::keys::PublicKey;
-use crate::roles::{GRANT_PREFIX, Grant, Role, shares_of};
+use crate::roles::{GRANT_PREFIX, Grant, Role, is_for_preheaters, shares_of};
 
 /// The limit on the entries that are set aside for one reason, by [`Entry::size`].
 const MAX_ASIDE_BYTES: usize = 96 * 1024 * 1024;
@@ -355,6 +355,13 @@ impl Record {
         match self.grant_of(author) {
             Some(grant) if grant.is_revoked => Err(Refusal::Revoked),
             Some(grant) if grant.role_at(body.number) == Some(Role::Operator) => Ok(()),
+            Some(grant)
+                if grant.role_at(body.number) == Some(Role::Preheater)
+                    && body.until.is_some()
+                    && is_for_preheaters(&body.key, entry.value()) =>
+            {
+                Ok(())
+            }
             None if is_open => Ok(()),
             _ if body.until.is_some() && body.key.starts_with(&shares_of(author)) => Ok(()),
             Some(_) | None => Err(Refusal::NoRole),

@@ -14,6 +14,15 @@ use crate::error::Error;
 use crate::record::RecordStore;
 use crate::record::audit::name_of;
 
+/// The operations that a preheater may run. Their handlers refuse it pins, and the jobs of other keys.
+pub(crate) const PREHEATER_OPERATIONS: [&str; 5] = [
+    "start-job",
+    "show-job",
+    "harbor-health",
+    "harbor-preheat",
+    "harbor-job",
+];
+
 /// The one who asks.
 #[derive(Debug, Clone)]
 pub(crate) struct Actor {
@@ -92,8 +101,27 @@ impl Actor {
         match (self.front, right) {
             (Front::Socket(who), Right::View | Right::Use) if who.has(right) => Ok(()),
             (Front::Api(_), Right::View) if self.key.is_none() => Ok(()),
+            _ if PREHEATER_OPERATIONS.contains(&name) && self.only_preheats(store) => {
+                self.require(store, Role::Preheater, name)
+            }
             _ => self.require(store, role_for(right), name),
         }
+    }
+
+    /// Whether its key is that of a preheater, even if the role has just ended.
+    pub(crate) fn only_preheats(&self, store: &RecordStore) -> bool {
+        self.key.as_ref().map(Signer::public).is_some_and(|key| {
+            let record = store.lock();
+            !record.admins().contains(&key)
+                && record
+                    .grant_of(&key)
+                    .is_some_and(|it| it.role == Role::Preheater)
+        })
+    }
+
+    /// Whether its key has signed `entry`.
+    pub(crate) fn has_signed(&self, entry: &Entry) -> bool {
+        self.key.as_ref().map(Signer::public) == Some(entry.author)
     }
 
     /// Checks that the actor has `role`. A refusal of `what` goes into the audit log.
@@ -138,7 +166,7 @@ impl Actor {
             )));
         };
         match (record.role_of(unix_millis(), &key), record.grant_of(&key)) {
-            (Some(has), _) if has >= role => Ok(()),
+            (Some(has), _) if has.includes(role) => Ok(()),
             (Some(has), _) => Err(Error::Forbidden(format!("this needs the role {role}, and the key has the role {has}"))),
             (None, Some(grant)) => {
                 let end = if grant.is_revoked { "is revoked" } else { "has expired" };

@@ -419,3 +419,48 @@ fn a_wrong_clock_destroys_no_entry() {
     record.forget(2000, |entry| entry.body.until.is_some());
     assert_eq!(record.stored().count(), 0);
 }
+
+#[test]
+fn a_preheater_writes_only_preheats() {
+    for mut record in [guarded(), Record::new(BTreeSet::new())] {
+        let granted = grant(1, Role::Preheater, Some(100), false);
+        offer(&mut record, granted.sign(&ADMIN)).unwrap();
+        let mut write = |key, number, value, until| {
+            let draft = Draft {
+                until,
+                ..draft(key, number, value)
+            };
+            offer(&mut record, draft.sign(&ALICE))
+        };
+        let (own, preheat, end) = ("job/12345678", Some(r#"{"is_pin":false}"#), Some(999));
+        for (key, number, value, until) in [
+            ("job/123456789", 5, preheat, end),
+            ("job/012345678", 5, preheat, end),
+            ("block/a", 5, preheat, end),
+            (own, 100, preheat, end),
+            (own, 5, preheat, None),
+            (own, 5, None, end),
+            (own, 5, Some(r#"{"is_pin":true}"#), end),
+            (own, 5, Some(r#"{"is_exported":true}"#), end),
+            (own, 5, Some(r#"{"ends":[]}"#), end),
+            (own, 5, Some("[[],[],true]"), end),
+        ] {
+            let outcome = write(key, number, value, until);
+            assert_eq!(outcome, Err(Refusal::NoRole), "{key} {value:?}");
+        }
+        assert_eq!(write(own, 5, preheat, end), Ok(()));
+    }
+}
+
+#[test]
+fn grants_keep_their_bytes() {
+    let stored = |role| grant(1, role, Some(7), false).value.unwrap();
+    assert_eq!(
+        stored(Role::Viewer),
+        r#"{"name":"alice","role":"viewer","expires":7,"is_revoked":false}"#
+    );
+    assert_eq!(
+        stored(Role::Preheater),
+        r#"{"name":"alice","role":"viewer","expires":0,"is_revoked":false,"preheater":{"expires":7}}"#
+    );
+}

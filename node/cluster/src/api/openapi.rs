@@ -6,7 +6,7 @@ use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use crate::actor::role_for;
+use crate::actor::{PREHEATER_OPERATIONS, role_for};
 
 pub(crate) const PATH: &str = "/api/v1/openapi.json";
 
@@ -66,6 +66,11 @@ pub(crate) fn operation(row: &Row, request: Schema, reply: Schema) -> Value {
             "default": {"description": "Nothing was changed.", "content": content(&error)},
         },
     });
+    if PREHEATER_OPERATIONS.contains(&row.name) {
+        operation["description"] = json!(format!(
+            "Needs the role {role}, or preheater for the key's own preheats."
+        ));
+    }
     if row.right == Right::View {
         operation["description"] = json!(format!("Private names need the role {role}."));
         operation["security"] = json!([{}, {"token": []}]);

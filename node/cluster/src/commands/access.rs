@@ -21,7 +21,7 @@ const MAX_NAME_BYTES: usize = 64;
 pub struct GrantRole {
     /// Who gets it.
     pub name: String,
-    /// `viewer` or `operator`.
+    /// `preheater`, `viewer` or `operator`.
     #[schemars(with = "String")]
     pub role: Role,
     /// The person's public key. Without one, the reply has a new token.
@@ -72,7 +72,7 @@ pub struct ListRoles {}
 pub struct KeyView {
     /// Who has it.
     pub name: String,
-    /// `viewer`, `operator` or `admin`.
+    /// `preheater`, `viewer`, `operator` or `admin`.
     pub role: String,
     /// `valid`, `expired` or `revoked`.
     pub state: String,
@@ -125,8 +125,13 @@ pub(crate) async fn grant(
         if grants(&record).any(|(other, it)| other != holder && it.name == name && !it.is_revoked) {
             return invalid("another key has that name; revoke it first, or choose another name");
         }
-        // A viewer's entries would lose their effect.
-        let is_lowered = |entry: &&Arc<Entry>| entry.author == holder && role == Role::Viewer;
+        // The entries of a key that loses rights would lose their effect.
+        let keeps_rights = role.includes(
+            record
+                .grant_of(&holder)
+                .map_or(Role::Operator, |it| it.role),
+        );
+        let is_lowered = |entry: &&Arc<Entry>| entry.author == holder && !keeps_rights;
         resigned(record.starting_with("").filter(is_lowered))
     };
     drafts.push(draft(

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use dfnode_api::names::{Audience, Confidential};
@@ -20,7 +21,9 @@ use super::list::{FILES, List, ListId, Lists, NOTES};
 use super::share::{Share, in_effect};
 use crate::error::printable;
 
-pub(crate) const PREFIX: &str = "job/";
+pub(crate) const PREFIX: &str = dfnode_record::JOB_PREFIX;
+/// The ids of shares, and of all jobs but those of preheaters.
+pub(crate) const IDS: Range<u32> = 100_000_000..1_000_000_000;
 const FEED: &str = "feed";
 
 /// The jobs of the record, by their ids.
@@ -158,13 +161,13 @@ fn listed_in<T: DeserializeOwned>(entries: &[Arc<Entry>], kind: &str) -> Vec<Vec
     lists.filter_map(|entry| entry.value()).collect()
 }
 
-/// A random id of nine digits, which no job or share in the record has or had.
-pub(crate) fn new_id(record: &Record) -> u32 {
+/// A random one of `ids`, which no job or share in the record has or had.
+pub(crate) fn new_id(record: &Record, ids: Range<u32>) -> u32 {
     let shares = super::share::among(record.stored());
     let is_free = |id: &u32| {
         record.newest(&key_of(*id)).is_none() && shares.iter().all(|(_, share)| share.id != *id)
     };
-    let random = || u32::try_from(100_000_000 + seed() % 900_000_000).unwrap_or(0);
+    let random = || ids.start + u32::try_from(seed() % u64::from(ids.end - ids.start)).unwrap_or(0);
     std::iter::repeat_with(random).find(is_free).unwrap_or(0)
 }
 

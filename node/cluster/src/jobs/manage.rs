@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::Target;
-use dfnode_record::Draft;
+use dfnode_record::{Draft, PREHEATER_IDS};
 use dfnode_view::{counted, size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -156,7 +156,20 @@ pub(crate) async fn show(
     actor: Actor,
     request: ShowJob,
 ) -> Result<JobView, Error> {
-    let found = find(&jobs, &actor, &request.job, |_| true).await;
+    let mut found = find(&jobs, &actor, &request.job, |_| true).await;
+    if actor.only_preheats(&jobs.record) {
+        // An operator who cancels a preheat signs it anew.
+        let is_cancelled = |job: &Job| {
+            job.spec.is_cancelled
+                && PREHEATER_IDS.contains(&job.id)
+                && job.id.to_string() == request.job
+        };
+        found.retain(|job| actor.has_signed(&job.entries[0]) || is_cancelled(job));
+        if found.is_empty() {
+            let why = "this key has started no such preheat; other jobs need the role viewer";
+            return Err(Error::NotFound(why.to_owned()));
+        }
+    }
     let id = found
         .first()
         .ok_or_else(|| nothing_matches(&jobs, &request.job, "job"))?

@@ -45,7 +45,7 @@ pub(super) fn place<'a>(
     let seed = word(blake3::hash(spec.names.first().map_or(&[], String::as_bytes)).as_bytes());
     let mut hosts: Vec<_> = roster
         .all()
-        .filter(|host| is_eligible(spec, host, now))
+        .filter(|host| host.obeys_job(id) && is_eligible(spec, host, now))
         .collect();
     hosts.sort_by_cached_key(|host| {
         let peer = host.member.peer;

@@ -1,6 +1,7 @@
 //! Checks the request for a new job, and writes the job once its source has answered.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::Target;
 use dfnode_content::image::RegistryLogin;
 use dfnode_node::get::Fetch;
-use dfnode_record::{Draft, MAX_VALUE_BYTES, Signer as _};
+use dfnode_record::{Draft, MAX_VALUE_BYTES, PREHEATER_IDS, Role, Signer as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ use super::source::JobSource;
 use super::view::JobView;
 use crate::actor::Actor;
 use crate::entries::draft;
-use crate::entries::job::{Feed, Selector, Spec, feed_key, key_of, new_id};
+use crate::entries::job::{Feed, IDS, Selector, Spec, feed_key, key_of, new_id};
 use crate::error::{Error, printable};
 use crate::members::roster::{Label, Roster};
 
@@ -153,15 +154,25 @@ fn check_length(spec: &Spec) -> Result<(), String> {
     Ok(())
 }
 
+/// The ids under which the actor may write a job.
+fn ids_of(jobs: &Jobs, actor: &Actor) -> Range<u32> {
+    if actor.only_preheats(&jobs.record) {
+        PREHEATER_IDS
+    } else {
+        IDS
+    }
+}
+
 /// Refuses a job that no host could finish.
-fn check_hosts(jobs: &Jobs, spec: &Spec, roster: &Roster) -> Result<(), String> {
+fn check_hosts(jobs: &Jobs, actor: &Actor, spec: &Spec, roster: &Roster) -> Result<(), String> {
+    let id = ids_of(jobs, actor).start;
     for name in &spec.hosts.names {
         match roster
             .live()
             .filter(|host| host.is_named(name))
-            .max_by_key(|host| host.card.is_some())
+            .max_by_key(|host| host.obeys_job(id))
         {
-            Some(host) if host.card.is_some() => {}
+            Some(host) if host.obeys_job(id) => {}
             Some(_) => return Err(format!("{name} is too old to obey; upgrade and restart it")),
             None => {
                 return Err(format!(
@@ -175,8 +186,20 @@ fn check_hosts(jobs: &Jobs, spec: &Spec, roster: &Roster) -> Result<(), String> 
         return Err("this host never uploads; run the command on another".to_owned());
     }
     // A pin may wait for its hosts.
-    if !spec.is_pin && place(0, spec, me, roster, Instant::now()).chosen.is_empty() {
+    let has_hosts = |id| {
+        spec.is_pin
+            || !place(id, spec, me, roster, Instant::now())
+                .chosen
+                .is_empty()
+    };
+    if !has_hosts(IDS.start) {
         return Err("no live host matches; `dfnode hosts` lists labels and zones".to_owned());
+    }
+    if !has_hosts(id) {
+        return Err(
+            "the hosts that match are too old to obey a preheater; upgrade and restart them"
+                .to_owned(),
+        );
     }
     Ok(())
 }
@@ -186,6 +209,9 @@ pub(crate) async fn start_job(
     actor: Actor,
     mut request: StartJob,
 ) -> Result<JobView, Error> {
+    if request.pin && actor.only_preheats(&jobs.record) {
+        actor.require(&jobs.record, Role::Operator, "start a pin")?;
+    }
     let mut spec = request.spec().map_err(Error::Invalid)?;
     let roster = jobs.members.roster();
     let newest = roster
@@ -193,7 +219,7 @@ pub(crate) async fn start_job(
         .filter_map(|host| Some(host.card.as_ref()?.since))
         .max();
     spec.newest_member = newest.filter(|since| *since > spec.created);
-    check_hosts(&jobs, &spec, &roster).map_err(Error::Invalid)?;
+    check_hosts(&jobs, &actor, &spec, &roster).map_err(Error::Invalid)?;
     let permit = Arc::clone(&jobs.fed).try_acquire_owned();
     let permit = permit.map_err(|_| {
         Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
@@ -247,7 +273,8 @@ async fn write(
     spec: &Spec,
     feed: &Feed,
 ) -> Result<(u32, Vec<u32>), Error> {
-    let id = new_id(&jobs.record.lock());
+    let ids = ids_of(jobs, actor);
+    let id = new_id(&jobs.record.lock(), ids);
     let lifetime = u64::try_from(PREHEAT_LIFETIME.as_millis())
         .ok()
         .filter(|_| !spec.is_pin);

@@ -140,7 +140,11 @@ impl JobView {
             ready: end.ready,
             hosts: end.hosts.into_iter().map(HostProgress::printable).collect(),
             forecast: None,
-            too_old: roster.too_old(),
+            too_old: roster
+                .live()
+                .filter(|host| !host.obeys_job(job.id))
+                .map(Host::name)
+                .collect(),
             skipped: Vec::new(),
             replaced: Vec::new(),
         };

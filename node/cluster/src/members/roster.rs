@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{MAX_BODY_BYTES, Member, PeerId};
+use dfnode_record::PREHEATER_IDS;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -31,7 +32,8 @@ pub(crate) struct MemberInfo {
     /// When its identity was made, in milliseconds since 1970.
     #[serde(rename = "s")]
     pub(crate) since: u64,
-    /// 1 if it fetches long lists from outside the record, which release 2059bc71 does not.
+    /// 1 if it fetches long lists from outside the record, knows preheaters and reports on settings, unlike release
+    /// 2059bc71.
     #[serde(rename = "r", skip_serializing_if = "Option::is_none")]
     pub(crate) record_format: Option<u8>,
     /// The jobs that it [cannot hold](super::declined).
@@ -164,6 +166,13 @@ impl Host {
         self.card
             .as_ref()
             .is_some_and(|card| card.record_format.is_none())
+    }
+
+    /// Whether it is a daemon that takes the entries of the job `id`. Release 2059bc71 knows no preheaters.
+    pub(crate) fn obeys_job(&self, id: u32) -> bool {
+        self.card
+            .as_ref()
+            .is_some_and(|card| card.record_format.is_some() || !PREHEATER_IDS.contains(&id))
     }
 
     pub(crate) fn address(&self) -> String {

@@ -18,7 +18,7 @@ use super::manage::check_owner;
 use super::slots::{displaced, slot};
 use crate::actor::Actor;
 use crate::entries::draft;
-use crate::entries::job::{Feed, File, Files, feed_key, new_id};
+use crate::entries::job::{Feed, File, Files, IDS, feed_key, new_id};
 use crate::entries::share::{MAX_REPLICAS, Owner, Share, among, claim, in_effect};
 use crate::error::Error;
 use crate::jobs::{self, Jobs, listing};
@@ -169,7 +169,7 @@ fn next_version(
     let (now, uid) = (unix_millis(), actor.caller().uid);
     let ttl_ms = u64::try_from(request.ttl.as_millis()).unwrap_or(0);
     let mut share = Share {
-        id: new_id(&jobs.record.lock()),
+        id: new_id(&jobs.record.lock(), IDS),
         address: address.without_key(),
         is_secret: address.key.is_some(),
         name: request.name.clone(),

@@ -6,7 +6,7 @@ use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::Connected;
 use dfnode_node::ops::{OpError, Principal};
-use dfnode_record::{PublicKey, SecretKey, Signer as _};
+use dfnode_record::{PublicKey, Role, SecretKey, Signer as _};
 use dfnode_view::hosts::HostState;
 use dfnode_view::tree::{Gather, Scope};
 use dfnode_view::{Question, Summary, Text};
@@ -70,7 +70,10 @@ pub(crate) async fn summarize(
     request: Summarize,
 ) -> Result<Summary, OpError> {
     let now = unix_millis();
-    let has_role = |pass: &Pass| view.record.lock().role_of(now, &pass.key).is_some();
+    let has_role = |pass: &Pass| {
+        let role = view.record.lock().role_of(now, &pass.key);
+        role.is_some_and(|it| it.includes(Role::Viewer))
+    };
     let is_passed = request
         .pass
         .as_ref()
