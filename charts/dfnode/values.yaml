@@ -24,7 +24,7 @@ hostCertificates: /etc/ssl/certs
 # The host's folder for the cache and the node's identity.
 dataDir: /var/lib/dfnode
 # How much of that disk the cache leaves free, as a share or a size. By default the kubelet removes images and evicts
-# pods below 15%.
+# pods below 15%. The cluster's setting `keep-free` replaces this default, but no other value.
 keepFree: 20%
 # The host's folder that holds only the node's socket, for pods that mount it. Default: /run/ and the DaemonSet's name.
 socketDir: ""
@@ -34,6 +34,7 @@ socketDir: ""
 #   all     private images too, and a tag gets the cluster's last digest. This trusts every host with the cluster key to
 #           say what a tag means, and lets every pod run any cached private image without its pull secret.
 #   off     none.
+# The cluster's setting `outage-pulls` replaces this default, but no other value.
 outagePulls: public
 
 # The host's label that gives its node the zone. The pods get the right to `get` nodes for it; "" turns both off.

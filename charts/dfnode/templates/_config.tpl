@@ -69,6 +69,7 @@ unknown variable and refuses an unknown key. `config` and `extraEnv` take preced
   "extra-socket" "/run/dfnode/dfnode.sock"
   "keep-free" (.Values.keepFree | default "20%")
   "outage-pulls" (eq (toString .Values.outagePulls) "false" | ternary "off" .Values.outagePulls)
+  "overridable" (include "dfnode.overridable" .)
   "pod-proxy" (and $upstreams (printf "%s:%s" $address (include "dfnode.podProxyPort" .)))
   "pod-upstream" $upstreams
   "zone-label" (include "dfnode.zoneLabel" .) }}
@@ -95,6 +96,29 @@ unknown variable and refuses an unknown key. `config` and `extraEnv` take preced
 {{- $list = append $list (set $source "name" $name) }}
 {{- end }}
 {{- concat $list (.Values.extraEnv | default list) | toYaml }}
+{{- end }}
+
+{{/* The keys that have the chart's default, with commas. The cluster's settings replace those, but no value of the user. */}}
+{{- define "dfnode.overridable" -}}
+{{- $isDefault := dict
+  "drain-timeout" true
+  "keep-free" (eq (.Values.keepFree | default "20%") "20%")
+  "outage-pulls" (eq (toString .Values.outagePulls) "public") }}
+{{- range .Values.extraEnv }}
+{{- if hasPrefix "DFNODE_" .name }}
+{{- $_ := unset $isDefault (.name | trimPrefix "DFNODE_" | replace "_" "-" | lower) }}
+{{- end }}
+{{- end }}
+{{- range .Values.extraArgs }}
+{{- $_ := unset $isDefault (toString . | trimPrefix "--" | splitList "=" | first) }}
+{{- end }}
+{{- $keys := list }}
+{{- range $key, $is := $isDefault }}
+{{- if and $is (not (hasKey ($.Values.config | default dict) $key)) }}
+{{- $keys = append $keys $key }}
+{{- end }}
+{{- end }}
+{{- join "," $keys }}
 {{- end }}
 
 {{/* The upstreams that pods may reach, with commas. Without any, the proxy for pods is off. */}}

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
+use dfnode_cluster::commands::settings::Followed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
@@ -66,7 +67,9 @@ pub struct Settings {
     /// The merged values. Unset values are empty, not defaulted.
     pub values: NodeArgs,
     /// The origin of each value, by key.
-    origins: BTreeMap<String, Origin>,
+    pub(crate) origins: BTreeMap<String, Origin>,
+    /// What [`Settings::with_cluster`] has made of each setting of the cluster.
+    pub(crate) followed: Vec<Followed>,
     /// The keys to which the file gives another value than a flag or variable does.
     pub(crate) overridden: Vec<String>,
     /// The usual proxy variables, which apply where `values` say nothing.
@@ -166,6 +169,7 @@ impl Settings {
         Ok(Self {
             values,
             origins,
+            followed: Vec::new(),
             overridden,
             proxy_variables: if flags.is_isolated {
                 ProxyVariables::default()

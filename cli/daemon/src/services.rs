@@ -58,7 +58,11 @@ impl ServicesConfig {
                 .ok_or_else(|| anyhow!("the proxy has no settings"))?
                 .client(),
             check_setting: cluster::check,
+            followed: settings.followed.clone(),
         };
+        for key in &values.overridable {
+            cluster::check_key(key).map_err(|why| Failure::usage(format!("overridable: {why}")))?;
+        }
         check_card(&steering.name, &steering.labels).map_err(Failure::usage)?;
         Ok(Self {
             proxy: proxy_of(settings)?,

@@ -7,24 +7,31 @@ use dfnode_cluster::commands::settings::{
 
 use super::table_or;
 use crate::args::{SettingArgs, SteerArgs};
-use crate::client::Steer;
+use crate::client::{Steer, warn_of_old_hosts};
 use crate::config::Settings;
 use crate::data_dir::{DataDir, connect_if_trusted};
 use crate::exit::{Exit, Failure};
+use crate::print;
 
 pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
     let Some((key, value)) = args.setting.split_once('=') else {
         return Err(Failure::usage("write KEY=VALUE, such as total-limit=100M"));
     };
     let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
-    Steer::of(&args.common)
-        .await?
-        .write(SetSetting {
-            key,
-            value,
-            zone: args.zone,
-        })
-        .await
+    let (steer, zone) = (Steer::of(&args.common).await?, args.zone);
+    let change = steer.call(SetSetting { key, value, zone }).await?;
+    let shown = if steer.is_json {
+        print::json(&change)
+    } else {
+        warn_of_old_hosts(&change.written.too_old);
+        print::line(
+            [vec![change.written.what], change.notes]
+                .concat()
+                .join("\n"),
+        )
+    };
+    print::warnings(change.warning);
+    shown
 }
 
 pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, Failure> {

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::entries::setting::Followed;
 use crate::share_limit::ShareLimit;
 
 /// The host's own settings for steering. All may change while it runs.
@@ -33,8 +34,11 @@ pub struct Config {
     pub share_limit: ShareLimit,
     /// The proxy's settings, with which images are read even if the proxy is off.
     pub registries: dfnode_content::upstream::ClientConfig,
-    /// Checks the key and value of a setting for the cluster, and fails with a message for the user.
-    pub check_setting: fn(&str, &str) -> Result<(), String>,
+    /// Checks the key and value of a setting for the cluster, and fails with a message for the user. Returns a warning
+    /// for a value that would stall or empty any cluster.
+    pub check_setting: fn(&str, &str) -> Result<Option<String>, String>,
+    /// The cluster's settings for this host, and whether each is in effect.
+    pub followed: Vec<Followed>,
 }
 
 pub(crate) struct Context {

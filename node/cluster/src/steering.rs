@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use crate::actor::Actor;
 use crate::commands;
 use crate::context::{Config, Context};
-use crate::entries::setting::{self, ClusterSettings};
+use crate::entries::setting::{self, ClusterSettings, Followed, Obstacle};
 use crate::members::Members;
 use crate::parent::Children;
 use crate::parts::Parts;
@@ -75,6 +75,22 @@ impl Steering {
     pub fn update(&self, config: Config) {
         self.parts.record.set_admins(config.admins.clone());
         self.cx.config.send_replace(config);
+    }
+
+    /// Notes that the host could not apply the last [changed settings](Self::changed_settings).
+    pub fn report_unusable(&self, why: &str) {
+        self.cx.config.send_modify(|config| {
+            let before = std::mem::take(&mut config.followed);
+            for setting in self.settings.values().cloned() {
+                let obstacle = match before.iter().find(|it| it.setting == setting) {
+                    Some(unchanged) => unchanged.obstacle.clone(),
+                    None => Some(Obstacle::Unusable {
+                        why: why.to_owned(),
+                    }),
+                };
+                config.followed.push(Followed { setting, obstacle });
+            }
+        });
     }
 
     /// Waits until the cluster's settings for this host change, and returns them.

@@ -1,15 +1,24 @@
-//! The settings that operators make for the whole cluster. They apply where a host sets nothing itself.
+//! The settings that operators make for the whole cluster. They apply where a host sets nothing itself, or calls its
+//! value `overridable`.
 
-use dfnode_cluster::commands::settings::ClusterSettings;
+use std::time::Duration;
+
+use dfnode_cluster::commands::settings::{ClusterSettings, Followed, Obstacle};
 use toml::{Table, Value};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{Origin, Settings, overlay, table_of};
 use crate::log;
-use crate::settings::{NodeArgs, Scope, keys, keys_with};
+use crate::settings::{KeepFree, NodeArgs, Scope, keys, keys_with};
 
-/// Checks a setting for the cluster, and fails with a message for the user.
-pub(crate) fn check(key: &str, text: &str) -> Result<(), String> {
+/// A lower rate limit, a smaller cache, a larger free share and a shorter lifetime get a warning.
+const LOW_RATE: u64 = 1_000_000;
+const SMALL_CACHE: u64 = 1_000_000_000;
+const LARGE_FREE_PERCENT: u8 = 80;
+const SHORT_TTL: Duration = Duration::from_mins(10);
+
+/// Checks a setting for the cluster, and fails with a message for the user. Returns the warning about its value.
+pub(crate) fn check(key: &str, text: &str) -> Result<Option<String>, String> {
     let value = value_of(key, text)?;
     // Any other word counts as a module's name, and would silence all hosts.
     if key == "log-level"
@@ -22,11 +31,59 @@ pub(crate) fn check(key: &str, text: &str) -> Result<(), String> {
             "`{word}` is not a log level; write error, warn, info, debug or trace, or MODULE=LEVEL"
         ));
     }
-    Ok(())
+    Ok(only(key, &value).ok().and_then(risk))
 }
 
-/// Reads a value that is written as its flag takes it, or in TOML.
-fn value_of(key: &str, text: &str) -> Result<Value, String> {
+/// Says how the one value that is set would stall or empty a cluster.
+fn risk(values: NodeArgs) -> Option<String> {
+    if let Some(rate) = values
+        .total_limit
+        .or(values.local_limit)
+        .or(values.child_limit)
+    {
+        let bytes = rate.bytes.get();
+        let stall = (bytes < LOW_RATE).then(|| {
+            let time = match 1_000_000_000 / bytes / 60 {
+                minutes @ ..120 => format!("{minutes} minutes"),
+                minutes @ 120..2880 => format!("{} hours", minutes / 60),
+                minutes => format!("{} days", minutes / 1440),
+            };
+            format!("at {bytes} bytes a second, 1 GB takes {time}, so downloads stall (100 MB a second is written 100M)")
+        });
+        return stall.or(rate.warning);
+    }
+    if let Some(size) = values.cache_size.filter(|it| it.0 < SMALL_CACHE) {
+        return Some(format!(
+            "a cache of {} bytes has no room for most images and models, so hosts evict them and cannot share them (50 GB is written 50G)",
+            size.0
+        ));
+    }
+    if let Some(KeepFree::Percent(percent @ LARGE_FREE_PERCENT..)) = values.keep_free {
+        return Some(format!(
+            "a host empties its cache once other files take {}% of its disk",
+            100 - percent
+        ));
+    }
+    let ttl = values.cache_ttl.filter(|it| it.0 < SHORT_TTL)?;
+    Some(format!(
+        "hosts evict what has been unused for {}, so their caches stay nearly empty (a week is written 7d)",
+        humantime::format_duration(ttl.0)
+    ))
+}
+
+/// The settings that have only this value.
+fn only(key: &str, value: &Value) -> Result<NodeArgs, toml::de::Error> {
+    Table::from_iter([(key.to_owned(), value.clone())]).try_into()
+}
+
+/// Whether two spellings mean the same value of `key`.
+fn is_same(key: &str, one: &Value, other: &Value) -> bool {
+    let plain = |value| table_of(&only(key, value).ok()?).ok();
+    plain(one) == plain(other)
+}
+
+/// Checks that the cluster may set `key`.
+pub(crate) fn check_key(key: &str) -> Result<(), String> {
     let allowed = keys_with(Scope::LiveInCluster);
     if !allowed.iter().any(|known| known == key) {
         let why = if keys().iter().any(|known| known == key) {
@@ -39,8 +96,13 @@ fn value_of(key: &str, text: &str) -> Result<Value, String> {
             allowed.join(", ")
         ));
     }
-    let parse =
-        |value: &Value| Table::from_iter([(key.to_owned(), value.clone())]).try_into::<NodeArgs>();
+    Ok(())
+}
+
+/// Reads a value that is written as its flag takes it, or in TOML.
+fn value_of(key: &str, text: &str) -> Result<Value, String> {
+    check_key(key)?;
+    let parse = |value: &Value| only(key, value);
     let takes_list = parse(&Value::Array(Vec::new())).is_ok();
     let typed = text
         .parse::<Value>()
@@ -62,28 +124,41 @@ fn value_of(key: &str, text: &str) -> Result<Value, String> {
 }
 
 impl Settings {
-    /// Adds the cluster's values for the keys that are not set. One that this release cannot use becomes a warning.
+    /// Adds the cluster's values for the keys that are unset or overridable. One that this release cannot use becomes a
+    /// warning.
     #[must_use]
     pub fn with_cluster(&self, cluster: &ClusterSettings) -> Self {
-        let (mut merged, mut lower) = (self.clone(), Table::new());
+        let (mut merged, mut taken) = (self.clone(), Table::new());
         let Ok(own) = table_of(&self.values) else {
             return merged;
         };
-        for (key, setting) in cluster.iter().filter(|(key, _)| !own.contains_key(*key)) {
-            match value_of(key, &setting.value) {
-                Ok(value) => {
-                    lower.insert(key.clone(), value);
+        for (key, setting) in cluster {
+            let fixed = own
+                .get(key)
+                .filter(|_| !self.values.overridable.contains(key));
+            let obstacle = match (value_of(key, &setting.value), fixed) {
+                (Ok(value), Some(fixed)) => (!is_same(key, &value, fixed)).then(|| Obstacle::Own {
+                    origin: self.origin(key).to_string(),
+                }),
+                (Ok(value), None) => {
+                    taken.insert(key.clone(), value);
                     merged
                         .origins
                         .insert(key.clone(), Origin::Cluster(setting.zone.clone()));
+                    None
                 }
-                Err(why) => merged
-                    .warnings
-                    .push(format!("ignoring a setting of the cluster: {why}")),
-            }
+                (Err(why), _) => {
+                    merged
+                        .warnings
+                        .push(format!("ignoring a setting of the cluster: {why}"));
+                    Some(Obstacle::Unusable { why })
+                }
+            };
+            let setting = setting.clone();
+            merged.followed.push(Followed { setting, obstacle });
         }
-        if !lower.is_empty()
-            && let Ok(values) = overlay(lower, own)
+        if !taken.is_empty()
+            && let Ok(values) = overlay(own, taken)
         {
             merged.values = values;
         }

@@ -124,10 +124,9 @@ impl Running {
             warn!("{warning}");
         }
         if let Err(failure) = self.enact(&self.settings, node, services).await {
-            error!(
-                "the cluster's settings were not applied: {:#}",
-                failure.error
-            );
+            let why = format!("{:#}", failure.error);
+            error!("the cluster's settings were not applied: {why}");
+            services.steering.report_unusable(&why);
         }
     }
 
@@ -192,6 +191,9 @@ impl Running {
             }
         }
         let mut next = self.settings.clone();
+        for key in &applied {
+            next.origins.insert(key.clone(), new.origin(key).clone());
+        }
         (next.values, next.file) = (overlay(values, Table::new())?, new.file);
         let changes = Changes {
             applied,

@@ -246,6 +246,10 @@ settings! {
     #[arg(long, value_name = "KEY=VALUE", env = "DFNODE_LABEL", value_delimiter = ',', help_heading = "Steering")]
     label: Vec<Label>, LiveOnHost;
 
+    /// Treat this host's value of KEY as a default, which a setting of the cluster replaces
+    #[arg(long, value_name = "KEY", env = "DFNODE_OVERRIDABLE", value_delimiter = ',', help_heading = "Steering")]
+    overridable: Vec<String>, LiveOnHost;
+
     /// The public key of an admin; with one, steering the cluster needs a role [default: root on any member may steer]
     #[arg(long, value_name = "KEY", env = "DFNODE_ADMIN_KEY", value_delimiter = ',', help_heading = "Steering")]
     admin_key: Vec<PublicKey>, LiveOnHost;

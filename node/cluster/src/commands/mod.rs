@@ -8,6 +8,7 @@ mod fronts;
 pub mod host;
 pub mod removal;
 pub mod report;
+mod setting_effect;
 pub mod settings;
 pub mod view;
 
@@ -28,7 +29,8 @@ pub use self::fronts::WithKey;
 use self::host::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
 use self::removal::{ObeyRemoval, RemoveFile, RemoveTarget, RemovedHere};
 use self::report::ObeyEntry;
-use self::settings::{ListSettings, SetSetting, SettingView, UnsetSetting};
+use self::setting_effect::{HostEffect, ObeySetting};
+use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, UnsetSetting};
 use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster};
 use crate::api::{self, harbor, openapi};
 use crate::error::Error;
@@ -69,7 +71,7 @@ dfnode_node::operations! {
         "list-blocks":    WithKey<ListBlocks>      => Reply<Vec<BlockView>>,    ViewerRole,   blocks::list,    GET "/api/v1/blocks";
         "remove-block":   WithKey<RemoveBlock>     => Reply<BlockChange>,       OperatorRole, blocks::remove,  DELETE "/api/v1/blocks";
         "remove-file":    WithKey<RemoveFile>      => Reply<Value>,             OperatorRole, removal::remove, POST "/api/v1/removals";
-        "set-setting":    WithKey<SetSetting>      => Reply<Written>,           OperatorRole, settings::set,   PUT "/api/v1/settings/{key}";
+        "set-setting":    WithKey<SetSetting>      => Reply<SettingChange>,     OperatorRole, settings::set,   PUT "/api/v1/settings/{key}";
         "unset-setting":  WithKey<UnsetSetting>    => Reply<Written>,           OperatorRole, settings::unset, DELETE "/api/v1/settings/{key}";
         "list-settings":  WithKey<ListSettings>    => Reply<Vec<SettingView>>,  Use,          settings::list,  GET "/api/v1/settings";
         "grant-role":     WithKey<GrantRole>       => Reply<Granted>,           AdminRole,    access::grant,   POST "/api/v1/roles";
@@ -91,6 +93,7 @@ dfnode_node::operations! {
         "offer-file":   OfferFile[file] => OfferedFile,         Use,    shares::offer_file;
         "obey-removal": ObeyRemoval     => Removed,             Member, removal::obey;
         "obey-entry":   ObeyEntry       => Outcome,             Member, report::obey;
+        "obey-setting": ObeySetting     => HostEffect,          Member, setting_effect::obey;
         "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
         "pull-record":  PullRecord      => Page,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;

@@ -28,11 +28,8 @@ const REFUSES: &str = "refuses it";
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ObeyEntry(pub(super) Arc<Entry>);
 
-pub(crate) async fn obey(
-    record: Arc<RecordStore>,
-    who: Principal,
-    ObeyEntry(entry): ObeyEntry,
-) -> Result<Outcome, OpError> {
+/// Takes an entry that a member has brought. The error is the end of a sentence about this host.
+pub(super) fn take(record: &RecordStore, who: Principal, entry: &Arc<Entry>) -> Result<(), String> {
     let roster = record.members.roster();
     let sender = roster
         .all()
@@ -41,14 +38,18 @@ pub(crate) async fn obey(
         || "a member".to_owned(),
         |host| format!("member {}", host.name()),
     );
-    match record
-        .apply(vec![Arc::clone(&entry)], &sender)
-        .refused
-        .pop()
-    {
-        None | Some((_, Refusal::Outdated)) => {}
-        Some((_, why)) => return Err(OpError::forbidden(format!("{REFUSES}: {why}"))),
+    match record.apply(vec![Arc::clone(entry)], &sender).refused.pop() {
+        None | Some((_, Refusal::Outdated)) => Ok(()),
+        Some((_, why)) => Err(format!("{REFUSES}: {why}")),
     }
+}
+
+pub(crate) async fn obey(
+    record: Arc<RecordStore>,
+    who: Principal,
+    ObeyEntry(entry): ObeyEntry,
+) -> Result<Outcome, OpError> {
+    take(&record, who, &entry).map_err(OpError::forbidden)?;
     let outcome = async {
         if !entry.body.key.starts_with(PREFIX) {
             return Ok(blocks::outcome(&record, &entry).await);

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::setting_effect::ask_all;
+pub use super::setting_effect::{SettingEffect, SettingException};
 use crate::actor::Actor;
 use crate::entries::draft;
-pub use crate::entries::setting::{ClusterSettings, SettingView, for_zone};
+pub use crate::entries::setting::{ClusterSettings, Followed, Obstacle, SettingView, for_zone};
 use crate::entries::setting::{all, key_of, place};
 use crate::error::Error;
 use crate::record::{RecordStore, Written};
@@ -24,6 +26,21 @@ pub struct SetSetting {
     pub value: String,
     /// Only in this zone. That goes before a value for all.
     pub zone: Option<String>,
+}
+
+/// The reply to a new value.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SettingChange {
+    /// What was written.
+    #[serde(flatten)]
+    pub written: Written,
+    /// Where it has taken effect. An older node does not say.
+    pub effect: Option<SettingEffect>,
+    /// The same as lines for the user.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// Why the value may stall or empty the cluster, and the command that takes it back.
+    pub warning: Option<String>,
 }
 
 /// Takes a setting back.
@@ -45,7 +62,7 @@ pub(crate) async fn set(
     record: Arc<RecordStore>,
     actor: Actor,
     request: SetSetting,
-) -> Result<Written, Error> {
+) -> Result<SettingChange, Error> {
     let key = key_of(&request.key, request.zone.as_deref())?;
     if request.value.len() > MAX_VALUE_BYTES || request.value.contains(char::is_control) {
         return Err(Error::Invalid(format!(
@@ -53,11 +70,52 @@ pub(crate) async fn set(
         )));
     }
     let check = record.cx.config.borrow().check_setting;
-    check(&request.key, &request.value).map_err(Error::Invalid)?;
+    let risk = check(&request.key, &request.value).map_err(Error::Invalid)?;
+    let earlier = record.lock().get(&key).and_then(|it| it.value::<String>());
+    let earlier = earlier.filter(|it| *it != request.value && check(&request.key, it) == Ok(None));
     let entries = actor
         .write(&record, vec![draft(key, Some(&request.value))?])
         .await?;
-    Ok(Written::of(&record, &entries))
+    let entry = entries
+        .first()
+        .ok_or_else(|| Error::Failed("nothing was written".to_owned()))?;
+    let zone = request.zone.as_deref().filter(|zone| !zone.is_empty());
+    let (effect, without_room) = ask_all(&record, entry, zone).await;
+    let on_disks = (without_room.count > 0).then(|| {
+        let hosts = without_room.list(usize::MAX);
+        format!("that much is not free on {hosts} even without the cache, which is emptied there and takes nothing new")
+    });
+    let undo = way_back(&request.key, zone, earlier);
+    Ok(SettingChange {
+        written: Written::of(&record, &entries),
+        notes: effect.lines(),
+        effect: Some(effect),
+        warning: on_disks
+            .or(risk)
+            .map(|risk| format!("{risk}; to go back, run `{undo}`")),
+    })
+}
+
+/// The command that restores the `earlier` value of a key, or the hosts' defaults.
+fn way_back(key: &str, zone: Option<&str>, earlier: Option<String>) -> String {
+    let zone = zone
+        .map(|zone| format!(" --zone {}", quoted(zone)))
+        .unwrap_or_default();
+    match earlier {
+        Some(value) => format!("dfnode config set --cluster {key}={}{zone}", quoted(&value)),
+        None => format!("dfnode config unset --cluster {key}{zone}"),
+    }
+}
+
+/// A word as a shell takes it.
+fn quoted(word: &str) -> String {
+    if word
+        .chars()
+        .all(|it| it.is_alphanumeric() || "%.-_/".contains(it))
+    {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 pub(crate) async fn unset(

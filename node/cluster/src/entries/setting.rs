@@ -1,6 +1,7 @@
 //! The entries that hold settings for all hosts, or for those of a zone.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use dfnode_gossip::Zone;
 use dfnode_record::{Entry, Record};
@@ -26,6 +27,39 @@ pub struct SettingView {
     pub zone: Option<String>,
 }
 
+/// What a host has made of a setting of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Followed {
+    /// The setting.
+    pub setting: SettingView,
+    /// Why its value is not in effect there.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why a host does not use a value of the cluster. It prints as the end of a sentence about the host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The host sets another value itself.
+    Own {
+        /// The flag, variable or file that has it.
+        origin: String,
+    },
+    /// The host cannot apply it.
+    Unusable {
+        /// The error.
+        why: String,
+    },
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Own { origin } => write!(f, "overrides it with its own value from {origin}"),
+            Self::Unusable { why } => write!(f, "cannot apply it: {why}"),
+        }
+    }
+}
+
 pub(crate) fn key_of(key: &str, zone: Option<&str>) -> Result<String, Error> {
     if !is_word(key) || key.contains('/') {
         return Err(Error::Invalid(
@@ -38,7 +72,7 @@ pub(crate) fn key_of(key: &str, zone: Option<&str>) -> Result<String, Error> {
 }
 
 /// The setting and the zone in an entry's key.
-fn parts_of(entry: &Entry) -> Option<(&str, Option<String>)> {
+pub(crate) fn parts_of(entry: &Entry) -> Option<(&str, Option<String>)> {
     let (key, zone) = entry.body.key.strip_prefix(PREFIX)?.split_once('/')?;
     let zone = String::from_utf8(hex::decode(zone).ok()?).ok()?;
     Zone::try_new(&zone).ok()?;

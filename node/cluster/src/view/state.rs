@@ -18,9 +18,9 @@ use crate::record::RecordStore;
 pub(crate) struct View {
     pub(crate) cx: Arc<Context>,
     pub(crate) members: Arc<Members>,
-    pub(super) record: Arc<RecordStore>,
+    pub(crate) record: Arc<RecordStore>,
     pub(super) jobs: Arc<Jobs>,
-    pub(super) data: PathBuf,
+    pub(crate) data: PathBuf,
     pub(crate) history: History,
     pub(super) recent: Recent,
     index: Kept<Index>,
