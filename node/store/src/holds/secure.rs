@@ -15,8 +15,8 @@ use crate::inner::Inner;
 use crate::outside::record;
 use crate::{Store, StoredTask};
 
-/// So many tasks are open at a time, and share one commit.
-const TASKS_PER_COMMIT: usize = 1000;
+/// So many tasks are open at a time, and share one commit. The allocator keeps a commit's memory for each thread.
+const TASKS_PER_COMMIT: usize = 400;
 
 #[doc(hidden)]
 impl Store {
@@ -32,12 +32,15 @@ impl Store {
     /// # Errors
     /// See [`HoldError`]. A task that is missing or finds no room does not keep the others from being secured.
     pub async fn secure(&self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
-        let mut outcome = Ok(());
+        let (mut tasks, mut outcome) = (tasks.to_vec(), Ok(()));
+        tasks.retain(|task| !self.inner().catalog().is_secured(*task));
+        if tasks.len() > TASKS_PER_COMMIT {
+            // In any other order, each commit would read and write pages all over both indexes.
+            tasks.sort_unstable();
+        }
         for some in tasks.chunks(TASKS_PER_COMMIT) {
-            let mut open = some.to_vec();
-            open.retain(|task| !self.inner().catalog().is_secured(*task));
             let mut entries = Vec::new();
-            for task in open {
+            for &task in some {
                 match self.whole_entry(task, how).await {
                     Ok(entry) => entries.push(entry),
                     Err(error) => outcome = Err(error),

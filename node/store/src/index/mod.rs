@@ -26,6 +26,8 @@ const INDEX_FILE: &str = "index.redb";
 const ASIDE_FILE: &str = "index.damaged";
 /// Memory that the index may use for its pages. The kernel caches the others.
 const PAGE_CACHE_BYTES: usize = 4 * 1024 * 1024;
+/// The same for the spare index, which is rarely read.
+const SPARE_PAGE_CACHE_BYTES: usize = 512 * 1024;
 
 const TASKS: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("tasks");
 const HAVE: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("have");
@@ -243,7 +245,11 @@ fn open_database(path: &Path) -> Result<Database, IndexError> {
     guarded(|| {
         let file = private_file::open(path).map_err(StorageError::from)?;
         let database = Database::builder()
-            .set_cache_size(PAGE_CACHE_BYTES)
+            .set_cache_size(if path.ends_with(INDEX_FILE) {
+                PAGE_CACHE_BYTES
+            } else {
+                SPARE_PAGE_CACHE_BYTES
+            })
             .create_file(file)?;
         if !has_tables(&database) {
             let transaction = begin(&database)?;
