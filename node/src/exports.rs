@@ -119,6 +119,8 @@ pub mod source {
 
 /// The crash-safe block cache on disk.
 pub mod store {
+    #[doc(hidden)]
+    pub use dfnode_store::Shields;
     pub use dfnode_store::{
         About, MAX_FRESH_TIME, OpenError, Opened, Pin, Progress, PutError, ReadError, ReserveError,
         SpaceWatch, SpaceWatch as PlaceWatch, SpaceWatch as RoomWatch, Store, StoreConfig,

@@ -6,6 +6,7 @@ use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::share::Address;
 use dfnode_source::{Entry, Page, is_web};
+use parking_lot::Mutex;
 use url::Url;
 
 use crate::catalogue::notes::tree::{Pages, Tree};
@@ -70,6 +71,7 @@ pub struct Contents {
 }
 
 /// A file of a target.
+#[derive(Clone)]
 pub struct File {
     /// Its path in a folder, which has no empty, `.` or `..` part. Other files have none.
     pub path: String,
@@ -83,10 +85,11 @@ pub struct File {
 /// A folder that was listed.
 pub(crate) struct Folder {
     pub(crate) request: Fetch,
-    /// All that a job has found in it, unless that is too much.
-    pub(crate) tree: Option<Tree>,
+    /// All that a job has found in it, unless that is too much. The job takes it for its notes.
+    pub(crate) tree: Mutex<Option<Tree>>,
 }
 
+#[derive(Clone)]
 pub(crate) enum Source {
     /// The request for the file.
     Url(Arc<Fetch>),
@@ -202,7 +205,7 @@ async fn folder<A: Access>(
     }
     let listed = walk.finish();
     pages.leave_out(&listed.loops);
-    let (request, tree) = (base, pages.finish());
+    let (request, tree) = (base, Mutex::new(pages.finish()));
     let base = Arc::new(Folder { request, tree });
     let file = |(path, entry)| File::new(path, entry, Source::Listed(Arc::clone(&base)));
     Ok(Contents {

@@ -40,6 +40,7 @@ mod reserve;
 mod room;
 mod search;
 mod set_aside;
+mod shields;
 mod space_watch;
 mod span;
 #[cfg(test)]
@@ -72,6 +73,8 @@ use self::lock::FolderLock;
 pub use self::progress::{Progress, WriteFailure};
 pub use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
+#[doc(hidden)]
+pub use self::shields::Shields;
 pub use self::space_watch::{Returns, SpaceWatch, SpaceWatches, WORTH_BYTES};
 pub use self::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
 

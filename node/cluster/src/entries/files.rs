@@ -10,9 +10,15 @@ use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 
 /// A file, which is listed as `[digest or task, version, length, URL]`, with the base after that if it has one.
+///
+/// A copy is only a pointer, so that all states of a growing list share their files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Listed", into = "Listed")]
-pub(crate) struct File {
+pub(crate) struct File(Arc<Facts>);
+
+/// What a list says of a [`File`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Facts {
     pub(crate) name: ReplicaName,
     pub(crate) task: TaskId,
     pub(crate) version: VersionId,
@@ -21,6 +27,33 @@ pub(crate) struct File {
     pub(crate) url: String,
     /// The shared file of which it is the next version.
     pub(crate) base: Option<Address>,
+}
+
+impl File {
+    pub(crate) fn new(
+        name: ReplicaName,
+        version: VersionId,
+        length: u64,
+        url: String,
+        base: Option<Address>,
+    ) -> Self {
+        Self(Arc::new(Facts {
+            task: name.task(),
+            name,
+            version,
+            length,
+            url,
+            base,
+        }))
+    }
+}
+
+impl Deref for File {
+    type Target = Facts;
+
+    fn deref(&self) -> &Facts {
+        &self.0
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -34,7 +67,7 @@ struct Listed(
 
 impl From<File> for Listed {
     fn from(file: File) -> Self {
-        let name = match file.name {
+        let name = match &file.name {
             ReplicaName::Task(task) => task.to_string(),
             ReplicaName::Content(digest) => digest.to_string(),
         };
@@ -42,7 +75,7 @@ impl From<File> for Listed {
             name,
             hex::encode(file.version.as_bytes()),
             file.length,
-            file.url,
+            file.url.clone(),
             file.base,
         )
     }
@@ -57,14 +90,7 @@ impl TryFrom<Listed> for File {
             None => ReplicaName::Content(name.parse().map_err(|_| "no digest")?),
         };
         let version = VersionId::from_bytes(bytes_of(&version).ok_or("no version")?);
-        Ok(Self {
-            task: name.task(),
-            name,
-            version,
-            length,
-            url,
-            base,
-        })
+        Ok(Self::new(name, version, length, url, base))
     }
 }
 
@@ -82,29 +108,48 @@ impl Files {
     pub(crate) fn bytes(&self) -> u64 {
         self.iter().map(|it| it.length).fold(0, u64::saturating_add)
     }
+
+    /// The number of files at the start that `other` has in the same places.
+    pub(crate) fn common_start(&self, other: &Self) -> usize {
+        self.iter()
+            .zip(other)
+            .take_while(|(one, other)| one == other)
+            .count()
+    }
+
+    /// These files and the `later` ones. Of a file that was listed twice, this keeps the later version.
+    pub(crate) fn with(&self, later: &[File]) -> Self {
+        let mut newest = BTreeMap::new();
+        newest.extend(later.iter().map(|it| (&it.task, it)));
+        let mut files: Vec<File> = Vec::with_capacity(self.len() + newest.len());
+        files.extend(
+            self.iter()
+                .map(|it| newest.remove(&it.task).unwrap_or(it).clone()),
+        );
+        files.extend(
+            later
+                .iter()
+                .filter_map(|it| newest.remove(&it.task).cloned()),
+        );
+        let is_common = |file: &File| matches!(file.name, ReplicaName::Content(_));
+        if files.iter().any(is_common) {
+            // Content that has moved to the task of its own authority may never be complete in the common one.
+            let is_moved =
+                |it: &&File| !is_common(it) && it.task == TaskId::of_authority(it.version);
+            let moved: BTreeSet<_> = files
+                .iter()
+                .filter(is_moved)
+                .map(|it| it.url.clone())
+                .collect();
+            files.retain(|it| !is_common(it) || !moved.contains(&it.url));
+        }
+        files.into()
+    }
 }
 
-/// Of a file that was listed twice, this keeps the later version.
 impl FromIterator<File> for Files {
     fn from_iter<I: IntoIterator<Item = File>>(listed: I) -> Self {
-        // This works in place, because a list may take 10 MB.
-        let (mut places, mut files) = (BTreeMap::new(), Vec::from_iter(listed));
-        for index in 0..files.len() {
-            let next = places.len();
-            let place = *places.entry(files[index].task).or_insert(next);
-            files.swap(place, index);
-        }
-        files.truncate(places.len());
-        // Content that has moved to the task of its own authority may never be complete in the common one.
-        let is_moved = |file: &&File| file.task == TaskId::of_authority(file.version);
-        let moved: BTreeSet<_> = files
-            .iter()
-            .filter(is_moved)
-            .map(|it| it.url.clone())
-            .collect();
-        files.retain(|it| matches!(it.name, ReplicaName::Task(_)) || !moved.contains(&it.url));
-        files.shrink_to_fit();
-        files.into()
+        Self::default().with(&Vec::from_iter(listed))
     }
 }
 
@@ -128,5 +173,30 @@ impl<'a> IntoIterator for &'a Files {
 
     fn into_iter(self) -> Self::IntoIter {
         self.iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(task: u8, version: u8) -> File {
+        let name = ReplicaName::Task(TaskId::from_bytes([task; 32]));
+        File::new(
+            name,
+            VersionId::from_bytes([version; 32]),
+            1,
+            String::new(),
+            None,
+        )
+    }
+
+    #[test]
+    fn a_later_version_takes_its_place_and_the_rest_is_shared() {
+        let first = Files::from_iter([file(9, 0), file(2, 0)]);
+        let grown = first.with(&[file(5, 0), file(2, 1), file(1, 0), file(5, 1)]);
+        assert_eq!(*grown, [file(9, 0), file(2, 1), file(5, 1), file(1, 0)]);
+        assert!(Arc::ptr_eq(&first[0].0, &grown[0].0));
+        assert_eq!(grown.common_start(&first), 1);
     }
 }

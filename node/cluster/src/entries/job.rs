@@ -360,14 +360,13 @@ impl Job {
                 lists: Some(1),
                 ..Feed::default()
             },
-            files: vec![File {
-                name: ReplicaName::Task(task),
-                task,
-                version: dfnode_tracker::VersionId::from_bytes([0; 32]),
+            files: vec![File::new(
+                ReplicaName::Task(task),
+                dfnode_tracker::VersionId::from_bytes([0; 32]),
                 length,
-                url: String::new(),
-                base: None,
-            }]
+                String::new(),
+                None,
+            )]
             .into(),
             outside: [None, None],
             is_listed: true,

@@ -173,18 +173,16 @@ impl Reader {
             ),
             None => Default::default(),
         };
-        let later: usize = self.pages.iter().map(|(_, page)| page.files.len()).sum();
-        let mut files: Vec<File> = Vec::with_capacity(earlier.len() + later);
-        files.extend_from_slice(&earlier);
+        let mut later = Vec::new();
         for (digest, page) in self.pages.into_iter().rev() {
             pages.push(digest);
-            files.extend(page.files);
+            later.extend(page.files);
             notes.extend(page.notes);
         }
         Arc::new(List {
             id: self.id,
             pages,
-            files: files.into_iter().collect(),
+            files: earlier.with(&later),
             notes,
         })
     }

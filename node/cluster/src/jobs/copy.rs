@@ -10,8 +10,8 @@ use dfnode_node::hooks::{HoldError, Keeping, Replica, ReplicaName};
 use dfnode_node::store::Store;
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, TryFutureExt as _};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
@@ -29,6 +29,9 @@ const ATTEMPTS: u32 = 4;
 const MAX_FAILURES: usize = 16;
 /// How often a host looks whether it still has all of a job. Files can be damaged, or lie in outputs that are deleted.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
+/// Comparing a file's version unpacks its entry. A longer list is spared that once it is secured, and its progress also
+/// while it grows, when no host can be ready.
+pub(super) const MAX_EXACT_FILES: usize = 256;
 
 /// The outcome of the last attempt to write a pin's hold, if there was one.
 pub(super) type HoldOutcome = Option<Result<(), Problem>>;
@@ -158,15 +161,18 @@ async fn secure(jobs: &Jobs, job: &Job) -> Result<(), Problem> {
 /// Tries each file. Returns `None` if the job is gone.
 async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
     let (mut changes, mut running) = (jobs.subscribe(), FuturesUnordered::new());
-    let (mut tried, mut failures) = (BTreeSet::new(), Vec::new());
+    // `open` has the files that are running or have failed.
+    let (mut open, mut failures) = (BTreeSet::new(), Vec::new());
     let (mut job, mut next) = (changes.borrow_and_update().get(&id).cloned()?, 0);
     loop {
         while running.len() < FILES_AT_ONCE
             && failures.len() < MAX_FAILURES
             && let Some(file) = job.files.get(next)
         {
-            if tried.insert((file.task, file.version)) {
-                running.push(Box::pin(copy(jobs, Arc::clone(&job), next)));
+            let key = (file.task, file.version);
+            if open.insert(key) {
+                let copying = copy(jobs, Arc::clone(&job), next);
+                running.push(Box::pin(copying.map_ok(move |()| key)));
             }
             next += 1;
         }
@@ -177,12 +183,15 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
             Some(outcome) = running.next() => match outcome {
                 // Another host is to take its place at once.
                 Err(problem @ Problem::NoRoom(_)) => return Some((job, Some(problem))),
-                outcome => failures.extend(outcome.err()),
+                Err(problem) => failures.push(problem),
+                Ok(key) => {
+                    open.remove(&key);
+                }
             },
             _ = changes.changed() => {
                 // Lists may arrive in any order.
                 let current = changes.borrow_and_update().get(&id).cloned()?;
-                next = if Arc::ptr_eq(&current, &job) { next } else { 0 };
+                next = next.min(current.files.common_start(&job.files));
                 job = current;
             }
         }
@@ -193,12 +202,11 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
     let (hooks, file) = (jobs.cx.node.hooks(), &job.files[index]);
     let held_now = || {
         let (store, mut all) = (hooks.store()?, jobs.local.lock());
-        Some(held(
-            &store,
-            jobs.began_ms(&job),
-            file,
-            &all.entry(job.id).or_default().changed,
-        ))
+        let local = all.entry(job.id).or_default();
+        if local.is_secured && job.files.len() > MAX_EXACT_FILES && store.has_all(file.task) {
+            return Some(Held::All);
+        }
+        Some(held(&store, jobs.began_ms(&job), file, &local.changed))
     };
     let mut attempt = 0;
     while let Some(before) = held_now().filter(|held| *held != Held::All) {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Jobs;
-use super::copy::{Held, held};
+use super::copy::{Held, MAX_EXACT_FILES, held};
 use super::progress::{Here, Problem};
 use crate::entries::job::Job;
 use crate::record::sync::pull_all;
@@ -18,9 +18,6 @@ use crate::record::sync::pull_all;
 pub(super) const MAX_JOBS: usize = 256;
 /// The limit on the jobs that this host declines because its record does not accept them.
 const MAX_UNACCEPTED: usize = 4096;
-/// While a longer list still grows, progress counts whole files of any version. Unpacking them all for each question would
-/// slow the job, and no host can be ready yet.
-const MAX_EXACT_FILES: usize = 256;
 const UNACCEPTED: &str = "does not accept the job; its clock or its admin-key may differ";
 
 /// Asks a member how far it is with these jobs.
@@ -95,15 +92,15 @@ pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
         .local
         .lock()
         .get(&job.id)
-        .map(|it| (it.problem.clone(), it.changed.clone()));
-    let (problem, changed) = local.unwrap_or_default();
+        .map(|it| (it.problem.clone(), it.changed.clone(), it.is_secured));
+    let (problem, changed, is_secured) = local.unwrap_or_default();
     let mut here = Here {
         is_ready: job.is_listed,
         problem,
         ..Here::default()
     };
     let began_ms = jobs.began_ms(job);
-    let is_estimate = !job.is_listed && job.files.len() > MAX_EXACT_FILES;
+    let is_estimate = (!job.is_listed || is_secured) && job.files.len() > MAX_EXACT_FILES;
     for file in &job.files {
         let held = if is_estimate && store.has_all(file.task) {
             Held::All

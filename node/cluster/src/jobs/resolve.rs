@@ -19,7 +19,7 @@ use super::{Jobs, region};
 use crate::actor::Actor;
 use crate::error::{Error, printable};
 
-/// The limit on the files of a job. Their list takes a third of the record.
+/// The limit on the files of a job.
 const MAX_FILES: usize = 50_000;
 /// The limit on the skipped files that a reply names.
 const MAX_SKIPPED: usize = 20;
@@ -128,7 +128,11 @@ async fn add(
         }
     }
     found.skipped.extend(skipped);
-    found.files.extend(files);
+    if found.files.is_empty() {
+        found.files = files;
+    } else {
+        found.files.extend(files);
+    }
     found.names.push(key);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The asking host's part: it alone reads the source, lists the files as they begin, and sees a preheat to its end.
 
-use std::collections::BTreeMap;
+use std::collections::LinkedList;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::{Resolved, notes};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Started, WaitReason};
 use dfnode_node::hooks::{JobNote, ReplicaName};
-use dfnode_node::store::Pin;
+use dfnode_node::store::Shields;
 use dfnode_record::Draft;
 use dfnode_source::share::Address;
 use dfnode_source::{Pause, is_web};
@@ -45,6 +45,9 @@ const SURVEY_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct JobSource {
     first: Option<Begun>,
     files: Vec<Wanted>,
+    /// Their number, and the sum of the lengths that their listings name.
+    count: usize,
+    bytes: u64,
     resolved: Vec<Resolved>,
     caller: Caller,
     known: Mutex<Known>,
@@ -64,7 +67,7 @@ struct Known {
     listing: Listing,
     notes: Vec<JobNote>,
     /// The files stay here until the hosts have them.
-    pins: BTreeMap<TaskId, Pin>,
+    shields: Shields,
 }
 
 impl JobSource {
@@ -83,8 +86,11 @@ impl JobSource {
             begun = begin(jobs, caller, first).await;
         }
         let first = begun.map_err(|error| Error::Source(first.name(), error))?;
+        let lengths = files.iter().filter_map(|file| file.entry.length);
         Ok(Self {
             first: Some(first),
+            count: files.len(),
+            bytes: lengths.fold(0, u64::saturating_add),
             files,
             resolved,
             caller,
@@ -93,18 +99,19 @@ impl JobSource {
     }
 
     pub(super) fn feed(&self) -> Feed {
-        let lengths = self.files.iter().filter_map(|file| file.entry.length);
         Feed {
-            bytes: lengths.fold(0, u64::saturating_add),
-            files: self.files.len(),
+            bytes: self.bytes,
+            files: self.count,
             ..Feed::default()
         }
     }
 
     pub(super) async fn run(mut self, jobs: Arc<Jobs>, id: u32, permit: OwnedSemaphorePermit) {
         let (first, mut changes) = (self.first.take(), jobs.subscribe());
+        // They have the credentials, which end with the reads.
+        let files = std::mem::take(&mut self.files);
         let outcome = tokio::select! {
-            outcome = Box::pin(self.read_all(&jobs, first)) => outcome,
+            outcome = Box::pin(self.read_all(&jobs, files, first)) => outcome,
             error = self.keep_listing(&jobs, id) => Err(error),
             _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => {
                 jobs.reading.lock().remove(&id);
@@ -114,8 +121,7 @@ impl JobSource {
         let mut feed = self.feed();
         feed.resolved = std::mem::take(&mut self.resolved);
         super::catalogue::add_commits(&jobs, &mut feed.resolved).await;
-        // The credentials are not needed any longer.
-        drop((std::mem::take(&mut self.files), permit));
+        drop(permit);
         if let Err(error) = outcome.and_then(|()| self.finish(&jobs, id, &mut feed)) {
             feed.error = Some(error.for_record());
         }
@@ -139,25 +145,32 @@ impl JobSource {
         Ok(())
     }
 
-    async fn read_all(&self, jobs: &Jobs, mut first: Option<Begun>) -> Result<(), Error> {
-        let reads =
-            (0..self.files.len()).map(|index| Box::pin(self.read(jobs, index, first.take())));
+    async fn read_all(
+        &self,
+        jobs: &Jobs,
+        files: Vec<Wanted>,
+        mut first: Option<Begun>,
+    ) -> Result<(), Error> {
+        let for_notes = notes::job::representatives(&files);
+        // Unlike a vector, this frees each file's memory while the cache takes more.
+        let files = LinkedList::from_iter(files).into_iter();
+        let reads = files.map(|wanted| Box::pin(self.read(jobs, wanted, first.take())));
         let reads = stream::iter(reads)
             .buffer_unordered(FILES_AT_ONCE)
             .try_collect();
         let noting = Box::pin(notes::job::of_listings(
             &jobs.notes,
             self.caller.uid,
-            &self.files,
+            &for_notes,
         ));
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
-        noted.extend(notes::job::of_images(&self.files).await);
+        noted.extend(notes::job::of_images(&for_notes).await);
         self.known.lock().notes.extend(noted);
         Ok(())
     }
 
-    async fn read(&self, jobs: &Jobs, index: usize, begun: Option<Begun>) -> Result<(), Error> {
-        let wanted = &self.files[index];
+    async fn read(&self, jobs: &Jobs, wanted: Wanted, begun: Option<Begun>) -> Result<(), Error> {
+        let wanted = &wanted;
         let mut outcome = self.read_once(jobs, wanted, begun).await;
         for _ in 0..Pause::MAX_IN_A_ROW {
             if !waits_out(wanted, outcome.as_ref().err()).await {
@@ -207,7 +220,7 @@ impl JobSource {
                 }
                 GetEvent::Done(summary) => {
                     // Hosts often have a layer from another registry. A data set has too many files to provide for that.
-                    let with_supplier = wanted.part().is_some() || self.files.len() <= MAX_PROVED;
+                    let with_supplier = wanted.part().is_some() || self.count <= MAX_PROVED;
                     let proofs = jobs
                         .cx
                         .node
@@ -244,7 +257,7 @@ impl JobSource {
             started.task,
         );
         let mut known = self.known.lock();
-        known.pins.entry(task).or_insert_with(|| store.shield(task));
+        known.shields.add(&store, task);
         let stored = store
             .summary(task)
             .filter(|stored| stored.meta.version == started.version);
@@ -258,14 +271,7 @@ impl JobSource {
             .digest
             .filter(|digest| TaskId::of_digest(digest) == task);
         let name = digest.map_or(ReplicaName::Task(task), ReplicaName::Content);
-        let file = length.map(|length| File {
-            name,
-            task,
-            version: started.version,
-            length,
-            url,
-            base,
-        });
+        let file = length.map(|length| File::new(name, started.version, length, url, base));
         known.unlisted.extend(file);
         Ok(())
     }

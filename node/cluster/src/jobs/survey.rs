@@ -23,9 +23,11 @@ const MAX_ASKED: usize = 64;
 /// How long a host has to reply, and all together.
 const HOST_TIMEOUT: Duration = Duration::from_secs(2);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Replies are used again for this long, and for that much longer with each host.
+/// Replies are used again for this long, and for that much longer with each host and each file.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 const FRESH_PER_HOST: Duration = Duration::from_millis(5);
+const FRESH_PER_FILE: Duration = Duration::from_micros(50);
+const MAX_FRESH_FOR_FILES: Duration = Duration::from_secs(2);
 
 pub(super) async fn ask_one(jobs: &Jobs, host: &Host, id: u32) -> Here {
     let reply = ask(jobs, host, vec![id], HOST_TIMEOUT).await.pop();
@@ -181,8 +183,9 @@ fn questions(
     let (mut questions, mut surveys) = (BTreeMap::<_, Vec<_>>::new(), jobs.surveys.lock());
     for (job, placement) in asked.iter().zip(placements) {
         let survey = surveys.entry(job.id).or_default();
-        let fresh_for =
-            FRESH_FOR + FRESH_PER_HOST * u32::try_from(placement.chosen.len()).unwrap_or(0);
+        let fresh_for = FRESH_FOR
+            + FRESH_PER_HOST * u32::try_from(placement.chosen.len()).unwrap_or(0)
+            + MAX_FRESH_FOR_FILES.min(FRESH_PER_FILE * u32::try_from(job.files.len()).unwrap_or(0));
         let is_fresh = survey
             .ended
             .is_some_and(|ended| ended.elapsed() < fresh_for);

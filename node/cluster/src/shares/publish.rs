@@ -147,14 +147,18 @@ fn files_of(jobs: &Jobs, parts: &[SharedPart]) -> Result<Files, Error> {
     let store = jobs.cx.node.hooks().store();
     let file = |SharedPart { address, base }: &SharedPart| {
         let (task, stored) = (address.task(), store.as_ref()?.summary(address.task())?);
-        stored.is_whole().then(|| File {
-            name: ReplicaName::Task(task),
-            task,
-            version: stored.meta.version,
-            length: stored.bytes,
-            url: plain(&address.url()),
-            base: base.filter(|base| base.key.is_none()),
-        })
+        let (url, base) = (
+            plain(&address.url()),
+            base.filter(|base| base.key.is_none()),
+        );
+        let file = File::new(
+            ReplicaName::Task(task),
+            stored.meta.version,
+            stored.bytes,
+            url,
+            base,
+        );
+        stored.is_whole().then_some(file)
     };
     let gone = || Error::Failed("a part has left this host meanwhile; share it again".to_owned());
     parts.iter().map(|it| file(it).ok_or_else(gone)).collect()

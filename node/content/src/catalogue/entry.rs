@@ -1,5 +1,6 @@
 //! The format of an entry: a line of JSON, then items in binary, then a mark if no item is missing.
 
+use std::borrow::Borrow;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -96,8 +97,12 @@ pub(super) struct Item {
     pub(super) is_optional: bool,
 }
 
-pub(super) fn encode(items: &[Item], bytes: &mut Vec<u8>) -> io::Result<()> {
+pub(super) fn encode(
+    items: impl IntoIterator<Item: Borrow<Item>>,
+    bytes: &mut Vec<u8>,
+) -> io::Result<()> {
     for item in items {
+        let item: &Item = item.borrow();
         let flags = u8::from(item.is_optional) * IS_OPTIONAL
             + u8::from(item.outdated.is_some()) * HAS_OUTDATED;
         bytes.extend([

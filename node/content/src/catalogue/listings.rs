@@ -273,13 +273,13 @@ fn put_job(
         }
     }
     let own = files.iter().filter(|it| below(&listed, &it.0).is_some());
-    let items: Vec<_> = own.map(|file| item(&listed, file)).collect();
-    if items.is_empty() {
+    let mut items = own.map(|file| item(&listed, file)).peekable();
+    if items.peek().is_none() {
         return Ok(());
     }
-    shelf.put(
+    shelf.put_each(
         &Head::new(name, Form::Job, &witness),
-        &items,
+        items,
         !resolved.is_filtered,
         unix_ms,
     )

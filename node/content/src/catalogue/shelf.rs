@@ -1,5 +1,6 @@
 //! Keeps entries as files whose paths follow from their names, so that no index is needed. All methods block.
 
+use std::borrow::Borrow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, File};
@@ -80,6 +81,17 @@ impl Shelf {
         is_whole: bool,
         unix_ms: u64,
     ) -> io::Result<()> {
+        self.put_each(head, items, is_whole, unix_ms)
+    }
+
+    /// Like [`Self::put`], for items that need not all be in memory.
+    pub(super) fn put_each(
+        &self,
+        head: &Head,
+        items: impl IntoIterator<Item: Borrow<Item>>,
+        is_whole: bool,
+        unix_ms: u64,
+    ) -> io::Result<()> {
         let (mut room, path, mut bytes) = (self.room.lock(), self.path_of(head), head.encode());
         // A time in the future comes from a wrong clock.
         let now = unix_millis();
@@ -131,7 +143,7 @@ impl Shelf {
     /// Adds an item. Repeated paths are dropped each time that the entry's size passes a power of two.
     pub(super) fn add(&self, head: &Head, item: Item) -> io::Result<()> {
         let (mut room, path, mut bytes) = (self.room.lock(), self.path_of(head), Vec::new());
-        entry::encode(&[item], &mut bytes)?;
+        entry::encode([item], &mut bytes)?;
         if let Some(old) = Entry::read(path.clone()) {
             let [before, after] = self.append(&mut room, &path, &bytes, unix_millis())?;
             if after < BLOCK_BYTES || before.leading_zeros() == after.leading_zeros() {
@@ -139,7 +151,7 @@ impl Shelf {
             }
             let items: BTreeMap<_, _> = old.items().map(|it| (it.path.clone(), it)).collect();
             bytes.clear();
-            entry::encode(&items.into_values().collect::<Vec<_>>(), &mut bytes)?;
+            entry::encode(items.into_values(), &mut bytes)?;
             // A small gain would bring the entry back to the same power of two at once.
             if bytes.len() as u64 > after / 4 * 3 {
                 return Ok(());

@@ -7,8 +7,7 @@ use std::time::Duration;
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::hooks::UNCLAIMED;
 use dfnode_node::metrics::Metric;
-use dfnode_node::store::{Pin, Store};
-use dfnode_tracker::TaskId;
+use dfnode_node::store::{Shields, Store};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -63,7 +62,7 @@ struct Work {
     job: Arc<Job>,
     duty: Duty,
     /// They protect the files of a preheat, and those of a pin until it has its hold.
-    shields: BTreeMap<TaskId, Pin>,
+    shields: Shields,
     /// When the hold is to be written, and the outcome of the last attempt.
     write_at: Option<Instant>,
     written: watch::Sender<HoldOutcome>,
@@ -250,17 +249,18 @@ impl Holdings {
             let old = is_same.then(|| before.remove(&job.id)).flatten();
             let mut work = old.unwrap_or_else(|| self.begin(job, duty));
             if !is_same || !Arc::ptr_eq(&work.job, job) {
+                if !self.holds.kept.contains_key(&job.id) {
+                    let shielded = if work.shields.is_empty() {
+                        0
+                    } else {
+                        job.files.common_start(&work.job.files)
+                    };
+                    for file in &job.files[shielded..] {
+                        work.shields.add(store, file.task);
+                    }
+                }
                 work.job = Arc::clone(job);
                 work.write_at = (job.spec.is_pin && job.is_listed).then(Instant::now);
-                for file in job
-                    .files
-                    .iter()
-                    .filter(|_| !self.holds.kept.contains_key(&job.id))
-                {
-                    work.shields
-                        .entry(file.task)
-                        .or_insert_with(|| store.shield(file.task));
-                }
             }
             if work.task.is_finished() {
                 work.shields.clear();
@@ -295,7 +295,7 @@ impl Holdings {
         Work {
             job: Arc::clone(job),
             duty,
-            shields: BTreeMap::new(),
+            shields: Shields::default(),
             write_at: None,
             written,
             task: AbortOnDropHandle::new(task),

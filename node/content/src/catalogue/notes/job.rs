@@ -19,7 +19,18 @@ use crate::resolve::{File, Source};
 
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
 
+/// Those of `files` from which the same notes follow: the first of each folder, and all others.
+pub fn representatives(files: &[File]) -> Vec<File> {
+    let targets = by_target(files).into_iter();
+    let needed = targets.flat_map(|files| match files[0].source {
+        Source::Listed(_) => &files[..1],
+        Source::Url(_) | Source::Image(..) => files,
+    });
+    needed.cloned().collect()
+}
+
 /// The notes of the public folders, models and hubs' files among `files`, which the user `uid` has just resolved.
+/// This uses up the listings.
 pub async fn of_listings(notes: &Arc<Notes>, uid: u32, files: &[File]) -> Vec<JobNote> {
     let mut all = Vec::new();
     if notes.node.settings().outage_pulls() == OutagePulls::Off {
@@ -28,9 +39,10 @@ pub async fn of_listings(notes: &Arc<Notes>, uid: u32, files: &[File]) -> Vec<Jo
     for files in by_target(files) {
         let (request, tree) = match &files[0].source {
             Source::Url(request) if Place::of(&request.url).is_some() => (&**request, Ok(None)),
-            Source::Listed(folder) => {
-                (&folder.request, folder.tree.as_ref().map(Some).ok_or(UNFIT))
-            }
+            Source::Listed(folder) => (
+                &folder.request,
+                folder.tree.lock().take().map(Some).ok_or(UNFIT),
+            ),
             Source::Url(_) | Source::Image(..) => continue,
         };
         let noting = async { of_target(notes, uid, request, tree?, &files[0]).await };
@@ -70,18 +82,18 @@ async fn of_target(
     notes: &Arc<Notes>,
     uid: u32,
     named: &Fetch,
-    tree: Option<&Tree>,
+    tree: Option<Tree>,
     first: &File,
 ) -> Result<Vec<JobNote>, String> {
     let request = notes.node.hooks().as_sent(uid, named.clone()).await;
     let request = request.ok_or("its source has failed")?;
     let Some(place) = Place::of(&request.url).transpose()? else {
         return Ok(match tree.filter(|_| !request.has_credentials()) {
-            Some(tree) => folder::for_job(notes, &request, tree).await.ok_or(UNFIT)?,
+            Some(tree) => folder::for_job(notes, &request, &tree).await.ok_or(UNFIT)?,
             None => Vec::new(),
         });
     };
-    let sample = match (tree, Place::of(&first.entry.url).transpose()?) {
+    let sample = match (&tree, Place::of(&first.entry.url).transpose()?) {
         (Some(tree), Some(listed)) => sample_of(
             &place.at(&listed.revision, &place.path),
             tree,
@@ -111,7 +123,7 @@ async fn of_target(
         wants_details: true,
     };
     match with_retries(|_| notes.node.describe(&fetch, &sample, question)).await {
-        Ok(file) => all.extend(own.for_job(file, tree.cloned()).await.ok_or(UNFIT)?),
+        Ok(file) => all.extend(own.for_job(file, tree).await.ok_or(UNFIT)?),
         Err(GetError::SourceRefused { .. } | GetError::NotFound) => all.clear(),
         Err(error) => return Err(error.to_string()),
     }
