@@ -168,3 +168,21 @@ extraEnv: []
 extraEnvFrom: []
 extraVolumeMounts: []
 extraVolumes: []
+
+# Models, folders and shares as read-only volumes of pods: docs/guides/volumes.md.
+volumes:
+  # Adds the CSI driver to each pod, as the privileged container `volumes`. The other containers get no further right.
+  # Delete all pods with such a volume before you turn it off, rename the driver or uninstall the chart.
+  enabled: false
+  # The only servers from which pods may mount, and those to which they redirect, such as [.huggingface.co, .hf.co].
+  upstreams: []
+  # The only shares that pods may mount, such as team/model or "team/*". Every pod of the cluster can read them.
+  shares: []
+  # What pods name as `csi.driver`.
+  driverName: csi.dfnode.io
+  # The kubelet's --root-dir.
+  kubeletDir: /var/lib/kubelet
+  resources:
+    requests:
+      cpu: 1m
+      memory: 16Mi

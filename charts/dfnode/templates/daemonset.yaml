@@ -143,6 +143,9 @@ spec:
               readOnly: true
             {{- end }}
         {{- end }}
+        {{- if include "dfnode.volumes" . }}
+        {{- include "dfnode.volumesContainer" . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: config
           projected:
@@ -217,6 +220,9 @@ spec:
             path: /etc/docker/certs.d
             type: DirectoryOrCreate
         {{- end }}
+        {{- end }}
+        {{- if include "dfnode.volumes" . }}
+        {{- include "dfnode.kubeletFolders" . | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
