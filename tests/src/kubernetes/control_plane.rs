@@ -17,7 +17,7 @@ const ETCD: &str = "etcd --data-dir /run/etcd --heartbeat-interval 500 --electio
 const API_SERVER: &str = "kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $HUB \
     --service-cluster-ip-range 10.96.0.0/16 --tls-cert-file api.pem --tls-private-key-file api.key \
     --token-auth-file tokens --authorization-mode RBAC --kubelet-preferred-address-types InternalIP \
-    --service-account-issuer https://kubernetes.default.svc \
+    --service-account-issuer https://kubernetes.default.svc --allow-privileged \
     --service-account-key-file accounts.key --service-account-signing-key-file accounts.key";
 /// No host is taken for dead because the machine is busy.
 const CONTROLLERS: &str = "kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 \

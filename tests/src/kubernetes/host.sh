@@ -3,6 +3,7 @@
 #
 # CLUSTER and HOST are the folders of the cluster and of this host, and the GROUPs are empty control groups. The pid of
 # the host's first process is written to HOST/init.pid. Its end ends all other processes and releases all mounts.
+# The file HOST/disk is its disk. A further start with the same disk is a reboot.
 set -eu
 # Only a private root has this file.
 test -e /usr/local/share/ca-certificates/lab-internet.crt
@@ -47,12 +48,9 @@ mount_kernel() {
     done
 }
 
-# The disk is small, so that a test can fill it.
 mount_disk() {
-    truncate -s 600M "$host/disk"
-    mkfs.ext4 -q -m 0 -O ^has_journal "$host/disk"
     mount -o loop "$host/disk" /var/lib
-    mkdir /var/lib/log
+    mkdir -p /var/lib/log
     mount --bind /var/lib/log /var/log
 }
 
@@ -98,7 +96,12 @@ END
 mount_kernel
 mount_disk
 mount --make-rshared /
-configure
+if [ -e /var/lib/kubelet ]; then
+    # A reboot empties /run.
+    rm -rf /run/containerd /run/dfnode
+else
+    configure
+fi
 
 containerd >"$host/containerd.log" 2>&1 &
 until [ -S /run/containerd/containerd.sock ] && [ -e "$cluster/ready" ]; do sleep 0.2; done

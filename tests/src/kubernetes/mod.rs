@@ -6,6 +6,7 @@ mod control_plane;
 mod groups;
 mod images;
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,6 +36,8 @@ const TOOLS: [&str; 10] = [
 ];
 /// The limit for any one step. A busy machine makes a cluster many times slower.
 const TIMEOUT: Duration = Duration::from_mins(6);
+/// A host's disk is small, so that a test can fill it.
+const DISK_BYTES: u64 = 600 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Like [`share_turn`], for a test that needs Kubernetes and the registries.
@@ -94,20 +97,28 @@ pub struct Kubernetes<'lab> {
     busybox: Layer,
     dns: Option<Process>,
     _control_plane: Vec<Process>,
-    /// The process is dropped first, which empties its groups.
-    hosts: Vec<(Process, Groups)>,
+    /// The running hosts, by name. The process is dropped first, which empties its groups.
+    hosts: BTreeMap<&'lab str, (Process, Groups)>,
 }
 
 impl<'lab> Kubernetes<'lab> {
     /// Starts the cluster on a lab with registries, and stores the image `dfnode` there.
     pub fn start(lab: &'lab Lab, storage: &Storage) -> Self {
+        Self::start_with_disks(lab, storage, DISK_BYTES)
+    }
+
+    /// Like [`start`](Self::start), with disks of that size. Only their used parts take space.
+    pub fn start_with_disks(lab: &'lab Lab, storage: &Storage, disk_bytes: u64) -> Self {
         let (hub, dir) = (lab.source(), lab.dir().join("kubernetes"));
         fs::create_dir(&dir).unwrap();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/src/kubernetes/host.sh");
         fs::copy(script, dir.join("host.sh")).unwrap();
         let programs = Programs { dir, hub: hub.v4() };
-        let start = |(number, host)| start_host(&programs, hub, host, number);
-        let hosts = (1..).zip(lab.hosts()).map(start).collect();
+        let mut hosts = BTreeMap::new();
+        for host in lab.hosts() {
+            prepare_host(lab, host, disk_bytes);
+            hosts.insert(host.name(), start_host(&programs, lab, host));
+        }
         let mut busybox = None;
         let control_plane = control_plane::start(&programs, hub, || {
             busybox = Some(images::store(storage, &programs.dir));
@@ -122,7 +133,7 @@ impl<'lab> Kubernetes<'lab> {
         };
         cluster.set_dns(true);
         wait_for("the hosts' registration", || {
-            for (host, _) in &mut cluster.hosts {
+            for (host, _) in cluster.hosts.values_mut() {
                 assert!(host.is_running(), "a host has ended: {}", host.log());
             }
             let ready = cluster.try_run("kubectl get nodes").stdout;
@@ -143,6 +154,20 @@ impl<'lab> Kubernetes<'lab> {
     pub fn set_dns(&mut self, is_on: bool) {
         let start = || self.programs.start(self.lab.source(), control_plane::DNS);
         self.dns = is_on.then(start);
+    }
+
+    /// Kills all processes of `host`, which ends its mounts, and starts it again with its disk after `meanwhile`.
+    pub fn reboot(&mut self, host: &'lab Host, meanwhile: impl FnOnce(&Self)) {
+        self.hosts.remove(host.name());
+        let log = host.dir().join("kubelet.log");
+        fs::rename(&log, log.with_extension("old")).unwrap();
+        meanwhile(self);
+        let (mut process, groups) = start_host(&self.programs, self.lab, host);
+        wait_for("the kubelet's start", || {
+            log.exists() || !process.is_running()
+        });
+        assert!(process.is_running(), "a host has ended: {}", process.log());
+        self.hosts.insert(host.name(), (process, groups));
     }
 
     /// Runs one command, such as `kubectl …` or `helm …`, on the hub. The shell splits its words.
@@ -235,16 +260,33 @@ pub fn root_of(host: &Host) -> PathBuf {
     format!("/proc/{}/root", first_pid(host)).into()
 }
 
-fn start_host(programs: &Programs, hub: &Host, host: &Host, number: u8) -> (Process, Groups) {
+/// The number of the host's network of pods.
+fn number_of(lab: &Lab, host: &Host) -> usize {
+    let mut hosts = lab.hosts().iter();
+    1 + hosts.position(|other| other.name() == host.name()).unwrap()
+}
+
+fn prepare_host(lab: &Lab, host: &Host, disk_bytes: u64) {
+    let (number, address, disk) = (number_of(lab, host), host.v4(), host.dir().join("disk"));
     // For the responses of DNS.
-    hub.configure(&format!(
-        "ip route add 10.244.{number}.0/24 via {}",
-        host.v4()
-    ));
+    lab.source()
+        .configure(&format!("ip route add 10.244.{number}.0/24 via {address}"));
+    fs::File::create(&disk)
+        .unwrap()
+        .set_len(disk_bytes)
+        .unwrap();
+    let mut format = command(host, Way::Native, "mkfs.ext4");
+    format
+        .args(["-q", "-m", "0", "-O", "^has_journal"])
+        .arg(disk);
+    Job::new(format).run().expect_success("mkfs.ext4");
+}
+
+fn start_host(programs: &Programs, lab: &Lab, host: &Host) -> (Process, Groups) {
     let groups = Groups::create(host.name());
     let mut script = programs.command(host, r#"bash host.sh "$PWD" "$@""#);
     script.arg(host.dir());
-    script.args([number.to_string(), host.v4().to_string()]);
+    script.args([number_of(lab, host).to_string(), host.v4().to_string()]);
     script.args(groups.paths());
     let process = Process::start(&mut script, &host.dir().join("host.log"));
     (process, groups)

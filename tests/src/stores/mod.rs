@@ -141,6 +141,12 @@ impl<'lab> Store<'lab> {
         self.host.configure(&put);
     }
 
+    /// Makes a stand-in send very slowly, or at full speed again. Responses under way follow too.
+    pub fn set_crawling(&self, is_crawling: bool) {
+        let put = format!("curl -fsS -X PUT http://127.0.0.1:9000/crawl/{is_crawling}");
+        self.host.configure(&put);
+    }
+
     /// What the servers have printed. A stand-in prints `METHOD TARGET STATUS BYTES` for each request.
     pub fn log(&self) -> String {
         self.processes.iter().map(Process::log).collect()

@@ -4,6 +4,7 @@
 
 It listens on ports 9000 and 9001, takes objects by `PUT /upload/KEY`, and prints one line for each request. The bucket
 is `bucket`, and every repository has the same files. After `PUT /fail/STATUS` every request gets that status.
+Between `PUT /crawl/true` and `PUT /crawl/false`, each response has 20 kB a second.
 
 On Hugging Face a repository whose name begins with `gated` lists for anybody and gives files but `README.md` only for
 the token; `private` answers only the token; `liar` lists true digests and sends zeros. One with `xet` in its name
@@ -57,6 +58,7 @@ commits: dict[str, dict[str, Blob]] = {}
 uses: list[int] = []
 uploads = [0]
 failures: list[int] = []
+is_crawling = [False]
 # While this object is not empty, a filter sends it in the place of every other.
 FILTER = "filter"
 lock = threading.Lock()
@@ -94,7 +96,12 @@ class Handler(BaseHTTPRequestHandler):
         for at in range(0, 0 if is_head else len(body), step):
             if RATE:
                 time.sleep(max(0.0, began + min(at + step, len(body)) / RATE - time.monotonic()))
-            self.wfile.write(body[at : at + step])
+            part = body[at : at + step]
+            while is_crawling[0] and len(part) > 2000:
+                self.wfile.write(part[:2000])
+                part = part[2000:]
+                time.sleep(0.1)
+            self.wfile.write(part)
 
     def reply_json(self, value: object, headers: dict[str, str] | None = None) -> None:
         self.reply(200, json.dumps(value).encode(), headers)
@@ -126,6 +133,9 @@ class Handler(BaseHTTPRequestHandler):
             return self.reply(200)
         if self.place.startswith("/fail/"):
             failures.append(int(self.place.removeprefix("/fail/")))
+            return self.reply(200)
+        if self.place.startswith("/crawl/"):
+            is_crawling[0] = self.place == "/crawl/true"
             return self.reply(200)
         if failures:
             return self.reply(failures[-1])

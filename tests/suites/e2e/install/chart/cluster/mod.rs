@@ -16,11 +16,6 @@ use self::site::Site;
 
 type Step = fn(&mut Site<'_>);
 
-/// Names each function of a list.
-macro_rules! named {
-    ($($step:path),* $(,)?) => { [$((stringify!($step), $step as Step)),*] };
-}
-
 #[test]
 fn the_chart_works_in_a_real_kubernetes() {
     let Some(_turn) = kubernetes::turn() else {
