@@ -8,6 +8,10 @@ use super::names::{ESCAPE, fits};
 
 /// The limit on the length of a list.
 pub const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
+/// A part may replace one of another path whose length differs by at most one byte in this many.
+const SIMILAR_LENGTH: u64 = 8;
+/// Lengths that differ by less count as equal, so that the shards of a model pair up in their order.
+const SAME_LENGTH_BYTES: u64 = 64 * 1024;
 /// The limit on the parts of a folder.
 pub const MAX_PARTS: usize = 1024;
 /// The limit on files, folders and links together.
@@ -192,7 +196,8 @@ impl List {
         lengths.fold(0, u64::saturating_add)
     }
 
-    /// For each part, the digest of the one in `previous` that it replaces: by a file's path, or else by its length.
+    /// For each part, the digest of the one in `previous` that it replaces: by a file's path, or else by a
+    /// similar length, because a renamed checkpoint seldom keeps its exact one.
     pub fn bases(&self, previous: &Self) -> Vec<Option<[u8; 32]>> {
         let (by_path, mut bases) = (previous.by_path(), vec![None; self.parts.len()]);
         for file in &self.files {
@@ -202,9 +207,18 @@ impl List {
         }
         let digests = self.parts.iter().map(|part| part.digest);
         let mut used: BTreeSet<_> = digests.chain(bases.iter().flatten().copied()).collect();
+        let unchanged: BTreeSet<_> = previous.parts.iter().map(|part| part.digest).collect();
         for (part, base) in self.parts.iter().zip(&mut bases) {
-            let mut like = previous.parts.iter().filter(|it| it.length == part.length);
-            *base = base.or_else(|| like.find(|it| used.insert(it.digest)).map(|it| it.digest));
+            if base.is_none() && !unchanged.contains(&part.digest) {
+                let distance = |old: &Part| old.length.abs_diff(part.length);
+                let like = previous.parts.iter().filter(|old| {
+                    distance(old) <= part.length / SIMILAR_LENGTH && !used.contains(&old.digest)
+                });
+                *base = like
+                    .min_by_key(|old| distance(old) / SAME_LENGTH_BYTES)
+                    .map(|old| old.digest);
+                used.extend(*base);
+            }
             base.take_if(|base| *base == part.digest);
         }
         bases

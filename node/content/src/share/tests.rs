@@ -136,6 +136,30 @@ fn a_version_costs_only_its_changed_files() {
 }
 
 #[test]
+fn renamed_parts_pair_up_by_length_and_order() {
+    let mut empty = Scene::new().share(None).unwrap();
+    empty.files.clear();
+    let list = |parts: [(u8, u64); 4]| List {
+        parts: parts
+            .map(|(id, length)| Part {
+                digest: [id; 32],
+                length,
+            })
+            .into(),
+        ..empty.clone()
+    };
+    let old = list([(1, 9_500_000), (2, 9_000_000), (3, 9_000_008), (4, 1000)]);
+    let new = list([
+        (5, 4_000_000),
+        (6, 9_000_008),
+        (7, 9_000_016),
+        (8, 9_600_000),
+    ]);
+    let expected = [None, Some([2; 32]), Some([3; 32]), Some([1; 32])];
+    assert_eq!(new.bases(&old), expected);
+}
+
+#[test]
 fn a_folder_of_the_user_is_refused() {
     let mut scene = Scene::new();
     let list = scene.share(None).unwrap();
