@@ -101,11 +101,13 @@ impl Driver {
         match output {
             Output::Send { to, message } => {
                 if let Message::Want(want) = &message
-                    && let Some(request) = self.tasks.delta_request(want)
+                    && let Some(requests) = self.tasks.delta_requests(want)
                 {
-                    self.exchange.note_delta_request(to, &request);
-                    self.mesh
-                        .send_encoded(now, tracker, to, request.encode(), true);
+                    self.exchange.note_delta_request(to, want);
+                    for request in requests {
+                        self.mesh
+                            .send_encoded(now, tracker, to, request.encode(), true);
+                    }
                 }
                 self.mesh.send_message(now, tracker, to, &message);
             }

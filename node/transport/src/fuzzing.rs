@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_testkit::input::Input;
 use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES, TaskId, VersionId};
@@ -12,6 +14,7 @@ use super::admission::{ANSWER_BYTES, HELLO_BYTES, LocalPeer, check_answer, check
 use super::block_body::Body;
 use super::block_header::{BlockHeader, HEADER_BYTES};
 use super::cluster_key::{ClusterKeys, Token};
+use super::compression::search::{Finder, Old, Segment};
 use super::compression::{Base, DeltaRequest, delta};
 use super::demux::{QUIC_FIXED_BIT, sort_segments};
 pub use super::lane::fuzzing::lane;
@@ -159,6 +162,14 @@ pub fn block(bytes: &[u8]) {
     }
 }
 
+/// Reads spans of `base`, up to its end.
+pub(crate) fn reader(base: Bytes) -> impl Fn(Range<u64>) -> Option<Bytes> {
+    move |span| {
+        let within = |at| base.len().min(usize::try_from(at).unwrap_or(usize::MAX));
+        Some(base.slice(within(span.start)..within(span.end)))
+    }
+}
+
 /// Checks that a request for a delta has one encoding, that a genuine delta gives its block, and that any other gives
 /// nothing, or bytes of the announced length with their own digest.
 pub fn deltas(bytes: &[u8]) {
@@ -173,17 +184,37 @@ pub fn deltas(bytes: &[u8]) {
         task: TaskId::from_bytes([1; 32]),
         version: VersionId::from_bytes([2; 32]),
     };
-    let mut others = vec![input.0.to_vec()];
-    if let Some(made) = delta::make(base, &block, &old) {
+    let (offset, length) = (u64::from(at), block.len());
+    let (old_length, read) = (old.len() as u64, reader(old.into()));
+    let old = Old {
+        length: old_length,
+        read: &read,
+        is_late: &|| false,
+    };
+    let found = Finder::new(offset + length as u64).find(&block, offset, &old);
+    let in_place = (0, vec![Segment { length, from: 0 }]);
+    // Random bytes are hardly ever a zstd frame.
+    let frame = zstd::bulk::compress(input.0, 1).expect("it has room");
+    let mut others = vec![input.0.to_vec(), [&b"dfd2"[..], &[0; 64], &frame].concat()];
+    for (offset, segments) in found.map(|it| (offset, it)).into_iter().chain([in_place]) {
+        let mut old = Vec::new();
+        for segment in &segments {
+            let end = old.len() + segment.length;
+            old.extend(read(segment.span()).unwrap_or_default());
+            old.resize(end, 0);
+        }
+        let Some(made) = delta::make(base, offset, &block, &segments, &old) else {
+            continue;
+        };
         assert!(made.len() < block.len());
         assert_eq!(Base::of_delta(&made), Some(base));
-        assert!(delta::apply(&made, block.len(), &old).is_some_and(|(got, _)| got == block));
+        assert!(delta::apply(&made, offset, length, &read).is_some_and(|(got, _)| got == block));
         let mut altered = made.to_vec();
         altered[usize::from(at) % made.len()] ^= flips;
         others.push(altered);
     }
     for other in others {
-        if let Some((got, digest)) = delta::apply(&other, block.len(), &old) {
+        if let Some((got, digest)) = delta::apply(&other, 0, length, &read) {
             assert_eq!((got.len(), digest), (block.len(), BlockDigest::of(&got)));
         }
     }

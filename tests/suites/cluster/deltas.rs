@@ -91,6 +91,20 @@ async fn versions_may_differ_in_their_block_size() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn moved_bytes_cost_only_their_difference() {
+    let (origin, cluster) = (Origin::start(&[]).await, Cluster::start(2).await);
+    let mut content = noise(LENGTH, 1);
+    publish(&cluster, &origin, &content).await;
+    for (seed, replaced, length) in [(2, 0..0, 8), (3, 900_001..905_000, 64), (4, 9..9, 100_000)] {
+        content = retrained(&content, u64::from(seed));
+        content.splice(replaced, noise(length, seed));
+        let saved = publish(&cluster, &origin, &content).await;
+        assert!(saved >= 90, "{length} new bytes: {saved} %");
+    }
+    assert_eq!(fallbacks(&cluster, 1, "mismatch"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unrelated_version_travels_whole() {
     let (origin, cluster) = (Origin::start(&[]).await, Cluster::start(2).await);
     for seed in [1, 2] {

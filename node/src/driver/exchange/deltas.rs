@@ -7,8 +7,8 @@ use bytes::Bytes;
 use dfnode_base::metrics::Metric;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
-use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
-use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, NoDelta};
+use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId, Want};
+use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, NoDelta, Reach, Versions};
 use dfnode_transport::{BlockHeader, Link};
 
 use super::sends::{SendKey, Sent};
@@ -49,6 +49,8 @@ impl Requests {
 pub(super) struct Plan {
     base: Base,
     span: Range<u64>,
+    /// The length of the block's version.
+    length: u64,
     /// The base's id in the store.
     stored: Option<TaskId>,
 }
@@ -58,9 +60,11 @@ impl Plan {
     pub(super) fn new(tasks: &Tasks, header: &BlockHeader, base: Base) -> Option<Self> {
         let meta = tasks.meta(header.task)?;
         let is_known = meta.version == header.version && header.block.0 < meta.layout.blocks()?;
+        let length = meta.layout.length()?;
         is_known.then(|| Self {
             base,
             span: meta.layout.range_of(header.block),
+            length,
             stored: tasks.find_base(base),
         })
     }
@@ -82,7 +86,7 @@ impl Plan {
     ) -> Option<(Bytes, BlockDigest)> {
         let (key, store, stored) = (self.key(header.task), context.store.clone(), self.stored?);
         // The signed digest of the result covers the old bytes too.
-        let old = move || store.read_span_unverified(stored, self.base.version, self.span);
+        let old = move |span| store.read_span_unverified(stored, self.base.version, span);
         let length = header.length as usize;
         let compression = &context.compression;
         compression.decode_delta(key, delta, length, old).await
@@ -93,6 +97,7 @@ impl Plan {
 pub(super) struct DeltaUpload {
     plan: Plan,
     header: BlockHeader,
+    reach: Reach,
 }
 
 impl DeltaUpload {
@@ -113,14 +118,20 @@ impl DeltaUpload {
         link: &Link,
         digest: BlockDigest,
     ) -> Result<Sent, NoDelta> {
-        let Self { plan, header } = self;
+        let Self {
+            plan,
+            header,
+            reach,
+        } = self;
         if !link.opens_compressed().await {
             return Err(NoDelta::NoLane);
         }
         // A delta that is passed on needs no read of either version.
-        let versions = plan.stored.map(|stored| self.read_both(context, stored));
+        let versions = self.versions(context);
         let (key, length) = (plan.key(header.task), header.length as usize);
-        let delta = context.compression.delta_for(key, digest, length, versions);
+        let delta = context
+            .compression
+            .delta_for(key, *reach, digest, length, versions);
         let delta = context.faults.on_upload(delta.await?);
         let bytes = u64::from(header.length);
         context.limits.upload.take(bytes).await;
@@ -133,12 +144,52 @@ impl DeltaUpload {
         Ok(Sent::All { bytes, saved })
     }
 
-    /// Reads the block, and the base's bytes in its place.
-    async fn read_both(&self, context: &Context, stored: TaskId) -> Option<(Bytes, Bytes)> {
-        let Self { plan, header } = self;
-        let old = read(context, stored, plan.base.version, plan.span.clone()).await?;
-        let new = read(context, header.task, header.version, plan.span.clone()).await?;
-        Some((new, old))
+    fn versions(&self, context: &Context) -> Option<Stored> {
+        let (task, version) = (self.plan.stored?, self.plan.base.version);
+        Some(Stored {
+            context: context.clone(),
+            header: self.header,
+            span: self.plan.span.clone(),
+            length: self.plan.length,
+            base: Base { task, version },
+            base_length: context.store.length_of(task, version)?,
+        })
+    }
+}
+
+/// A block and its base in the store.
+#[derive(Clone)]
+struct Stored {
+    context: Context,
+    header: BlockHeader,
+    span: Range<u64>,
+    length: u64,
+    /// The base, by its id in the store.
+    base: Base,
+    base_length: u64,
+}
+
+impl Versions for Stored {
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn base_length(&self) -> u64 {
+        self.base_length
+    }
+
+    async fn read_block(&self) -> Option<Bytes> {
+        let BlockHeader { task, version, .. } = self.header;
+        read(&self.context, task, version, self.span.clone()).await
+    }
+
+    async fn read_base(&self, span: Range<u64>) -> Option<Bytes> {
+        read(&self.context, self.base.task, self.base.version, span).await
+    }
+
+    fn peek_at_base(&self, span: Range<u64>) -> Option<Bytes> {
+        let Base { task, version } = self.base;
+        self.context.store.read_span_unverified(task, version, span)
     }
 }
 
@@ -174,9 +225,8 @@ impl Exchange {
     }
 
     /// Remembers that `to` may answer with a delta.
-    pub(in crate::driver) fn note_delta_request(&mut self, to: PeerId, request: &DeltaRequest) {
-        self.delta_requests
-            .note_sent(to, request.task, request.block);
+    pub(in crate::driver) fn note_delta_request(&mut self, to: PeerId, want: &Want) {
+        self.delta_requests.note_sent(to, want.task, want.block);
     }
 
     /// Drops the request of a peer whose link has ended.
@@ -203,7 +253,11 @@ impl Exchange {
         };
         let plan = Plan::new(tasks, &header, request.base)?;
         header.length = u32::try_from(plan.span.end - plan.span.start).ok()?;
-        Some(DeltaUpload { plan, header })
+        Some(DeltaUpload {
+            plan,
+            header,
+            reach: request.reach,
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use dfnode_gossip::Now;
 use dfnode_source::hubs::Place;
 use dfnode_store::TaskSummary;
 use dfnode_tracker::{BlockIndex, BlockSet, MAX_SMALL_FILE_BYTES, Meta, TaskId, Want};
-use dfnode_transport::compression::{Base, DeltaRequest};
+use dfnode_transport::compression::{Base, DeltaRequest, Reach};
 use tracing::debug;
 use url::{Position, Url};
 
@@ -129,18 +129,24 @@ impl Tasks {
             })
     }
 
-    /// The message that lets the block of `want` come as a delta, if this node has its base.
-    pub(in crate::driver) fn delta_request(&self, want: &Want) -> Option<DeltaRequest> {
+    /// The messages that let the block of `want` come as a delta, if this node has its base. The sender follows the
+    /// last one that it understands.
+    pub(in crate::driver) fn delta_requests(&self, want: &Want) -> Option<Vec<DeltaRequest>> {
         let entry = self.entries.get(&want.task)?;
         let base = entry.base.as_ref()?;
-        let is_promising = entry.meta.as_ref()?.layout.range_of(want.block).start < base.length
-            && !base.failed.contains(want.block)
-            && base.failed.len() < MAX_FAILED_DELTAS;
-        is_promising.then_some(DeltaRequest {
+        if base.failed.contains(want.block) || base.failed.len() >= MAX_FAILED_DELTAS {
+            return None;
+        }
+        let offset = entry.meta.as_ref()?.layout.range_of(want.block).start;
+        let in_place = (offset < base.length).then_some(Reach::InPlace);
+        let request = |reach| DeltaRequest {
             task: want.task,
             block: want.block,
             base: base.name,
-        })
+            reach,
+        };
+        let reaches = in_place.into_iter().chain([Reach::Anywhere]);
+        Some(reaches.map(request).collect())
     }
 
     /// Records that a delta did not give its block, so that the block is asked for without one.

@@ -7,9 +7,12 @@ pub(crate) mod delta;
 mod frames;
 mod link_speed;
 mod sampling;
+pub(crate) mod search;
 #[cfg(test)]
 mod tests;
+mod versions;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
@@ -21,10 +24,13 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-pub use self::delta::{Base, DeltaRequest};
+pub use self::delta::{Base, DeltaRequest, Reach};
 use self::frames::{Frames, Key, Slot};
 use self::link_speed::LinkSpeed;
-use self::sampling::Sampling;
+use self::sampling::{Kind, Sampling};
+use self::search::Segment;
+use self::versions::Finders;
+pub use self::versions::Versions;
 
 /// The fastest level that also shortens data without repetitions, such as the weights of a model.
 const LEVEL: i32 = 1;
@@ -66,6 +72,7 @@ pub struct Compression {
 
 #[derive(Default)]
 struct State {
+    finders: Finders,
     frames: Frames,
     link: LinkSpeed,
     sampling: Sampling,
@@ -93,7 +100,9 @@ impl Compression {
         let make = || async {
             let block = block.clone();
             let frame = self.in_background(move || compress(&block, digest)).await;
-            self.lock().sampling.note((task, None), frame.is_some());
+            self.lock()
+                .sampling
+                .note((task, Kind::Compressed), frame.is_some());
             frame
         };
         slot.get_or_init(make).await.clone()
@@ -105,29 +114,37 @@ impl Compression {
         }
         let (mut state, key) = (self.lock(), Key::Compressed(task, digest.0));
         state.frames.get(key).or_else(|| {
-            let is_promising = state.link.is_slow() && state.sampling.is_due((task, None));
+            let is_promising =
+                state.link.is_slow() && state.sampling.is_due((task, Kind::Compressed));
             is_promising.then(|| state.frames.add(key, length))
         })
     }
 
-    /// Returns the delta to send instead of a block of `length` bytes. Only if there is none yet, it awaits `versions`:
-    /// the block, and the base's bytes in its place.
+    /// Returns the delta to send instead of a block of `length` bytes. Only if there is none yet, it reads `versions`.
     ///
     /// # Errors
     /// If the whole block must be sent.
     pub async fn delta_for(
         &self,
         of: DeltaKey,
+        reach: Reach,
         digest: BlockDigest,
         length: usize,
-        versions: Option<impl Future<Output = Option<(Bytes, Bytes)>>>,
+        versions: Option<impl Versions>,
     ) -> Result<Bytes, NoDelta> {
         if !(self.is_enabled)() {
             return Err(NoDelta::Off);
         }
-        let (key, file) = (Key::Delta(of, digest.0), (of.task, Some(of.base)));
+        let kind = match &versions {
+            Some(versions) if of.offset >= versions.base_length() => Kind::Appended(of.base),
+            _ => Kind::Delta(of.base, reach),
+        };
+        let (key, file) = (Key::Delta(of, reach, digest.0), (of.task, kind));
         let slot = {
             let mut state = self.lock();
+            if let Some(delta) = state.frames.delta(of, reach, digest.0) {
+                return Ok(delta);
+            }
             match state.frames.get(key) {
                 Some(slot) => slot,
                 None if versions.is_none() => return Err(NoDelta::NoBase),
@@ -136,10 +153,8 @@ impl Compression {
             }
         };
         let make = move || async move {
-            let read = versions.ok_or(NoDelta::NoBase)?.await;
-            let (block, old) = read.ok_or(NoDelta::NoBase)?;
-            let make = move || delta::make(of.base, &block, &old);
-            let delta = self.in_background(make).await;
+            let versions = versions.ok_or(NoDelta::NoBase)?;
+            let delta = self.make_delta(of, reach, versions).await?;
             let mut state = self.lock();
             state.sampling.note(file, delta.is_some());
             state
@@ -151,19 +166,52 @@ impl Compression {
         delta.clone().ok_or(NoDelta::NoGain)
     }
 
-    /// Like [`Self::decode`], for a delta. `old` reads the base's bytes in the block's place, and may block.
+    /// Returns `Ok(None)` if a delta gains nothing.
+    async fn make_delta(
+        &self,
+        of: DeltaKey,
+        reach: Reach,
+        versions: impl Versions,
+    ) -> Result<Option<Bytes>, NoDelta> {
+        let block = versions.read_block().await.ok_or(NoDelta::NoBase)?;
+        let found = match reach {
+            Reach::InPlace => Some(vec![Segment {
+                length: block.len(),
+                from: of.offset,
+            }]),
+            Reach::Anywhere => {
+                let finder = self.lock().finders.get(of, versions.length());
+                let (versions, block) = (versions.clone(), block.clone());
+                let search = move || Some(versions::search(&versions, &finder, &block, of.offset));
+                self.in_background(search).await.ok_or(NoDelta::Off)??
+            }
+        };
+        let Some(segments) = found else {
+            return Ok(None);
+        };
+        let old = versions::gather(&versions, &segments).await;
+        let old = old.ok_or(NoDelta::NoBase)?;
+        let make = move || delta::make(of.base, of.offset, &block, &segments, &old);
+        Ok(self.in_background(make).await)
+    }
+
+    /// Like [`Self::decode`], for a delta. `old` reads a span of the base, up to its end, and may block.
     pub async fn decode_delta(
         &self,
         of: DeltaKey,
         delta: Bytes,
         length: usize,
-        old: impl FnOnce() -> Option<Bytes> + Send + 'static,
+        old: impl Fn(Range<u64>) -> Option<Bytes> + Send + 'static,
     ) -> Option<(Bytes, BlockDigest)> {
-        let input = delta.clone();
-        let apply = move || delta::apply(&input, length, &old()?);
+        let (input, reach) = (delta.clone(), Reach::of_delta(&delta)?);
+        let apply = move || delta::apply(&input, of.offset, length, old);
         let (block, digest) = self.in_background(apply).await?;
-        let (mut state, key) = (self.lock(), Key::Delta(of, digest.0));
-        state.sampling.note((of.task, Some(of.base)), true);
+        let (mut state, key) = (self.lock(), Key::Delta(of, reach, digest.0));
+        for served in Reach::ALL.into_iter().filter(|it| *it >= reach) {
+            state
+                .sampling
+                .note((of.task, Kind::Delta(of.base, served)), true);
+        }
         let delta_bytes = delta.len();
         let _already_there = state.frames.add(key, length).set(Some(delta));
         state.frames.shrink(key, delta_bytes);
@@ -184,7 +232,7 @@ impl Compression {
             .await?;
         if (self.is_enabled)() {
             let mut state = self.lock();
-            state.sampling.note((task, None), true);
+            state.sampling.note((task, Kind::Compressed), true);
             // The key is the digest of what the frame really holds, so a wrong block is never passed on.
             let key = Key::Compressed(task, digest.0);
             let _already_there = state.frames.add(key, length).set(Some(frame));
@@ -201,9 +249,11 @@ impl Compression {
         }
     }
 
-    /// Frees the frames if none was used since the last call.
+    /// Frees the frames, and what searches have learnt, if none was used since the last call.
     pub fn release_idle(&self) {
-        self.lock().frames.release_idle();
+        let mut state = self.lock();
+        state.frames.release_idle();
+        state.finders.release_idle();
     }
 
     async fn in_background<T: Send + 'static>(

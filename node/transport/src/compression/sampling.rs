@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dfnode_tracker::TaskId;
 
-use super::Base;
+use super::{Base, Reach};
 
 /// After this many blocks in a row that did not shrink, a file is only sampled.
 const MAX_MISSES: u32 = 6;
@@ -13,8 +13,17 @@ const SAMPLE_EVERY: u32 = 24;
 /// The limit on remembered files. Forgetting one costs a few samples.
 const MAX_FILES: usize = 256;
 
-/// A task, with the base if its deltas are meant.
-type File = (TaskId, Option<Base>);
+/// A task, and which of its frames are meant.
+type File = (TaskId, Kind);
+
+/// The frames that are sampled together. Misses of one kind say nothing about another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Compressed,
+    Delta(Base, Reach),
+    /// Deltas of the blocks beyond the end of the base, which are often all new.
+    Appended(Base),
+}
 
 /// The files whose last block did not shrink.
 #[derive(Default)]

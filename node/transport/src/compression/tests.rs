@@ -1,11 +1,13 @@
 //! When blocks are compressed, and what a decoder accepts.
 
-use std::future::{Ready, ready};
+use std::future::ready;
 
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockIndex, VersionId, wire};
 
+use super::Reach::{Anywhere, InPlace};
 use super::*;
+use crate::fuzzing::reader;
 
 const TASK: TaskId = TaskId::from_bytes([1; 32]);
 const LENGTH: usize = 64 * 1024;
@@ -18,7 +20,52 @@ const FIRST: DeltaKey = DeltaKey {
     base: BASE,
     offset: 0,
 };
-const UNREADABLE: Option<Ready<Option<(Bytes, Bytes)>>> = None;
+const UNREADABLE: Option<InMemory> = None;
+
+/// A version of one block, and its base.
+#[derive(Clone)]
+struct InMemory {
+    new: Bytes,
+    old: Bytes,
+    is_intact: bool,
+}
+
+impl InMemory {
+    fn new(new: &Bytes, old: &Bytes) -> Self {
+        Self {
+            new: new.clone(),
+            old: old.clone(),
+            is_intact: true,
+        }
+    }
+
+    async fn delta(self, node: &Compression, of: DeltaKey, reach: Reach) -> Result<Bytes, NoDelta> {
+        let (digest, length) = (BlockDigest::of(&self.new), self.new.len());
+        node.delta_for(of, reach, digest, length, Some(self)).await
+    }
+}
+
+impl Versions for InMemory {
+    fn length(&self) -> u64 {
+        self.new.len() as u64
+    }
+
+    fn base_length(&self) -> u64 {
+        self.old.len() as u64
+    }
+
+    fn read_block(&self) -> impl Future<Output = Option<Bytes>> {
+        ready(Some(self.new.clone()))
+    }
+
+    fn read_base(&self, span: Range<u64>) -> impl Future<Output = Option<Bytes>> {
+        ready(self.peek_at_base(span).filter(|_| self.is_intact))
+    }
+
+    fn peek_at_base(&self, span: Range<u64>) -> Option<Bytes> {
+        reader(self.old.clone())(span)
+    }
+}
 
 fn text(seed: u8) -> Bytes {
     noise(seed).iter().map(|byte| b'a' + byte % 16).collect()
@@ -138,9 +185,17 @@ fn edited(old: &[u8]) -> Bytes {
 }
 
 async fn delta_of(node: &Compression, new: &Bytes, old: &Bytes) -> Result<Bytes, NoDelta> {
-    let versions = Some(ready(Some((new.clone(), old.clone()))));
-    node.delta_for(FIRST, BlockDigest::of(new), new.len(), versions)
-        .await
+    InMemory::new(new, old).delta(node, FIRST, Anywhere).await
+}
+
+fn in_place(new: &[u8], old: &[u8]) -> Option<Bytes> {
+    let (length, from) = (new.len(), 0);
+    delta::make(BASE, from, new, &[Segment { length, from }], old)
+}
+
+/// `old` with its parts swapped, and new bytes between them.
+fn moved(old: &[u8]) -> Bytes {
+    edited(&[&old[30_000..], &[7; 3000], &old[..27_000]].concat())
 }
 
 #[tokio::test]
@@ -151,42 +206,54 @@ async fn a_delta_is_made_once_and_passed_on() {
     let (made, digest) = (made.unwrap(), BlockDigest::of(&new));
     assert_eq!(again.unwrap().as_ptr(), made.as_ptr());
     assert_eq!(Base::of_delta(&made), Some(BASE));
-    let decoded = relay.decode_delta(FIRST, made.clone(), LENGTH, || Some(old));
+    let decoded = relay.decode_delta(FIRST, made.clone(), LENGTH, reader(old));
     assert_eq!(decoded.await, Some((new, digest)));
-    let passed_on = relay.delta_for(FIRST, digest, LENGTH, UNREADABLE).await;
+    let passed_on = relay
+        .delta_for(FIRST, Anywhere, digest, LENGTH, UNREADABLE)
+        .await;
     assert_eq!(passed_on.unwrap().as_ptr(), made.as_ptr());
     let elsewhere = DeltaKey { offset: 1, ..FIRST };
-    let of_an_equal_block = relay.delta_for(elsewhere, digest, LENGTH, UNREADABLE).await;
+    let of_an_equal_block = relay
+        .delta_for(elsewhere, Anywhere, digest, LENGTH, UNREADABLE)
+        .await;
     assert_eq!(of_an_equal_block, Err(NoDelta::NoBase));
 }
 
 #[tokio::test]
 async fn a_delta_that_failed_is_not_passed_on() {
     let (relay, new) = (node_at(100, true), edited(&noise(1)));
-    let made = delta::make(BASE, &new, &noise(1)).unwrap();
+    let made = in_place(&new, &noise(1)).unwrap();
     relay
-        .decode_delta(FIRST, made, LENGTH, || Some(noise(2)))
+        .decode_delta(FIRST, made, LENGTH, reader(noise(2)))
         .await;
-    let passed_on = relay.delta_for(FIRST, BlockDigest::of(&new), LENGTH, UNREADABLE);
+    let passed_on = relay.delta_for(FIRST, Anywhere, BlockDigest::of(&new), LENGTH, UNREADABLE);
     assert_eq!(passed_on.await, Err(NoDelta::NoBase));
 }
 
 #[test]
 fn a_delta_must_beat_the_compressed_block() {
-    assert!(delta::make(BASE, &noise(1), &noise(1)).unwrap().len() < 100);
-    assert_eq!(delta::make(BASE, &noise(1), &noise(2)), None);
-    assert_eq!(delta::make(BASE, &text(1), &text(2)), None);
+    assert!(in_place(&noise(1), &noise(1)).unwrap().len() < 100);
+    assert_eq!(in_place(&noise(1), &noise(2)), None);
+    assert_eq!(in_place(&text(1), &text(2)), None);
     let (longer, old) = (noise(1), noise(1).slice(..LENGTH / 2 + 3));
-    let made = delta::make(BASE, &longer, &old).unwrap();
-    assert_eq!(delta::apply(&made, LENGTH, &old).unwrap().0, longer);
+    let made = in_place(&longer, &old).unwrap();
+    assert_eq!(
+        delta::apply(&made, 0, LENGTH, reader(old)).unwrap().0,
+        longer
+    );
 }
 
 #[test]
 fn a_delta_changes_only_bytes_of_its_block() {
-    let head = delta::make(BASE, &noise(1), &noise(1)).unwrap().slice(..68);
+    let head = in_place(&noise(1), &noise(1)).unwrap().slice(..68);
     let applied = |changes: &[u8]| {
         let frame = zstd::bulk::compress(changes, LEVEL).unwrap();
-        let block = delta::apply(&[&head[..], &frame].concat(), 4, &[1, 2, 3]);
+        let block = delta::apply(
+            &[&head[..], &frame].concat(),
+            0,
+            4,
+            reader(vec![1, 2, 3].into()),
+        );
         block.map(|(block, _)| block.to_vec())
     };
     assert_eq!(applied(&[]), Some(vec![1, 2, 3, 0]));
@@ -213,14 +280,81 @@ async fn unrelated_versions_are_only_sampled() {
 
 #[test]
 fn the_tracker_skips_a_request_for_a_delta() {
-    let request = DeltaRequest {
-        task: TASK,
-        block: BlockIndex(0x0a0b),
-        base: BASE,
+    for (reach, kind) in [(InPlace, "29"), (Anywhere, "2a")] {
+        let request = DeltaRequest {
+            task: TASK,
+            block: BlockIndex(0x0a0b),
+            base: BASE,
+            reach,
+        };
+        let (bytes, ids) = (request.encode(), ["01", "02", "03"].map(|id| id.repeat(32)));
+        let expected = format!("01{kind}64000000{}0b0a0000{}{}", ids[0], ids[1], ids[2]);
+        assert_eq!(hex::encode(&bytes), expected);
+        assert_eq!(DeltaRequest::decode(&bytes), Some(request));
+        assert!(matches!(wire::decode(&bytes), Ok(None)));
+    }
+}
+
+#[tokio::test]
+async fn only_receivers_that_ask_get_moved_bytes() {
+    let (first, relay, old) = (node_at(100, true), node_at(100, true), noise(1));
+    for (new, is_in_place) in [(moved(&old), false), (edited(&old), true)] {
+        let (made, digest) = (
+            delta_of(&first, &new, &old).await.unwrap(),
+            BlockDigest::of(&new),
+        );
+        assert!(made.len() < LENGTH / 50, "{}", made.len());
+        let decoded = relay.decode_delta(FIRST, made.clone(), LENGTH, reader(old.clone()));
+        assert_eq!(decoded.await, Some((new, digest)));
+        for node in [&first, &relay] {
+            let kept = |reach| node.delta_for(FIRST, reach, digest, LENGTH, UNREADABLE);
+            assert_eq!(kept(Anywhere).await.as_ref(), Ok(&made));
+            assert_eq!(kept(InPlace).await.is_ok(), is_in_place);
+        }
+    }
+}
+
+#[tokio::test]
+async fn misses_of_another_kind_stop_no_search() {
+    let node = node_at(100, true);
+    let appended = DeltaKey {
+        offset: LENGTH as u64,
+        ..FIRST
     };
-    let (bytes, ids) = (request.encode(), ["01", "02", "03"].map(|id| id.repeat(32)));
-    let expected = format!("012964000000{}0b0a0000{}{}", ids[0], ids[1], ids[2]);
-    assert_eq!(hex::encode(&bytes), expected);
-    assert_eq!(DeltaRequest::decode(&bytes), Some(request));
-    assert!(matches!(wire::decode(&bytes), Ok(None)));
+    for seed in 1..10 {
+        for (of, reach) in [(FIRST, InPlace), (appended, Anywhere)] {
+            let made = InMemory::new(&noise(seed), &noise(0)).delta(&node, of, reach);
+            assert_eq!(made.await, Err(NoDelta::NoGain));
+        }
+    }
+    assert!(delta_of(&node, &moved(&noise(0)), &noise(0)).await.is_ok());
+}
+
+#[tokio::test]
+async fn no_delta_is_made_of_unverified_bytes() {
+    let mut versions = InMemory::new(&moved(&noise(1)), &noise(1));
+    versions.is_intact = false;
+    let made = versions.delta(&node_at(100, true), FIRST, Anywhere).await;
+    assert_eq!(made, Err(NoDelta::NoBase));
+}
+
+#[test]
+fn segments_must_cover_their_block_exactly() {
+    let applied = |count: u32, segments: &[(u32, u64)]| {
+        let mut body = count.to_le_bytes().to_vec();
+        for (length, from) in segments {
+            body.extend(length.to_le_bytes());
+            body.extend(from.to_le_bytes());
+        }
+        body.extend([3, 0x10]);
+        let frame = zstd::bulk::compress(&body, LEVEL).unwrap();
+        let delta = [&b"dfd2"[..], &[0; 64], &frame].concat();
+        let block = delta::apply(&delta, 100, 4, reader(vec![1, 2, 3].into()));
+        block.map(|(block, _)| block.to_vec())
+    };
+    assert_eq!(applied(2, &[(2, 2), (2, 0)]), Some(vec![3, 0, 1, 0x12]));
+    assert_eq!(applied(1, &[(4, u64::MAX)]), Some(vec![0, 0, 0, 0x10]));
+    for (count, length) in [(0, 4), (2, 4), (u32::MAX, 4), (1, 3), (1, 5), (1, u32::MAX)] {
+        assert_eq!(applied(count, &[(length, 0)]), None, "{count}, {length}");
+    }
 }

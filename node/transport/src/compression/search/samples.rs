@@ -1,0 +1,66 @@
+//! A few bytes from evenly spaced places of the base. A block that contains one of them has found its shift, however
+//! far it has moved.
+
+use super::index::{Index, differences, is_match};
+use super::{Old, shift_between};
+
+const SAMPLE_BYTES: usize = 64;
+/// Every place in a sample is indexed, so a look at one place in this many of a block has three chances.
+const LOOKUP_STEP: usize = 17;
+/// A base has so many samples, about two for each block, while their spacing stays within the next two limits.
+const USUAL_SAMPLES: u64 = 1024;
+const MIN_SPACING_BYTES: u64 = 16 * 1024;
+const MAX_SPACING_BYTES: u64 = 256 * 1024;
+/// The limit on samples, which takes precedence. They take 2.3 MiB with their index.
+const MAX_SAMPLES: u64 = 4096;
+
+pub(super) struct Samples {
+    spacing: u64,
+    bytes: Vec<u8>,
+    index: Index,
+    unread: Vec<usize>,
+}
+
+impl Samples {
+    pub(super) fn new(base_length: u64) -> Self {
+        let spacing = (base_length / USUAL_SAMPLES).clamp(MIN_SPACING_BYTES, MAX_SPACING_BYTES);
+        // An odd spacing does not keep meeting the padding or the headers of aligned records.
+        let spacing = spacing.max(base_length.div_ceil(MAX_SAMPLES)) | 0x55;
+        let count = usize::try_from(base_length.div_ceil(spacing)).unwrap_or(0);
+        Self {
+            spacing,
+            bytes: vec![0; count * SAMPLE_BYTES],
+            index: Index::with_room_for(count * SAMPLE_BYTES),
+            unread: (0..count).collect(),
+        }
+    }
+
+    /// Reads samples while there is time, those near `offset` first. Each may cost a seek.
+    pub(super) fn read_more(&mut self, old: &Old<'_>, offset: u64) {
+        let spacing = self.spacing;
+        let start_of = |sample: usize| sample as u64 * spacing;
+        self.unread
+            .sort_by_key(|sample| std::cmp::Reverse(start_of(*sample).abs_diff(offset)));
+        while !(old.is_late)()
+            && let Some(sample) = self.unread.pop()
+        {
+            let (start, at) = (start_of(sample), sample * SAMPLE_BYTES);
+            let read = (old.read)(start..start + SAMPLE_BYTES as u64).unwrap_or_default();
+            let end = at + read.len();
+            self.bytes[at..end].copy_from_slice(&read);
+            self.index.add(&self.bytes[..end], at..end, 1);
+        }
+    }
+
+    /// The shifts of the samples that `new`, which lies at `offset`, contains.
+    pub(super) fn shifts(&self, new: &[u8], offset: u64) -> impl Iterator<Item = i64> {
+        (0..new.len()).step_by(LOOKUP_STEP).filter_map(move |at| {
+            let place = self.index.find(&self.bytes, &new[at..])?;
+            let (sample, start) = (place / SAMPLE_BYTES, at.checked_sub(place % SAMPLE_BYTES)?);
+            let old = &self.bytes[sample * SAMPLE_BYTES..][..SAMPLE_BYTES];
+            // Similar records, such as lines of JSON, must not pass for the same.
+            is_match(2 * differences(old, &new[start..]), SAMPLE_BYTES)
+                .then(|| shift_between(offset + start as u64, sample as u64 * self.spacing))
+        })
+    }
+}
