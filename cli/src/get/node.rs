@@ -358,6 +358,14 @@ async fn role_of(data_dir: &DataDir) -> Option<Role> {
 }
 
 impl ActiveDownload {
+    /// After `Done`, how many of the bytes from peers did not cross the link, if the node says.
+    pub(super) fn saved(&self) -> Option<u64> {
+        match self {
+            Self::Daemon(download) => download.saved(),
+            Self::Embedded(download) => Some(download.saved()),
+        }
+    }
+
     /// What the download waits for.
     pub(super) fn wait_reason(&self) -> WaitReasonCell {
         match self {

@@ -18,6 +18,8 @@ pub(super) struct Report {
     bytes: u64,
     seconds: f64,
     from_peers: u64,
+    /// What `from_peers` took on the link, after compression and deltas, if that is known.
+    from_peers_on_wire: Option<u64>,
     from_source: u64,
     from_cache: u64,
     peers: u32,
@@ -41,6 +43,7 @@ impl Report {
             bytes: 0,
             seconds: 0.0,
             from_peers: 0,
+            from_peers_on_wire: Some(0),
             from_source: 0,
             from_cache: 0,
             peers: 0,
@@ -88,6 +91,8 @@ impl Report {
     pub(super) fn add(&mut self, other: &Self) {
         self.bytes += if other.unchanged { 0 } else { other.bytes };
         self.from_peers += other.from_peers;
+        let both = self.from_peers_on_wire.zip(other.from_peers_on_wire);
+        self.from_peers_on_wire = both.map(|(own, other)| own + other);
         self.from_source += other.from_source;
         self.from_cache += other.from_cache;
         self.peers = self.peers.max(other.peers);
@@ -112,9 +117,10 @@ impl Report {
     }
 
     /// Records progress.
-    pub(super) const fn progress(&mut self, progress: &GetProgress) {
+    pub(super) fn progress(&mut self, progress: &GetProgress) {
         self.bytes = progress.done_bytes;
         self.from_peers = progress.from_peers;
+        self.set_saved(None);
         self.from_source = progress.from_source;
         self.from_cache = progress.from_cache;
         self.peers = progress.peers;
@@ -124,11 +130,20 @@ impl Report {
     pub(super) fn summary(&mut self, summary: &GetSummary) {
         self.bytes = summary.bytes;
         self.from_peers = summary.from_peers;
+        self.set_saved(None);
         self.from_source = summary.from_source;
         self.from_cache = summary.from_cache;
         self.peers = summary.peers;
         self.digest = summary.digest.as_ref().map(ToString::to_string);
         self.doubts(summary);
+    }
+
+    /// Records how many of the bytes from peers did not cross the link, or that this is unknown.
+    pub(super) fn set_saved(&mut self, saved: Option<u64>) {
+        self.from_peers_on_wire = match self.from_peers {
+            0 => Some(0),
+            plain => saved.map(|saved| plain.saturating_sub(saved)),
+        };
     }
 
     /// Records what the node could not confirm.
@@ -165,10 +180,18 @@ impl Report {
     }
 
     fn figures(&self) -> String {
+        let on_wire = match self.from_peers_on_wire {
+            Some(bytes) if bytes < self.from_peers => format!(" ({} on the wire)", size(bytes)),
+            _ => String::new(),
+        };
         let parts = [
             (
                 self.from_peers,
-                format!("{} from {}", size(self.from_peers), peers(self.peers)),
+                format!(
+                    "{} from {}{on_wire}",
+                    size(self.from_peers),
+                    peers(self.peers)
+                ),
             ),
             (
                 self.from_source,
@@ -264,6 +287,7 @@ mod tests {
             "bytes",
             "seconds",
             "from_peers",
+            "from_peers_on_wire",
             "from_source",
             "from_cache",
             "peers",
@@ -299,6 +323,21 @@ mod tests {
         });
         let value = serde_json::to_value(&report).unwrap();
         assert_eq!(value["note"], "another digest");
+    }
+
+    #[test]
+    fn bytes_on_the_wire_add_up_if_known() {
+        let (mut total, mut file) = (report(), report());
+        file.from_peers = 1024;
+        for (saved, ending) in [
+            (Some(0), "peers"),
+            (Some(512), "peers (1.50 KiB on the wire)"),
+            (None, "peers"),
+        ] {
+            file.set_saved(saved);
+            total.add(&file);
+            assert!(total.line().ends_with(ending), "{}", total.line());
+        }
     }
 
     #[test]

@@ -267,6 +267,7 @@ impl<'a> Session<'a> {
                         .await
                         .map_err(Attempt::Failed)?;
                     let output = self.done(summary).await?;
+                    self.report.set_saved(download.saved());
                     if let (Some(keep), Some(version), Some(written)) =
                         (&self.keep, version, &self.output)
                     {

@@ -117,7 +117,13 @@ pub(super) enum DownloadEvent {
     Placed(Vec<Range<u64>>),
     Progress(GetProgress),
     Restarted,
-    Done(GetSummary),
+    Done {
+        #[serde(flatten)]
+        summary: GetSummary,
+        /// The bytes from peers that did not cross the link. Older releases neither send nor read this.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        saved: Option<u64>,
+    },
     Failed(GetError),
     /// A keep-alive.
     Waiting,

@@ -4,8 +4,8 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 use dfnode_source::Pause;
@@ -61,6 +61,8 @@ struct Shared {
     output: OutputSlot,
     /// Whether the node compares the whole file with a digest.
     has_digest: AtomicBool,
+    /// See [`Download::saved`].
+    saved: AtomicU64,
     /// The pause because of which only peers are asked.
     pause: OnceLock<Pause>,
     queue: Mutex<Queue>,
@@ -132,6 +134,12 @@ impl Download {
     /// What the download waits for.
     pub fn wait_reason(&self) -> WaitReasonCell {
         self.shared.wait_reason.clone()
+    }
+
+    /// After `Done`, how many of the bytes from peers compression and deltas have kept off the wire.
+    #[doc(hidden)]
+    pub fn saved(&self) -> u64 {
+        self.shared.saved.load(Relaxed)
     }
 
     pub(super) fn has_digest(&self) -> bool {
@@ -213,6 +221,12 @@ impl DownloadSender {
     #[doc(hidden)]
     pub fn set_has_digest(&self, has_digest: bool) {
         self.shared.has_digest.store(has_digest, Relaxed);
+    }
+
+    /// Sets [`Download::saved`]. Call it before sending `Done`.
+    #[doc(hidden)]
+    pub fn set_saved(&self, bytes: u64) {
+        self.shared.saved.store(bytes, Relaxed);
     }
 
     /// Makes `pause` the download's error if no peer has the content.

@@ -27,6 +27,7 @@ pub struct RemoteDownload {
     /// Whether no other request may follow on this connection.
     is_last: bool,
     placed: Option<Vec<Range<u64>>>,
+    saved: Option<u64>,
     /// The request's file or socket, which the node asks for.
     descriptor: Option<Arc<Descriptor>>,
 }
@@ -42,6 +43,7 @@ impl RemoteDownload {
             wants_output: false,
             is_last: false,
             placed: None,
+            saved: None,
             descriptor: None,
         }
     }
@@ -74,6 +76,12 @@ impl RemoteDownload {
     /// What the download waits for. The node sends it only while there are no events.
     pub fn wait_reason(&self) -> WaitReasonCell {
         self.wait_reason.clone()
+    }
+
+    /// After `Done`, how many of the bytes from peers did not cross the link. A node of an older release does not say.
+    #[doc(hidden)]
+    pub const fn saved(&self) -> Option<u64> {
+        self.saved
     }
 
     /// Always `false`: an output is never a link to the cache file.
@@ -190,7 +198,10 @@ impl RemoteDownload {
                 }
                 DownloadEvent::Progress(progress) => Ok(GetEvent::Progress(progress)),
                 DownloadEvent::Restarted => Ok(GetEvent::Restarted),
-                DownloadEvent::Done(summary) => Ok(GetEvent::Done(summary)),
+                DownloadEvent::Done { summary, saved } => {
+                    self.saved = saved;
+                    Ok(GetEvent::Done(summary))
+                }
                 DownloadEvent::Failed(error) => Err(RemoteError::Get(error)),
                 DownloadEvent::Waiting
                 | DownloadEvent::WaitingFor(_)

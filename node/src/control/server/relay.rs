@@ -58,7 +58,7 @@ impl Connection {
             match event {
                 None => return Ok(()),
                 Some(Err(error)) => self.report(DownloadEvent::Failed(error)).await?,
-                Some(Ok(event)) => self.send_event(event, download.output()).await?,
+                Some(Ok(event)) => self.send_event(event, &download).await?,
             }
             if is_last {
                 return self.keep_output(download.output()).await;
@@ -115,11 +115,11 @@ impl Connection {
     async fn send_event(
         &mut self,
         event: GetEvent,
-        output: &OutputSlot,
+        download: &Download,
     ) -> Result<(), Disconnected> {
         match event {
             GetEvent::Started(started) => {
-                let wants_output = output.ask();
+                let wants_output = download.output().ask();
                 self.channel.expects_file |= wants_output;
                 let reply = Reply::Download(DownloadEvent::Started {
                     id: started.id,
@@ -139,7 +139,10 @@ impl Connection {
             }
             GetEvent::Progress(progress) => self.report(DownloadEvent::Progress(progress)).await,
             GetEvent::Restarted => self.report(DownloadEvent::Restarted).await,
-            GetEvent::Done(summary) => self.report(DownloadEvent::Done(summary)).await,
+            GetEvent::Done(summary) => {
+                let saved = Some(download.saved());
+                self.report(DownloadEvent::Done { summary, saved }).await
+            }
         }
     }
 }

@@ -78,7 +78,7 @@ async fn older_callers_need_not_acknowledge_events() {
     sender.send(GetEvent::Done(GetSummary::default())).unwrap();
     loop {
         let body = caller.read(MAX_REPLY_BYTES).await.unwrap().unwrap();
-        if let Reply::Download(DownloadEvent::Done(_)) = decode(&body).unwrap() {
+        if let Reply::Download(DownloadEvent::Done { .. }) = decode(&body).unwrap() {
             break;
         }
     }

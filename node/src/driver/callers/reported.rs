@@ -17,6 +17,7 @@ pub(super) struct LastReported {
     pub(super) completions: u64,
     pub(super) failures: u64,
     pub(super) from_peers: u64,
+    pub(super) saved: u64,
     pub(super) from_source: u64,
     pub(super) started: Option<Started>,
     /// The write progress of the file that the caller was given.
@@ -38,6 +39,7 @@ impl LastReported {
             completions: state.completions,
             failures: state.failures,
             from_peers: state.from_peers,
+            saved: state.saved,
             from_source: state.from_source,
             started: None,
             written: None,
@@ -56,6 +58,14 @@ impl LastReported {
         self.done_bytes = 0;
         self.epoch = None;
         self.next_progress = None;
+    }
+
+    /// How many of the caller's bytes `from_peers` did not cross the link. A range gets its share of the task's savings.
+    pub(super) fn saved_of(&self, state: &TaskState, from_peers: u64) -> u64 {
+        let all = state.from_peers.saturating_sub(self.from_peers);
+        let saved = state.saved.saturating_sub(self.saved).min(all);
+        let share = u128::from(saved) * u128::from(from_peers) / u128::from(all.max(1));
+        u64::try_from(share).unwrap_or(0)
     }
 
     /// Splits `fresh` bytes into those from peers and those from the source.

@@ -288,6 +288,7 @@ impl Session {
             began: self.reported.began,
             completions,
             failures: self.reported.failures,
+            saved: 0,
             ..LastReported::at(self.reported.began, state, Vec::new())
         };
         (self.reported.from_peers, self.reported.from_source) = (0, 0);
@@ -486,6 +487,8 @@ impl Session {
             digest: found.cloned(),
             note: (!is_confirmed).then(|| UNCONFIRMED_NOTE.to_owned()),
         };
+        self.sender
+            .set_saved(self.reported.saved_of(state, from_peers));
         self.sender.send(GetEvent::Done(summary))
     }
 }

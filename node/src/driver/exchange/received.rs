@@ -171,8 +171,7 @@ impl Exchange {
             return;
         }
         if block == WHOLE_FILE {
-            self.context.stats.saved_receiving.add(saved);
-            tasks.count_saved(&task, saved);
+            tasks.count_saved_receiving(&task, saved);
             for (block, bytes) in tracker.handle_file(now, from, (task, version), &body) {
                 self.peers.received(from, bytes.len() as u64);
                 let good = Verdict::Good(version);
@@ -198,8 +197,7 @@ impl Exchange {
         };
         let verdict = tracker.report_piece(now, report);
         if matches!(verdict, Verdict::Good(_)) {
-            self.context.stats.saved_receiving.add(saved);
-            tasks.count_saved(&task, saved);
+            tasks.count_saved_receiving(&task, saved);
             if is_delta {
                 self.context.stats.delta_saved_receiving.add(saved);
             }

@@ -268,6 +268,18 @@ impl Tasks {
         }
     }
 
+    /// Like [`Self::count_saved`], for bytes from a peer, of which the task's callers are told.
+    pub(super) fn count_saved_receiving(&mut self, task: &TaskId, bytes: u64) {
+        self.context.stats.saved_receiving.add(bytes);
+        self.count_saved(task, bytes);
+        if let Some(entry) = self.entries.get(task) {
+            entry.state.send_if_modified(|state| {
+                state.saved += bytes;
+                false
+            });
+        }
+    }
+
     /// Counts an upload as a use of the task.
     pub(super) fn note_upload(&mut self, task: TaskId) {
         let Some(entry) = self.entries.get_mut(&task) else {

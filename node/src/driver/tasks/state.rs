@@ -34,6 +34,8 @@ pub(in crate::driver) struct TaskState {
     pub(in crate::driver) is_contradicted: bool,
     /// Bytes received from peers in this attempt.
     pub(in crate::driver) from_peers: u64,
+    /// Of those, the bytes that compression and deltas kept off the wire.
+    pub(in crate::driver) saved: u64,
     /// Bytes read from the source in this attempt.
     pub(in crate::driver) from_source: u64,
     /// Number of peers that supplied blocks.
