@@ -44,6 +44,12 @@ pub(crate) struct Plan {
     /// Publish the versions at a web server's URL, instead of sharing them from a further host.
     #[arg(long)]
     url: bool,
+    /// Insert so many bytes at the start of the second version.
+    #[arg(long, default_value_t = 0, value_name = "BYTES")]
+    shift: usize,
+    /// Compare unrelated content without a base ("first") and with one ("second").
+    #[arg(long, conflicts_with_all = ["model", "shift", "url"])]
+    unrelated: bool,
     /// How many clusters get both versions.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
@@ -63,15 +69,19 @@ struct Cost {
 
 pub(crate) fn measure(plan: &Plan) -> Report {
     let first = plan.model.as_ref().map_or_else(
-        || weights(length(plan.file)),
+        || weights(1, length(plan.file)),
         |path| fs::read(path).unwrap(),
     );
-    let second = retrained(&first, 2);
+    let (second, changed) = if plan.unrelated {
+        (weights(2, first.len()), "all")
+    } else {
+        ([vec![0; plan.shift], retrained(&first, 2)].concat(), "2 %")
+    };
     let runs: Vec<_> = (0..plan.runs)
         .map(|_| run(plan, [&first, &second]))
         .collect();
     let title = format!(
-        "{} with 2 % of the values changed, {} hosts at {} Mbit, by {}",
+        "{} with {changed} of the values changed, {} hosts at {} Mbit, by {}",
         ByteSize(first.len() as u64),
         plan.hosts,
         plan.mbit,
@@ -88,8 +98,8 @@ pub(crate) fn measure(plan: &Plan) -> Report {
 }
 
 /// BF16 values, little endian, with random signs and mantissas and eight exponents, of which larger ones are commoner.
-fn weights(length: usize) -> Vec<u8> {
-    let mut bytes = noise(1, length);
+fn weights(seed: u64, length: usize) -> Vec<u8> {
+    let mut bytes = noise(seed, length);
     for [_, high] in bytes.as_chunks_mut().0 {
         *high = (*high & 0x80) | (0x3e - u8::try_from((*high | 8).trailing_zeros()).unwrap());
     }
@@ -104,7 +114,17 @@ fn run(plan: &Plan, versions: [&[u8]; 2]) -> [f64; COLUMNS.len()] {
         plan.url.then(|| Origin::start(lab.source())),
         Cluster::start(&lab),
     );
-    let [first, second] = versions.map(|content| spread(cluster.nodes(), origin.as_ref(), content));
+    if plan.unrelated {
+        // Both measured versions then find open links and replace an output.
+        spread(
+            cluster.nodes(),
+            None,
+            "team/other",
+            &weights(3, versions[0].len()),
+        );
+    }
+    let [first, second] =
+        versions.map(|content| spread(cluster.nodes(), origin.as_ref(), NAME, content));
     [
         first.seconds,
         second.seconds,
@@ -118,7 +138,7 @@ fn run(plan: &Plan, versions: [&[u8]; 2]) -> [f64; COLUMNS.len()] {
 }
 
 /// Publishes a version, and has all hosts but the sharer download it at once, each over its last output.
-fn spread(nodes: &[Node<'_>], origin: Option<&Origin>, content: &[u8]) -> Cost {
+fn spread(nodes: &[Node<'_>], origin: Option<&Origin>, name: &str, content: &[u8]) -> Cost {
     let digest = sha256(content);
     let before: Vec<_> = nodes.iter().map(|node| node.host().counters()).collect();
     let (url, getters, share_took) = if let Some(origin) = origin {
@@ -127,9 +147,9 @@ fn spread(nodes: &[Node<'_>], origin: Option<&Origin>, content: &[u8]) -> Cost {
     } else {
         let path = nodes[0].host().dir().join(&digest);
         fs::write(&path, content).unwrap();
-        let share = nodes[0].command(&["share", path.to_str().unwrap(), "--name", NAME]);
+        let share = nodes[0].command(&["share", path.to_str().unwrap(), "--name", name]);
         let took = Job::new(share).run().expect_success("share").took();
-        (format!("dfnode://{NAME}"), &nodes[1..], took)
+        (format!("dfnode://{name}"), &nodes[1..], took)
     };
     // The kernel would otherwise write the last version to the disk during this one.
     rustix::fs::sync();
