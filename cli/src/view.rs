@@ -1,7 +1,9 @@
 //! `dfnode status --all`, `ls`, `why` and `top`: the view of the whole cluster, through this host's daemon.
 
 mod download;
+mod keyboard;
 mod overview;
+mod screen;
 mod top;
 
 use std::fmt::Write as _;

@@ -53,6 +53,11 @@ impl Terminal {
         self.tmux(&["send-keys", line, "Enter"]);
     }
 
+    /// Presses one key, by its name in tmux.
+    pub fn press(&self, key: &str) {
+        self.tmux(&["send-keys", key]);
+    }
+
     /// Waits until the screen, with its history, passes `check`, and returns it.
     pub fn wait(&self, check: impl Fn(&str) -> bool) -> String {
         let screen = || self.tmux(&["capture-pane", "-p", "-S-"]);

@@ -84,6 +84,13 @@ pub(super) fn summary(cluster: &Overview) -> String {
         "downloads",
         format!("{} running{}", cluster.running, hidden.unwrap_or_default()),
     );
+    if cluster.downloads.iter().any(|it| it.hosts.running > 1) {
+        line(
+            &mut text,
+            "",
+            "a file counts once for each host that downloads it",
+        );
+    }
     let [bytes, limit] = [cluster.cache.bytes, cluster.cache.limit].map(size);
     line(
         &mut text,

@@ -1,6 +1,5 @@
-//! `dfnode top`: redraws the overview and the first running download until it is interrupted.
+//! `dfnode top`: redraws the overview and the first running download until the user quits.
 
-use std::fmt::Write as _;
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
@@ -9,8 +8,9 @@ use dfnode_view::downloads::State;
 use dfnode_view::traffic::Traffic;
 use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
-use unicode_width::UnicodeWidthChar as _;
 
+use super::keyboard::Keyboard;
+use super::screen::{Part, screen};
 use super::{download, line, overview, rate};
 use crate::args::SteerArgs;
 use crate::client::Steer;
@@ -34,44 +34,58 @@ pub(super) async fn run(args: &SteerArgs) -> Result<Exit, Failure> {
     }
     let first = Box::pin(page(&steer)).await?;
     if !stdout().is_terminal() || std::env::var_os("TERM").is_some_and(|kind| kind == "dumb") {
-        return print::text(&first.0);
+        return print::text(&first.0.iter().map(Part::text).collect::<String>());
     }
+    let keyboard = Keyboard::of_stdin();
     let outcome = tokio::select! {
         // The handlers must be there before the screen is.
         biased;
         () = signals::shutdown_requested() => Ok(Exit::Ok),
-        failed = Box::pin(watch(&steer, first)) => failed,
+        failed = Box::pin(watch(&steer, &keyboard, first)) => failed,
+        () = keyboard.quit() => Ok(Exit::Ok),
     };
     print::text(LEAVE_SCREEN)?;
     outcome
 }
 
-async fn watch(steer: &Steer, (mut text, mut pause): (String, Duration)) -> Result<Exit, Failure> {
+async fn watch(
+    steer: &Steer,
+    keyboard: &Keyboard,
+    (mut parts, mut pause): (Vec<Part>, Duration),
+) -> Result<Exit, Failure> {
     print::text(ENTER_SCREEN)?;
     loop {
         let size = tcgetwinsize(stdout())
             .ok()
             .map(|size| (size.ws_col, size.ws_row));
         let size = size.filter(|(columns, rows)| *columns > 0 && *rows > 0);
-        print::text(&screen(&text, size.unwrap_or(DEFAULT_SIZE)))?;
+        keyboard.take();
+        print::text(&screen(
+            &parts,
+            keyboard.quit_key(),
+            size.unwrap_or(DEFAULT_SIZE),
+        ))?;
         sleep(pause).await;
         let gone = |failure: Failure| {
-            (
-                format!("this host's node does not answer: {:#}", failure.error),
-                RETRY,
-            )
+            let why = format!("this host's node does not answer: {:#}", failure.error);
+            (vec![Part::Prose(why)], RETRY)
         };
-        (text, pause) = Box::pin(page(steer)).await.unwrap_or_else(gone);
+        (parts, pause) = Box::pin(page(steer)).await.unwrap_or_else(gone);
     }
 }
 
 /// The page, and how long it is good.
-async fn page(steer: &Steer) -> Result<(String, Duration), Failure> {
+async fn page(steer: &Steer) -> Result<(Vec<Part>, Duration), Failure> {
     let cluster = steer.call(ShowCluster::default()).await?;
-    let mut text = overview::summary(&cluster);
-    history(&mut text, &cluster.traffic);
+    let mut parts = vec![
+        Part::Prose(overview::summary(&cluster)),
+        Part::Table(history(&cluster.traffic)),
+    ];
     if !cluster.downloads.is_empty() {
-        let _ = write!(text, "\n{}", download::list(&cluster.downloads));
+        parts.push(Part::Table(format!(
+            "\n{}",
+            download::list(&cluster.downloads)
+        )));
     }
     if let Some(first) = cluster
         .downloads
@@ -81,14 +95,16 @@ async fn page(steer: &Steer) -> Result<(String, Duration), Failure> {
         let name = first.subject.id.to_string();
         if let Ok(explained) = steer.call(ExplainDownload { name, host: None }).await {
             let (title, why) = (first.subject.title(), &explained.download.explanation);
-            let _ = write!(text, "\n{title}\n{why}\n{}", download::map(&explained));
+            parts.push(Part::Prose(format!("\n{title}\n{why}\n")));
+            parts.push(Part::Table(download::map(&explained)));
         }
     }
-    Ok((text, Duration::from_millis(cluster.asked.refresh_ms)))
+    Ok((parts, Duration::from_millis(cluster.asked.refresh_ms)))
 }
 
 /// Draws the last minutes of each origin, on one scale.
-fn history(text: &mut String, traffic: &Traffic) {
+fn history(traffic: &Traffic) -> String {
+    let mut text = String::new();
     let origins = [
         ("peers", &traffic.from_peers),
         ("sources", &traffic.from_source),
@@ -102,33 +118,7 @@ fn history(text: &mut String, traffic: &Traffic) {
         };
         let bars: String = steps.iter().map(bar).collect();
         let peak = rate(peak(steps) / traffic.step_seconds.max(1));
-        line(text, name, format!("{bars} up to {peak}"));
+        line(&mut text, name, format!("{bars} up to {peak}"));
     }
-}
-
-/// Overwrites the screen with as much of `text` as fits.
-fn screen(text: &str, (columns, rows): (u16, u16)) -> String {
-    let fit = |line: &str| {
-        let mut width = 0;
-        let fits = |char: &char| {
-            width += char.width().unwrap_or(0);
-            width < usize::from(columns)
-        };
-        line.chars().take_while(fits).collect::<String>()
-    };
-    let lines: Vec<_> = text.lines().take(rows.into()).map(fit).collect();
-    format!("\x1b[H{}\x1b[J", lines.join("\x1b[K\n"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_neither_wraps_nor_scrolls() {
-        assert_eq!(
-            screen("abcdef\n日本語\nc\n", (5, 2)),
-            "\x1b[Habcd\x1b[K\n日本\x1b[J"
-        );
-    }
+    text
 }

@@ -3,3 +3,4 @@
 mod demo;
 mod large;
 mod page;
+mod top;
