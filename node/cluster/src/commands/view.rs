@@ -347,25 +347,7 @@ pub(crate) async fn explain(
                 matches = explained(asker.ask(question, only, time).await.summary.downloads);
             }
         }
-        // Of an image's layers or a model's files, the one that took longest is the one that was waited for.
-        let waited = |it: &Download| {
-            it.progress
-                .waited_seconds
-                .values()
-                .fold(0, |sum, it| it.saturating_add(sum))
-        };
-        matches.sort_by_key(|it| {
-            (
-                it.subject.name != name,
-                it.state != State::Running,
-                (it.subject.part.is_some() || it.subject.kind == Kind::Model).then(|| {
-                    std::cmp::Reverse((
-                        waited(it),
-                        it.subject.length.unwrap_or(it.progress.wanted_bytes),
-                    ))
-                }),
-            )
-        });
+        dfnode_view::sort_for_why(&mut matches, &name);
         id = matches.first().ok_or_else(unknown)?.subject.id.clone();
     }
     let alias = matches.first().map(|it| it.subject.alias());

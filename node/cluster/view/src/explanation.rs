@@ -1,9 +1,56 @@
-//! Names the limit of a download.
+//! Chooses the download that `why` explains, and names its limit.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::content::Kind;
 use crate::downloads::{Download, State, Wait};
 use crate::text::{counted, size};
+
+/// The endings of weights and of the shards of data sets. They tell such a file while its length is unknown.
+const WEIGHTS: [&str; 10] = [
+    "safetensors",
+    "gguf",
+    "bin",
+    "pt",
+    "pth",
+    "ckpt",
+    "onnx",
+    "h5",
+    "msgpack",
+    "parquet",
+];
+/// A file of a model is an accessory if another is this many times as long.
+const ACCESSORY_FACTOR: u64 = 100;
+
+/// Sorts the downloads that match `name`, the most telling first: that very name, a running one, a model's weights, and of
+/// an image's layers or a model's files the one that was waited for longest.
+pub fn sort_for_why(matches: &mut [Download], name: &str) {
+    let length = |it: &Download| it.subject.length.unwrap_or(it.progress.wanted_bytes);
+    let of_models = matches.iter().filter(|it| it.subject.kind == Kind::Model);
+    let least = of_models.map(length).max().unwrap_or(0) / ACCESSORY_FACTOR;
+    matches.sort_by_key(|it| {
+        let (subject, is_model) = (&it.subject, it.subject.kind == Kind::Model);
+        let is_named_so = subject
+            .name
+            .rsplit_once('.')
+            .is_some_and(|(_, ending)| WEIGHTS.contains(&ending));
+        let is_unknown = subject.length.is_none() && it.state != State::Done;
+        let is_accessory = length(it) < least && !(is_named_so && is_unknown);
+        let times = it.progress.waited_seconds.values();
+        let waited = times.fold(0, |sum, it| it.saturating_add(sum));
+        let rank = (
+            is_model && is_accessory,
+            is_model && !is_named_so,
+            Reverse((waited, length(it))),
+        );
+        (
+            *subject.name != *name,
+            it.state != State::Running,
+            (is_model || subject.part.is_some()).then_some(rank),
+        )
+    });
+}
 
 impl Download {
     /// Sets `limit` and `explanation`, once all hosts are merged.
@@ -89,6 +136,46 @@ fn limit_of(waits: &BTreeMap<Wait, u64>) -> Option<Wait> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::downloads::{Progress, Run, Subject};
+
+    fn file(name: &str, length: Option<u64>, state: State, waited: u64) -> Download {
+        let subject = Subject {
+            id: name.into(),
+            name: name.into(),
+            part: None,
+            kind: Kind::Model,
+            server: "hub".into(),
+            is_private: false,
+            length,
+        };
+        let progress = Progress {
+            waited_seconds: [(Wait::Source, waited)].into(),
+            ..Progress::default()
+        };
+        Download::of(subject, &Run::new("host".into(), state, progress))
+    }
+
+    #[test]
+    fn a_model_is_explained_by_its_weights() {
+        let done = |name, length, waited| file(name, Some(length), State::Done, waited);
+        let (config, weights) = (done("config.json", 700, 9), done("1.gguf", 900_000, 0));
+        let failed = file("model.safetensors", None, State::Failed, 0);
+        for (name, first, second) in [
+            ("model", &weights, &config),
+            ("model", &weights, &done("tokenizer.json", 90_000, 9)),
+            ("model", &weights, &done("training_args.bin", 900, 9)),
+            ("model", &done("weights", 900_000, 0), &config),
+            ("model", &done("2.gguf", 90_000, 5), &weights),
+            ("model", &failed, &config),
+            ("model", &weights, &failed),
+            ("model", &file("a.json", None, State::Running, 0), &weights),
+            ("config.json", &config, &weights),
+        ] {
+            let mut matches = [second.clone(), first.clone()];
+            sort_for_why(&mut matches, name);
+            assert_eq!(matches[0], *first);
+        }
+    }
 
     #[test]
     fn hosts_behind_a_reader_wait_for_the_source() {

@@ -19,5 +19,6 @@ mod text;
 pub mod traffic;
 pub mod tree;
 
+pub use explanation::sort_for_why;
 pub use summary::{MAX_OVERVIEW_BYTES, OVERVIEW_DOWNLOADS, Question, Summary};
 pub use text::{Names, Text, counted, size};
