@@ -345,3 +345,32 @@ fn an_s3_clients_listing_defines_its_folder() {
         wait_for(node, name);
     }
 }
+
+#[test]
+fn only_pinned_content_is_marked() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [first, second] = cluster.each();
+    commit(&cluster, 1);
+    cluster
+        .source
+        .registry
+        .push("team/app:1", &[b"base", b"one"]);
+    cluster
+        .source
+        .registry
+        .push("team/app:2", &[b"base", b"two"]);
+    let [kept, other] = ["kept", "other"].map(|it| cluster.source.publish(it, b"content"));
+    let pinned = [MODEL, &kept, "registry.test/team/app:1"];
+    first.ok(&["preheat", &other, "registry.test/team/app:2", "--wait"]);
+    first.ok(&[&["pin", "--hosts", "all", "--wait"][..], &pinned].concat());
+    let marked = || {
+        let list = second.json(&["ls", "--all"]);
+        let rows = list["content"].as_array().unwrap().iter();
+        rows.filter(|it| it["is_pinned"] == true)
+            .map(|it| it["name"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
+    };
+    wait_until("the marks", || marked() == pinned);
+    first.ok(&["unpin", MODEL]);
+    wait_until("their end", || marked().is_empty());
+}

@@ -14,14 +14,15 @@ use tokio::task::spawn_blocking;
 
 use super::View;
 use super::names::{self, Address, is_public_image, kind_of};
+use crate::entries::job::AllJobs;
 
 /// The cached files, and the layers that cached manifests list.
 pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
     let own = Arc::clone(view);
     let make = async move {
         let (groups, tasks) = tokio::join!(names::groups(&own.jobs, true), own.cx.node.tasks());
-        let shares = names::shares(&own.jobs);
-        let files = spawn_blocking(move || list(&tasks, groups, &shares))
+        let (shares, jobs) = (names::shares(&own.jobs), own.jobs.all());
+        let files = spawn_blocking(move || list(&tasks, groups, &shares, &jobs))
             .await
             .unwrap_or_default();
         let length = files.len();
@@ -34,10 +35,17 @@ fn list(
     tasks: &[TaskView],
     groups: Vec<Group>,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
+    jobs: &AllJobs,
 ) -> Vec<Confidential<File>> {
+    let pins = jobs
+        .values()
+        .filter(|job| job.spec.is_pin && job.spec.share.is_none() && job.is_active());
     let cached = tasks.iter().filter(|it| it.done > 0 || it.complete);
     let mut list = List {
         tasks: cached.map(|it| (it.task, it)).collect(),
+        pinned: pins
+            .flat_map(|job| job.files.iter().map(|file| file.task))
+            .collect(),
         ..List::default()
     };
     for group in &groups {
@@ -64,6 +72,8 @@ fn list(
 #[derive(Default)]
 struct List<'a> {
     tasks: BTreeMap<TaskId, &'a TaskView>,
+    /// The tasks that pins keep.
+    pinned: BTreeSet<TaskId>,
     /// The repositories of images that need no login.
     public: BTreeSet<String>,
     /// The tasks that need no row for their own URL.
@@ -111,7 +121,7 @@ impl<'a> List<'a> {
             return;
         }
         for part in &group.members {
-            self.add(file_in(group, part, used), audience.clone());
+            self.add(file_in(group, part, used, &self.pinned), audience.clone());
         }
     }
 
@@ -132,7 +142,7 @@ impl<'a> List<'a> {
                     Audience::Users(own)
                 }
             };
-            let mut file = file_in(group, member, task.last_used_unix_ms);
+            let mut file = file_in(group, member, task.last_used_unix_ms, &self.pinned);
             (file.bytes, file.is_group_partial) =
                 (task.length.unwrap_or(task.done), !group.is_whole);
             // A web server lists each folder by itself and a job lists all together, but all hosts must have the same rows.
@@ -172,6 +182,7 @@ impl<'a> List<'a> {
                 name: address.name().into(),
                 bytes: task.length.unwrap_or(task.done),
                 is_complete: task.complete,
+                is_pinned: self.pinned.contains(&task.task),
                 is_group_partial: false,
                 last_used_unix_ms: task.last_used_unix_ms,
                 is_private: false,
@@ -186,7 +197,12 @@ impl<'a> List<'a> {
     }
 }
 
-fn file_in(group: &Group, member: &Member, last_used_unix_ms: u64) -> File {
+fn file_in(
+    group: &Group,
+    member: &Member,
+    last_used_unix_ms: u64,
+    pinned: &BTreeSet<TaskId>,
+) -> File {
     File {
         group: group.name.as_str().into(),
         aliases: group.aliases().into_iter().map(Text::from).collect(),
@@ -194,6 +210,7 @@ fn file_in(group: &Group, member: &Member, last_used_unix_ms: u64) -> File {
         name: member.name.as_str().into(),
         bytes: member.length,
         is_complete: member.is_whole,
+        is_pinned: member.tasks.iter().any(|task| pinned.contains(task)),
         is_group_partial: false,
         last_used_unix_ms,
         is_private: false,

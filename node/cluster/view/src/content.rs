@@ -59,6 +59,9 @@ pub struct Item {
     pub last_used_unix_ms: u64,
     /// Whether it was read with credentials.
     pub is_private: bool,
+    /// Whether pins keep all of it.
+    #[serde(default)]
+    pub is_pinned: bool,
     /// The hosts that have all of it.
     pub holders: Names,
     /// The hosts that have less.
@@ -81,6 +84,7 @@ impl Item {
         }
         // A manifest says what all of an image is, and its platforms differ in size.
         if other.bytes == self.bytes || self.kind == Kind::Image {
+            self.is_pinned |= other.is_pinned;
             self.holders.merge(other.holders);
         } else {
             self.partial.merge(other.holders);
@@ -96,6 +100,7 @@ fn merge_items(items: &mut Vec<Item>, more: Vec<Item>) {
 
 /// A file in one host's cache, or a layer that an image lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct File {
     /// The name of its image, model, share or folder.
     pub group: Text,
@@ -111,6 +116,8 @@ pub struct File {
     pub is_complete: bool,
     /// Whether the host lacks other files of its model or folder.
     pub is_group_partial: bool,
+    /// Whether a pin keeps it, on any host.
+    pub is_pinned: bool,
     /// When it was last used.
     pub last_used_unix_ms: u64,
     /// Whether not everybody may see its name.
@@ -208,6 +215,7 @@ impl Row {
                 .max()
                 .unwrap_or(0),
             is_private: files.iter().any(|it| it.is_private),
+            is_pinned: files.iter().all(|it| it.is_pinned),
             holders,
             partial,
         };
@@ -388,6 +396,7 @@ mod tests {
             bytes: 10,
             aliases: Vec::new(),
             is_group_partial: false,
+            is_pinned: false,
             is_complete: true,
             last_used_unix_ms: 1,
             is_private,

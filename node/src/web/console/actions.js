@@ -99,8 +99,15 @@ export function set(setting) {
       { name: "value", label: "Value", value: setting?.value, example: "100M", isRequired: true, isShort: true },
       { name: "zone", label: "Only in zone", value: setting?.zone ?? "" },
     ],
-    submit: (value) =>
-      written("PUT", settingPath(value("key")), { value: value("value"), zone: value("zone") || null }),
+    async submit(value) {
+      const request = { value: value("value"), zone: value("zone") || null };
+      const reply = /** @type {Api.SettingChange} */ (await write("PUT", settingPath(value("key")), request));
+      const report = [reply.what, ...reply.notes.map((note) => note.trim())].join("; ");
+      if (!reply.warning) return report;
+      // The dialog stays open with a warning, so that the user can read it and correct the value.
+      dispatchEvent(new Event("changed"));
+      throw new Error(`${report}. Warning: ${reply.warning}`);
+    },
   });
 }
 

@@ -40,6 +40,7 @@ fn the_console_shows_and_steers_a_cluster() {
     is_confined(&browser);
     steers(&browser, &cluster, &origin);
     let _downloads = under_load(&browser, &cluster, &origin);
+    marks_pins_and_blocks_images(&browser);
     takes_keys(&browser);
     rests_while_hidden(&browser);
     is_gone_and_back(&browser, cluster.node_mut(0));
@@ -144,7 +145,10 @@ fn steers(browser: &Browser<'_>, cluster: &Cluster<'_>, origin: &Origin) {
 
     visit(browser, "Settings", "No settings");
     browser.click("main", "Set");
-    submit(browser, &[("key", "cache-ttl"), ("value", "7d")], "Set");
+    submit(browser, &[("key", "cache-ttl"), ("value", "7m")], "Set");
+    browser.wait_for_text("dialog .problem", "config unset --cluster cache-ttl");
+    submit(browser, &[("value", "7d")], "Set");
+    browser.wait_for_text("#toast", "in effect on 3 of 3 hosts");
     browser.wait_for_text("tbody", "cache-ttl");
     browser.click("main", "Block");
     let rule = origin.url("leaked.tar");
@@ -177,6 +181,8 @@ fn under_load(browser: &Browser<'_>, cluster: &Cluster<'_>, origin: &Origin) -> 
     ));
     browser.wait_for("document.querySelector('.columns .source')");
     browser.wait_for("document.querySelector('.columns .peers')");
+    browser.wait_for_text(".activity h2", "1 running download on 3 hosts");
+    browser.wait_for_text(".savings", "less from sources");
     look(browser, "load");
     let first_screen = "return ['.health', '.savings', '.chart', '.map']
         .filter(it => document.querySelector(it).getBoundingClientRect().bottom > innerHeight)";
@@ -185,6 +191,16 @@ fn under_load(browser: &Browser<'_>, cluster: &Cluster<'_>, origin: &Origin) -> 
     visit(browser, "Downloads", "WWW.iso");
     look(browser, "downloads");
     downloads
+}
+
+fn marks_pins_and_blocks_images(browser: &Browser<'_>) {
+    visit(browser, "Content", "pinned");
+    look(browser, "content");
+    browser.run("location.hash = 'content?within=registry.test/app:1'");
+    browser.wait_for_text("#page", "Only in registry.test/app:1");
+    browser.click("#page", "Block");
+    submit(browser, &[], "Block");
+    browser.wait_for_text("#toast", "registry.test/app:1");
 }
 
 fn takes_keys(browser: &Browser<'_>) {

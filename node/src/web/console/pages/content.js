@@ -17,7 +17,7 @@ const CONTENT = {
   key: (item) => item.name,
   columns: [
     ["Name", nameOf, "wide"],
-    ["Kind", (item) => chips(item.is_private ? [item.kind, "private"] : [item.kind])],
+    ["Kind", marksOf],
     ["Size", (item) => [size(item.bytes), item.files > 1 && h("small", null, count(item.files, "file"))], "number"],
     ["Held by", holdersOf],
     ["Last used", (item) => ago(item.last_used_unix_ms), "number"],
@@ -45,7 +45,12 @@ export const content = {
           "p.split",
           null,
           h("b", null, `Only ${scope}`),
-          h("span.pages", null, h("a", { href: "#content" }, "Show all")),
+          h(
+            "span.pages",
+            null,
+            asked.within !== "" && button("Block", () => block(asked.within), "quiet"),
+            h("a", { href: "#content" }, "Show all"),
+          ),
         ),
       table(CONTENT, found.content, { next: found.next }),
       hidden.files > 0 &&
@@ -58,6 +63,11 @@ export const content = {
 function nameOf(item) {
   const href = linkTo("content", { within: item.name, host: parameter("host") });
   return item.files > 1 ? h("a", { href }, name(item.name)) : name(item.name);
+}
+
+/** @param {Api.Item} item */
+function marksOf({ kind, is_private, is_pinned }) {
+  return chips([kind, is_private ? "private" : "", is_pinned ? "pinned" : ""].filter(Boolean));
 }
 
 /** @param {Api.Item} item */

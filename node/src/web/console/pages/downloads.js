@@ -63,7 +63,7 @@ async function loadAll() {
   const note = count(found.downloads.length, "download") + (found.more ? "; search to find others" : "");
   return [
     table(DOWNLOADS, found.downloads, { note }),
-    found.private > 0 && h("small", null, `A token shows ${count(found.private, "private download")}.`),
+    found.private > 0 && h("small", null, "A token shows the private downloads that are running."),
   ];
 }
 

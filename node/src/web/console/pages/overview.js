@@ -27,10 +27,11 @@ export const overview = {
     const running = downloads.find((it) => it.id === followed && it.state === "running");
     followed = (running ?? downloads[0])?.id ?? "";
     const detail = followed ? await read(`cluster/downloads/${followed}`).catch(unlessForgotten) : undefined;
+    const files = runningFiles(cluster);
     const since = savings.since_unix_ms ? `Since ${date(savings.since_unix_ms)}` : "In all";
     return [
       health(cluster.problems, `${number(hosts.alive)} of ${count(hosts.total, "host")} up`, [
-        ["Downloads", number(cluster.running)],
+        ["Downloads", number(files.count) + (files.isAll ? "" : "+")],
         ["Traffic", rate(total(cluster.rates))],
         ["Cached", `${size(cache.bytes)} of ${size(cache.limit)}`],
       ]),
@@ -62,6 +63,24 @@ export const overview = {
   },
 };
 
+/**
+ * The running downloads as the lists have them, one for each file. `running` counts a file once for each host.
+ * @param {Api.Overview} cluster
+ */
+function runningFiles({ downloads, running }) {
+  const listed = downloads.filter((it) => it.state === "running");
+  const runs = listed.reduce((sum, it) => sum + it.hosts.running, 0);
+  return { count: Math.max(listed.length, Math.min(running, 1)), isAll: runs >= running || running === 1 };
+}
+
+/** @param {Api.Overview} cluster */
+function runningTitle(cluster) {
+  const files = runningFiles(cluster);
+  const title = count(files.count, "running download");
+  if (!files.isAll) return `At least ${title}`;
+  return files.count === 1 ? `${title} on ${count(cluster.running, "host")}` : title;
+}
+
 /** @param {unknown} error */
 function unlessForgotten(error) {
   if (error instanceof Refusal && error.status === 404) return undefined;
@@ -75,7 +94,8 @@ function unlessForgotten(error) {
  */
 function saving(title, period, { delivered, from_source, saved }) {
   const [amount, unit] = sizeParts(saved);
-  const bar = originBar({ from_source, from_peers: saved, from_cache: 0 }, `the source sent ${size(from_source)}`);
+  const label = `callers got ${size(delivered)}, for which sources sent ${size(from_source)}`;
+  const bar = originBar({ from_source, from_peers: saved, from_cache: 0 }, label);
   return h(
     "div",
     { title: period },
@@ -85,11 +105,7 @@ function saving(title, period, { delivered, from_source, saved }) {
       "div",
       null,
       bar,
-      h(
-        "small",
-        null,
-        delivered > 0 ? `${percent(saved, delivered)} of ${size(delivered)} delivered` : "Nothing delivered",
-      ),
+      h("small", null, delivered > 0 ? `${percent(saved, delivered)} less from sources` : "No downloads"),
     ),
   );
 }
@@ -98,10 +114,13 @@ function saving(title, period, { delivered, from_source, saved }) {
  * @param {Api.Overview} cluster
  * @param {Api.Explained | undefined} detail
  */
-function activity({ downloads, running, private: hidden }, detail) {
+function activity(cluster, detail) {
+  const { downloads, running, private: hidden } = cluster;
   const room = detail && detail.hosts.length >= MAP_HOSTS ? OTHERS.belowFullMap : OTHERS.otherwise;
-  const others = downloads.filter((it) => it.id !== detail?.download.id).slice(0, room);
-  const title = running > 0 ? count(running, "running download") : detail ? "Latest download" : "Downloads";
+  const rest = downloads.filter((it) => it.id !== detail?.download.id);
+  const others = rest.slice(0, room);
+  const unlisted = rest.slice(room).filter((it) => it.state === "running").length;
+  const title = running > 0 ? runningTitle(cluster) : detail ? "Latest download" : "Downloads";
   const links = h(
     "span.pages",
     null,
@@ -116,7 +135,8 @@ function activity({ downloads, running, private: hidden }, detail) {
       ? downloadWithMap(detail, MAP_HOSTS)
       : empty("blocks", "No download to show", "Run `dfnode get URL` on some hosts, and watch the blocks spread here."),
     others.length > 0 && h("div.others", null, others.map(other)),
-    hidden > 0 && h("small", null, `A token shows ${count(hidden, "private download")}.`),
+    unlisted > 0 && h("a", { href: linkTo("downloads", { state: "running" }) }, `and ${number(unlisted)} more`),
+    hidden > 0 && h("small", null, "A token shows the private downloads that are running."),
   );
 }
 
