@@ -162,3 +162,70 @@ fn old_and_revoked_signatures_do_nothing() {
             .contains("is revoked")
     );
 }
+
+#[test]
+fn a_preheater_only_preheats() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [first, second] = cluster.each();
+    let [(admin, anchored), (harbor, public)] = ["admin", "harbor"].map(|it| new_key(first, it));
+    for node in &cluster.nodes {
+        node.configure(&format!("admin-key = ['{anchored}']"));
+    }
+    cluster.start_first(2);
+    let [own, other, pinned] =
+        ["own", "other", "pinned"].map(|it| cluster.source.publish(it, b"content"));
+    let grant = |role| {
+        with_key(
+            first,
+            &admin,
+            &[
+                "access",
+                "grant",
+                "harbor",
+                "--role",
+                role,
+                "--public-key",
+                &public,
+            ],
+        )
+    };
+    grant("operator");
+    with_key(first, &harbor, &["pin", &pinned, "--hosts", "all"]);
+    grant("preheater");
+    assert_eq!(first.json(&["jobs", &pinned])["pin"], true);
+    let id = first.json(&["preheat", &other, "--access-key", &admin])["id"].to_string();
+
+    with_key(first, &harbor, &["preheat", &own, "--wait"]);
+    assert!(second.has(&own));
+    let run = |args: &[&str]| second.run(&[args, &["--access-key", &harbor]].concat());
+    for args in [
+        &["pin", &own][..],
+        &["unpin", &pinned],
+        &["jobs", &id, "--cancel"],
+        &["block", &own],
+        &["rm", "--cluster", &own],
+        &["config", "set", "--cluster", "max-age=1s"],
+        &["access", "grant", "me", "--role", "operator"],
+        &["jobs"],
+        &["audit"],
+        &["ls", "--all"],
+    ] {
+        let refused = run(args);
+        assert!(
+            refused.code == REFUSED && refused.stderr.contains("has the role preheater"),
+            "{refused:#?}"
+        );
+    }
+    for job in [&id, &other, &pinned] {
+        let hidden = run(&["jobs", job]);
+        assert!(hidden.stderr.contains("no such preheat"), "{hidden:#?}");
+    }
+    let bearer = format!("Bearer {}", fs::read_to_string(&harbor).unwrap().trim());
+    let status = |path| second.api(path, &[("Authorization", &bearer)]).0;
+    assert_eq!(
+        ["/healthy", "/api/v1/cluster/content", "/api/v1/shares"].map(status),
+        [200, 403, 403]
+    );
+    with_key(second, &admin, &["access", "revoke", "harbor"]);
+    assert_eq!(run(&["preheat", &own]).code, REFUSED);
+}

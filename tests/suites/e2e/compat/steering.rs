@@ -249,6 +249,37 @@ fn old_and_new_programs_steer_each_other() {
             reader.get(&entries.blocked, &output(reader)).run().code == Some(0)
         });
     }
+    cluster.node_mut(1).set_program(dfnode_path().as_ref());
+    let (old, new) = (&cluster.nodes()[0], &cluster.nodes()[1]);
+    let said = ok(new, &["config", "set", "--cluster", "max-age=9s"]);
+    assert!(said.contains("old-host: is too old to say"), "{said}");
+    expect_no_right_for_a_preheater(old, new, &origin);
+}
+
+/// The released node refuses the token and can revoke it, and a preheat does not wait for that node.
+fn expect_no_right_for_a_preheater(old: &Node<'_>, new: &Node<'_>, origin: &Origin) {
+    origin.publish("preheated", b"content");
+    let (url, token) = (
+        origin.url("preheated"),
+        ok(new, &["access", "grant", "harbor", "--role", "preheater"]),
+    );
+    let run = |node: &Node<'_>, args: &[&str]| {
+        Job::new(node.command(&[args, &["--access-key", &token]].concat())).run()
+    };
+    old.wait_until_printed(&["access", "list"], "harbor");
+    for args in [&["pin", &url][..], &["block", &url], &["audit"]] {
+        let refused = run(old, args);
+        assert!(refused.stderr.contains("has expired"), "{refused:#?}");
+    }
+    let done = run(new, &["preheat", &url, "--wait"]);
+    assert!(
+        done.code == Some(0) && done.stderr.contains("without a daemon: old-host"),
+        "{done:#?}"
+    );
+    let named = run(new, &["preheat", &url, "--hosts", "old-host"]);
+    assert!(named.stderr.contains("old-host is too old"), "{named:#?}");
+    ok(old, &["access", "revoke", "harbor"]);
+    new.wait_until_printed(&["access", "list"], "revoked");
 }
 
 #[test]

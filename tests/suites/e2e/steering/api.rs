@@ -129,7 +129,7 @@ fn harbor_and_other_programs_steer_with_tokens() {
     let brief = program(&["brief", "--role", "viewer", "--expires", "1s"]);
     let (viewer, harbor) = (
         program(&["board", "--role", "viewer"]),
-        program(&["harbor", "--role", "operator"]),
+        program(&["harbor", "--role", "preheater"]),
     );
     second.wait_until_printed(&["access", "list"], "harbor");
 
@@ -171,16 +171,17 @@ fn harbor_and_other_programs_steer_with_tokens() {
     wait_until("the expiry", || {
         brief.send(first, "GET /api/v1/jobs", None).0 == 401
     });
-    check_roles(first, &harbor, &viewer);
+    let operator = program(&["operator", "--role", "operator"]);
+    check_roles(first, &operator, &viewer);
 }
 
 /// Tries the routes as an operator and as a viewer.
-fn check_roles(first: &Node<'_>, harbor: &Program<'_>, viewer: &Program<'_>) {
+fn check_roles(first: &Node<'_>, operator: &Program<'_>, viewer: &Program<'_>) {
     let block = || Some(json!({"rule": "a.test"}));
     let plain = Program {
-        token: harbor.token.clone(),
+        token: operator.token.clone(),
         scheme: "http",
-        ..*harbor
+        ..*operator
     };
     assert!(
         plain.send(first, "POST /api/v1/blocks", block()).1["error"]
@@ -192,32 +193,32 @@ fn check_roles(first: &Node<'_>, harbor: &Program<'_>, viewer: &Program<'_>) {
         (viewer, "GET /healthy", None, 403),
         (viewer, "POST /api/v1/blocks", block(), 403),
         (
-            harbor,
+            operator,
             "POST /api/v1/blocks",
             Some(json!({"rules": "a.test"})),
             400,
         ),
-        (harbor, "POST /api/v1/blocks", block(), 200),
-        (harbor, "DELETE /api/v1/blocks?rule=a.test", None, 200),
-        (harbor, "DELETE /api/v1/blocks?rule=a.test", None, 404),
+        (operator, "POST /api/v1/blocks", block(), 200),
+        (operator, "DELETE /api/v1/blocks?rule=a.test", None, 200),
+        (operator, "DELETE /api/v1/blocks?rule=a.test", None, 404),
         (
-            harbor,
+            operator,
             "PUT /api/v1/settings/max-age",
             Some(json!({"value": "5s"})),
             200,
         ),
-        (harbor, "PUT /api/v1/jobs", None, 405),
-        (harbor, "POST /api/v1/reload", None, 403),
-        (harbor, "POST /api/v1/roles/board/revoke", None, 403),
+        (operator, "PUT /api/v1/jobs", None, 405),
+        (operator, "POST /api/v1/reload", None, 403),
+        (operator, "POST /api/v1/roles/board/revoke", None, 403),
         (viewer, "GET /api/v1/hosts", None, 200),
     ] {
         let (status, reply) = program.send(first, request, body);
         assert_eq!(status, expected, "{request}: {reply}");
     }
     let audit = viewer.send(first, "GET /api/v1/audit", None).1;
-    let via = format!("{} through {}", harbor.from.v4(), first.host().name());
+    let via = format!("{} through {}", operator.from.v4(), first.host().name());
     let is_block = |line: &Value| {
-        line["who"] == "harbor" && line["via"] == via && line["what"] == "blocked the host a.test"
+        line["who"] == "operator" && line["via"] == via && line["what"] == "blocked the host a.test"
     };
     assert!(audit.as_array().unwrap().iter().any(is_block), "{audit:#}");
     assert!(

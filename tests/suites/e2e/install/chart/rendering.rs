@@ -122,6 +122,30 @@ fn the_values_of_the_release_still_work() {
 }
 
 #[test]
+fn only_the_charts_defaults_yield_to_the_cluster() {
+    let Some(helm) = Helm::find() else { return };
+    for (mut values, keys) in [
+        (json!({}), "drain-timeout,keep-free,outage-pulls"),
+        (
+            json!({"keepFree": "5%", "outagePulls": false}),
+            "drain-timeout",
+        ),
+        (
+            json!({"config": {"keep-free": "20%"}, "extraArgs": ["--drain-timeout=1s"]}),
+            "outage-pulls",
+        ),
+        (
+            json!({"extraEnv": [{"name": "DFNODE_OUTAGE_PULLS", "value": "off"}]}),
+            "drain-timeout,keep-free",
+        ),
+    ] {
+        values["existingSecret"] = json!("key");
+        let release = helm.render(&values).unwrap();
+        assert_eq!(release.variable("DFNODE_OVERRIDABLE"), keys, "{values}");
+    }
+}
+
+#[test]
 fn values_reach_the_objects_and_the_node() {
     let Some(helm) = Helm::find() else { return };
     let digest = format!("sha256:{}", "a".repeat(64));
