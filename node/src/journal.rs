@@ -187,7 +187,7 @@ impl Journal {
             record.waits.add_error(now, shorten(error));
             // The caller has forgotten its login, or the error quotes a block. A child cluster never sends a login,
             // and nothing has shown a job's name to be public.
-            if record.request.caller == Caller::REMOTE
+            if matches!(record.request.caller, Caller::REMOTE | Caller::POD)
                 || record.request.is_background
                 || matches!(
                     error,

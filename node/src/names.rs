@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 
+use dfnode_api::get::Caller;
 use dfnode_credentials::user_name;
 use dfnode_gossip::PeerId;
 use parking_lot::Mutex;
@@ -30,6 +31,9 @@ impl Names {
 
     /// A user's name, or else the number.
     pub(crate) fn user(&self, uid: u32) -> String {
+        if uid == Caller::POD.uid {
+            return "a pod".to_owned();
+        }
         let mut users = self.users.lock();
         if users.len() >= MAX_USERS {
             users.clear();

@@ -60,6 +60,10 @@ impl Caller {
     #[doc(hidden)]
     pub const REMOTE: Self = Self { uid: u32::MAX };
 
+    /// The user as whom pods' volumes are downloaded. No key of the node applies to it, not even one for all users.
+    #[doc(hidden)]
+    pub const POD: Self = Self { uid: u32::MAX - 1 };
+
     /// Whether this is the superuser.
     pub const fn is_root(self) -> bool {
         self.uid == 0

@@ -24,7 +24,7 @@ use url::Url;
 pub use self::retries::{RETRY_PAUSES, with_retries};
 use self::retries::{Waiter, ask_or_recall};
 use crate::confinement::Confinement;
-use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
+use crate::get::{Caller, DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
 use crate::stand_in::{StandIn, Witness};
 
@@ -359,7 +359,7 @@ impl Sources {
         request: &mut Fetch,
     ) -> Result<(), GetError> {
         check_scheme(&request.url).map_err(|unknown| usage(unknown.to_string()))?;
-        if request.auth().is_some() || is_web(&request.url) {
+        if request.auth().is_some() || is_web(&request.url) || uid == Caller::POD.uid {
             request.url = normalize(&request.url).map_err(usage)?;
             return Ok(());
         }

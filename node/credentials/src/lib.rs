@@ -11,6 +11,7 @@ mod login;
 mod node_keys;
 mod paths;
 mod providers;
+mod secret;
 #[cfg(test)]
 mod tests;
 
@@ -18,3 +19,4 @@ pub use self::environment::Environment;
 pub use self::login::{Login, Options};
 pub use self::node_keys::{KeyAccess, NodeKey, NodeKeys, User, without_key_reason};
 pub use self::providers::user_name;
+pub use self::secret::{apply_secret, secret_keys};

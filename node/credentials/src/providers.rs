@@ -167,7 +167,7 @@ pub(crate) async fn credential(
     })
 }
 
-const fn key(id: String, secret: String, token: Option<String>) -> Auth {
+pub(crate) const fn key(id: String, secret: String, token: Option<String>) -> Auth {
     Auth::Key {
         id,
         secret,
@@ -176,12 +176,12 @@ const fn key(id: String, secret: String, token: Option<String>) -> Auth {
     }
 }
 
-fn bearer(token: Option<String>) -> Option<Auth> {
+pub(crate) fn bearer(token: Option<String>) -> Option<Auth> {
     let token = Some(token?.trim().to_owned()).filter(|token| !token.is_empty())?;
     Some(Auth::Bearer { token })
 }
 
-fn query(name: &str, value: &str) -> Auth {
+pub(crate) fn query(name: &str, value: &str) -> Auth {
     let parameters = Serializer::new(String::new())
         .append_pair(name, value)
         .finish();
@@ -284,10 +284,10 @@ async fn azure(asks_metadata: bool, context: &Context) -> Result<Option<Found>, 
 }
 
 /// The settings of Azure's command line, under their names in a connection string.
-struct Azure(BTreeMap<String, String>);
+pub(crate) struct Azure(BTreeMap<String, String>);
 
 impl Azure {
-    fn of(env: &Environment) -> Self {
+    pub(crate) fn of(env: &Environment) -> Self {
         let text = env
             .get(&["AZURE_STORAGE_CONNECTION_STRING"])
             .unwrap_or_default();
@@ -330,7 +330,7 @@ impl Azure {
         self.0.get("BlobEndpoint").cloned().or(usual)
     }
 
-    fn auth(mut self) -> Option<Auth> {
+    pub(crate) fn auth(mut self) -> Option<Auth> {
         if let Some(signature) = self.0.get("SharedAccessSignature") {
             let parameters = signature.trim_start_matches('?').to_owned();
             return Some(Auth::Query { parameters });

@@ -57,6 +57,18 @@ impl Allowlist {
         }
     }
 
+    /// Like [`Self::new`], for pods' volumes.
+    #[doc(hidden)]
+    pub fn for_volumes(patterns: Vec<HostPattern>) -> Self {
+        Self {
+            clients: (
+                "volumes",
+                "`csi --upstream` (in the chart, volumes.upstreams)",
+            ),
+            ..Self::new(patterns)
+        }
+    }
+
     /// How many times a host was refused.
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
@@ -91,7 +103,7 @@ impl Allowlist {
 
 impl PartialEq for Allowlist {
     fn eq(&self, other: &Self) -> bool {
-        self.patterns == other.patterns
+        self.patterns == other.patterns && self.clients == other.clients
     }
 }
 

@@ -208,6 +208,14 @@ impl Entry {
         Ok(())
     }
 
+    /// Keeps the verification across the store's own change of the file's mode or names.
+    pub(crate) fn restamp(&self, before: Stamp, after: Stamp) {
+        let verification = &mut self.lock().verification;
+        if verification.stamp == Some(before) {
+            verification.stamp = Some(after);
+        }
+    }
+
     /// After a failed sync, has all blocks read from the disk and verified before their next use. Blocks briefly.
     pub(crate) fn distrust(&self) {
         if let Ok(file) = self.file() {

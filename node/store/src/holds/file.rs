@@ -73,7 +73,7 @@ fn decode(id: &str, body: &[u8]) -> Option<Hold> {
     let (owner, rest) = rest.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let (payload, tasks) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-    let mut kinds = [HoldKind::Pin, HoldKind::Share].into_iter();
+    let mut kinds = [HoldKind::Pin, HoldKind::Share, HoldKind::Volume].into_iter();
     let kind = kinds.find(|it| *it as u8 == kind);
     let tasks = tasks.as_chunks().0.iter().copied();
     Some(Hold {

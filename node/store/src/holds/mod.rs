@@ -5,6 +5,7 @@
 
 mod changes;
 mod file;
+mod links;
 pub(crate) mod recovery;
 mod secure;
 
@@ -43,6 +44,8 @@ pub enum HoldKind {
     Pin = 1,
     /// A user has shared it.
     Share = 2,
+    /// A pod has it as a volume.
+    Volume = 3,
 }
 
 /// Where held content may lie. A caller's output never counts.

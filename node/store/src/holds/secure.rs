@@ -117,7 +117,7 @@ impl Store {
     }
 }
 
-fn is_whole(entry: &Entry, how: Keeping) -> bool {
+pub(super) fn is_whole(entry: &Entry, how: Keeping) -> bool {
     let may_refer = how == Keeping::MayRefer && entry.custody().is_some_and(Custody::is_reference);
     let progress = if may_refer {
         entry.held()
@@ -157,7 +157,7 @@ impl Inner {
         Ok(new)
     }
 
-    fn drop_damaged(&self, entry: &Arc<Entry>) -> io::Result<()> {
+    pub(super) fn drop_damaged(&self, entry: &Arc<Entry>) -> io::Result<()> {
         let damaged = self.audit(entry, &(0..u64::MAX), None);
         let damaged = damaged.map_err(io::Error::other)?;
         if !damaged.is_empty() {
