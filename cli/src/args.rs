@@ -2,6 +2,7 @@
 //!
 //! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
+mod csi;
 mod data_dir;
 mod doctor;
 mod examples;
@@ -21,6 +22,7 @@ use clap::{ArgMatches, Args, Parser, Subcommand};
 use dfnode_daemon::settings::{self, Filter, StatusAddr};
 use dfnode_engines::engine::{Engine, Mode};
 
+pub(crate) use csi::CsiArgs;
 pub(crate) use data_dir::DataDirArgs;
 pub(crate) use dfnode_daemon::settings::{GetOptions, LogArgs, NodeArgs, ignore_empty_variables};
 pub(crate) use doctor::DoctorArgs;
@@ -90,6 +92,8 @@ pub(crate) enum Command {
     /// Check or print the configuration, or change the cluster's settings
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Run the driver that gives Kubernetes pods models, folders and shares as volumes
+    Csi(CsiArgs),
     /// Print a shell's completion script
     Completions {
         /// The shell that loads the script
@@ -190,6 +194,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("config set --cluster cache-ttl=7d", "change all hosts"),
     ("config unset --cluster cache-ttl", "take that back"),
     ("config list", "list the cluster's settings"),
+    ("csi --upstream huggingface.co,.hf.co", "let pods mount models (as root)"),
+    ("csi --share team/model", "let them mount a share"),
     ("completions bash > ~/.dfnode.bash", "a script for .bashrc to source"),
     ("man ~/.local/share/man/man1", "install the man pages for this user"),
 ];

@@ -5,6 +5,7 @@ mod ca;
 mod checksum;
 mod client;
 mod config_command;
+mod csi;
 mod data_dir;
 mod demo;
 mod dfget;
@@ -119,6 +120,12 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
         Command::Steer(command) => run_on(one_thread(&cli.log)?, steer::command(command)),
         Command::Reload(args) => run_on(one_thread(&cli.log)?, reload::command(&args)),
+        Command::Csi(args) => {
+            let level = cli.log.log_level.as_deref();
+            log::start(cli.log.log_format, level, log::DEFAULT_LEVEL)?;
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            run_on(runtime, csi::command(args))
+        }
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
         Command::Doctor(args) => run_on(one_thread(&cli.log)?, doctor::command(&args)),

@@ -12,6 +12,7 @@
 //! | `record` | the record, its file and the audit log; `entries` has the formats |
 //! | [`jobs`] | preheats and pins, and what this host holds of them |
 //! | [`shares`] | the files that users are about to share |
+//! | [`volumes`] | the folders that pods mount, and their downloads |
 //! | `view` | the history of traffic, and recent answers about the whole cluster |
 //! | `parent` | the transfers to nodes of child clusters |
 //!
@@ -36,6 +37,7 @@ mod share_limit;
 pub mod shares;
 mod steering;
 mod view;
+pub mod volumes;
 
 pub use api::tls::{StatusTls, status_tls};
 pub use context::Config;

@@ -8,6 +8,7 @@ use crate::parent::Children;
 use crate::record::RecordStore;
 use crate::shares::Shares;
 use crate::view::View;
+use crate::volumes::Volumes;
 
 /// The parts that have handlers.
 pub(crate) struct Parts {
@@ -15,6 +16,7 @@ pub(crate) struct Parts {
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) shares: Arc<Shares>,
     pub(crate) view: Arc<View>,
+    pub(crate) volumes: Arc<Volumes>,
     pub(crate) children: Children,
 }
 
@@ -50,5 +52,11 @@ impl Part for Shares {
 impl Part for View {
     fn of(parts: &Parts) -> Arc<Self> {
         Arc::clone(&parts.view)
+    }
+}
+
+impl Part for Volumes {
+    fn of(parts: &Parts) -> Arc<Self> {
+        Arc::clone(&parts.volumes)
     }
 }

@@ -22,6 +22,7 @@ use crate::parts::Parts;
 use crate::record::saved::Saved;
 use crate::record::{self, RecordStore, sync};
 use crate::view::View;
+use crate::volumes::Volumes;
 use crate::{jobs, shares};
 
 /// How long a stop waits for the disk.
@@ -54,6 +55,7 @@ impl Steering {
         let (changes, jobs) = (record.subscribe(), jobs::start(&record));
         record::start(&record);
         let parts = Arc::new(Parts {
+            volumes: Volumes::start(&jobs, &data),
             shares: shares::start(&jobs),
             view: View::start(&jobs, data),
             children: Children::new(Arc::clone(&jobs)),

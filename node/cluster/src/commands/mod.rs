@@ -13,6 +13,7 @@ pub mod settings;
 pub mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Weak;
 
 use dfnode_node::ops::row::Row;
@@ -49,6 +50,7 @@ use crate::shares::{
     ShareView, Unshare,
 };
 use crate::view::{Summarize, summarize};
+use crate::volumes::{self, ListVolumes, PrepareVolume, ReleaseVolume, VolumeState};
 
 type Reply<T> = Result<T, Error>;
 
@@ -101,6 +103,10 @@ dfnode_node::operations! {
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
         "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;
         "summarize":    Summarize       => Summary,             Member, summarize;
+
+        "prepare-volume": PrepareVolume => VolumeState,  Manage, volumes::prepare;
+        "release-volume": ReleaseVolume => (),           Manage, volumes::release;
+        "list-volumes":   ListVolumes   => Vec<PathBuf>, Manage, volumes::list;
     }
     fronts::http_only {
         "harbor-health",  OperatorRole, harbor::health,  GET "/healthy";

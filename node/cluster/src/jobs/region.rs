@@ -5,7 +5,7 @@ use dfnode_source::amazon::in_region;
 use dfnode_source::{is_web, named_region};
 
 /// `request` for the region that `error` names, if it names one.
-pub(super) fn corrected(request: &Fetch, error: &GetError) -> Option<Fetch> {
+pub(crate) fn corrected(request: &Fetch, error: &GetError) -> Option<Fetch> {
     let GetError::SourceFailed { what } = error else {
         return None;
     };

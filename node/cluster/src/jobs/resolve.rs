@@ -137,7 +137,7 @@ async fn add(
     Ok(())
 }
 
-fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {
+pub(crate) fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {
     let all: Result<Vec<_>, _> = texts.iter().map(|text| glob::Pattern::new(text)).collect();
     all.map_err(|error| Error::Invalid(error.to_string()))
 }

@@ -18,7 +18,7 @@ use self::row::{Kind, Route, Row};
 use crate::fixture::{Cluster, Node};
 
 /// The commands that take no name of content.
-const WITHOUT_TARGET: &str = "access audit ca completions config demo doctor env exec hosts key man peers reload run \
+const WITHOUT_TARGET: &str = "access audit ca completions config csi demo doctor env exec hosts key man peers reload run \
     setup share status tasks top";
 const SETTINGS: &str = "proxy-rule = ['source.test']";
 /// The number of cells that run at once.

@@ -6,6 +6,7 @@ mod folders;
 mod hubs;
 mod logins;
 mod users;
+mod volumes;
 
 use dfnode_tests::lab::{Lab, Shape, Turn, share_turn};
 use dfnode_tests::stores::has_tools;

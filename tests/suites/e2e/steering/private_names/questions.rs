@@ -18,6 +18,8 @@ const ARGUMENTS: &[(&str, &[&str])] = &[
     ("completions", &["bash"]),
     ("config set", &["--cluster max-age=1s"]),
     ("config unset", &["--cluster max-age"]),
+    // It serves a kubelet, and never ends.
+    ("csi", &[]),
     // It starts a cluster of its own, and never ends.
     ("demo", &[]),
     ("exec", &["-- curl -sS -o /dev/null $S/open-file"]),

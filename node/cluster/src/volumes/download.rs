@@ -1,0 +1,134 @@
+//! Gets a volume's files into the cache. Every pod downloads every file, so the source authorizes it like any caller.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::os::unix::fs::MetadataExt as _;
+
+use dfnode_api::get::WaitReasonCell;
+use dfnode_api::policy::plain;
+use dfnode_node::Handle;
+use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent};
+use dfnode_view::{counted, size};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+
+use super::layout::Cached;
+use crate::error::{Error, printable};
+
+const FILES_AT_ONCE: usize = 8;
+
+/// A file's request, and its length if a listing has named that.
+pub(super) type Wanted = (Fetch, Option<u64>);
+
+/// How far the downloads of one volume are.
+#[derive(Default)]
+pub(super) struct Progress(Mutex<Counts>);
+
+#[derive(Default)]
+struct Counts {
+    /// The bytes that each file has, and its length.
+    files: Vec<(u64, Option<u64>)>,
+    done: usize,
+    running: BTreeMap<usize, WaitReasonCell>,
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts = self.0.lock();
+        if counts.files.is_empty() {
+            return f.write_str("waiting for the list of files");
+        }
+        let files = counts.files.iter();
+        f.write_str(&size(files.clone().map(|it| it.0).sum()))?;
+        if let Some(total) = files.clone().try_fold(0, |sum, it| it.1?.checked_add(sum)) {
+            write!(f, " of {}", size(total))?;
+        }
+        let all = counted(files.len() as u64, "file");
+        write!(f, ", {} of {all}", counts.done)?;
+        let retry = counts.running.values().find_map(|it| it.source()?.retry);
+        retry.map_or(Ok(()), |it| {
+            write!(f, " (the last read failed: {})", printable(&it.cause))
+        })
+    }
+}
+
+/// Downloads files, and returns them in the same order. The first failure ends all.
+pub(super) async fn all(
+    node: &Handle,
+    wanted: &[Wanted],
+    progress: &Progress,
+) -> Result<Vec<Cached>, Error> {
+    *progress.0.lock() = Counts {
+        files: wanted.iter().map(|(_, length)| (0, *length)).collect(),
+        ..Counts::default()
+    };
+    let each = (0..wanted.len()).map(|index| {
+        Box::pin(async move {
+            match one(node, &wanted[index], progress, index).await {
+                Ok(cached) => Ok((index, cached)),
+                Err(error) => Err(Error::Source(plain(&wanted[index].0.url), error)),
+            }
+        })
+    });
+    let running = stream::iter(each).buffer_unordered(FILES_AT_ONCE);
+    let found: BTreeMap<_, _> = running.try_collect().await?;
+    Ok(found.into_values().collect())
+}
+
+async fn one(
+    node: &Handle,
+    (request, length): &Wanted,
+    progress: &Progress,
+    index: usize,
+) -> Result<Cached, GetError> {
+    // A download that has fallen back to a plain request leaves nothing in the cache, but the next one may.
+    for _ in 0..2 {
+        let download = Box::pin(node.fetch(Caller::POD, request.clone())).await?;
+        let waits = download.wait_reason();
+        progress.0.lock().running.insert(index, waits);
+        let report = |bytes, all: Option<u64>| {
+            progress.0.lock().files[index] = (bytes, all.or(*length));
+        };
+        if let Some(cached) = follow(node, download, report).await? {
+            report(cached.length, Some(cached.length));
+            let mut counts = progress.0.lock();
+            counts.running.remove(&index);
+            counts.done += 1;
+            let is_as_listed = length.is_none_or(|it| it == cached.length);
+            return is_as_listed.then_some(cached).ok_or(GetError::Changed);
+        }
+    }
+    let what = "a volume needs its files in the cache, but that has no space for this one, or the source's response cannot be shared";
+    Err(GetError::Internal { what: what.into() })
+}
+
+/// Waits for the end of a download. Returns `None` if it has bypassed the cache.
+async fn follow(
+    node: &Handle,
+    mut download: Download,
+    report: impl Fn(u64, Option<u64>),
+) -> Result<Option<Cached>, GetError> {
+    let mut begun = None;
+    loop {
+        match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
+            GetEvent::Started(started) => {
+                let store = node.hooks().store().ok_or(GetError::Cancelled)?;
+                let is_cached = started.file.0.metadata().is_ok_and(|it| it.nlink() > 0);
+                if !is_cached && started.length != Some(0) {
+                    return Ok(None);
+                }
+                begun = Some((started.task, started.version, store.shield(started.task)));
+            }
+            GetEvent::Progress(so_far) => report(so_far.done_bytes, so_far.length),
+            GetEvent::Restarted => report(0, None),
+            GetEvent::Done(summary) => {
+                return Ok(begun.map(|(task, version, shield)| Cached {
+                    task,
+                    version,
+                    length: summary.bytes,
+                    _shield: shield,
+                }));
+            }
+        }
+    }
+}
