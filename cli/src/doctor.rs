@@ -1,6 +1,7 @@
 //! `dfnode doctor`: checks this host's node, its cluster and its container engines.
 //!
 //! The node measures ([`dfnode_node::checkup`]), and the modules here turn the measurements into lines of the page.
+//! What the node notices without a test comes from its list of problems.
 
 mod authority;
 mod clock;
@@ -18,17 +19,21 @@ mod tools;
 
 use std::path::Path;
 
+use dfnode_view::problems::ProblemKind;
 use serde_json::{Value, json};
 
 use self::node::Subject;
+use self::page::Check;
 use crate::args::DoctorArgs;
 use crate::exit::{Exit, Failure};
-use crate::print;
+use crate::{print, problems};
 
 /// Prints the page. The exit code is 1 if any check fails.
 pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     if args.all {
-        return show(args, &pulls::of_all_hosts(args).await?, json!({}));
+        let (mut checks, problems) = Box::pin(pulls::of_all_hosts(args)).await?;
+        checks.extend(problems.iter().map(Check::of));
+        return show(args, &checks, json!({ "problems": problems }));
     }
     let root = args.root.as_deref().filter(|root| *root != Path::new("/"));
     if let Some(root) = root.filter(|root| !root.is_dir()) {
@@ -43,12 +48,10 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
         paths = paths::all(status, checkup);
         checks.extend(cluster::check(checkup));
         checks.extend(paths::check(&paths));
-        checks.extend(cluster::warnings(&subject.warnings, checkup));
-        checks.extend(cluster::parents(&subject.warnings));
     }
     checks.extend(key::check(&subject));
-    checks.push(clock::check(subject.checkup()));
-    checks.push(disk::check(&subject));
+    checks.extend((!subject.has(ProblemKind::WrongClock)).then(|| clock::check(subject.checkup())));
+    checks.extend(disk::check(&subject));
     checks.extend(disk::beside_kubelet(&subject, root));
     let reports = engines::find(&subject, args, root);
     let needs_trust = root.is_none() && engines::need_trust(&reports, args);
@@ -58,22 +61,28 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     checks.extend(tools::check(&subject));
     checks.extend(sharing::check(&subject.unshared));
     checks.extend(engines::check(&subject, args, &reports, root).await);
-    show(args, &checks, json!({ "paths": paths }))
+    // Another host's death does not fail the check of this one.
+    checks.extend(
+        subject
+            .problems
+            .iter()
+            .map(|it| Check::of(it).mild_if(it.kind == ProblemKind::HostDown)),
+    );
+    show(
+        args,
+        &checks,
+        json!({ "paths": paths, "problems": subject.problems }),
+    )
 }
 
 /// Prints the checks. In JSON they are added to `object`.
-fn show(args: &DoctorArgs, checks: &[page::Check], mut object: Value) -> Result<Exit, Failure> {
-    let is_healthy = !checks.iter().any(page::Check::is_failure);
+fn show(args: &DoctorArgs, checks: &[Check], mut object: Value) -> Result<Exit, Failure> {
+    let is_healthy = !checks.iter().any(Check::is_failure);
     let printed = if args.json {
         (object["ok"], object["checks"]) = (json!(is_healthy), json!(checks));
         print::json(&object)
     } else {
         print::text(&page::render(checks, page::Style::of_stdout()))
     };
-    match printed {
-        // A closed pipe must not turn failed checks into success.
-        Err(failure) if !print::is_broken_pipe(&failure) => Err(failure),
-        _ if is_healthy => Ok(Exit::Ok),
-        _ => Ok(Exit::Other),
-    }
+    problems::exit(printed, !is_healthy)
 }

@@ -11,24 +11,32 @@ use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
 use dfnode_node::ops::ListTasksAfter;
 use dfnode_tracker::TaskId;
+use dfnode_view::problems::Severity;
 
 use self::removal::Removal;
 use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
 use crate::client::{Steer, node};
 use crate::exit::{Exit, Failure};
 use crate::get::opener::Opener;
-use crate::print;
 use crate::value_parsers::RemoveTarget;
+use crate::{print, problems};
 
 /// `dfnode status`.
-pub(crate) async fn status(args: &SteerArgs) -> Result<Exit, Failure> {
+pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Failure> {
     let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
     let warnings = client.warnings().await?;
-    if args.json {
-        return print::json(&json::status(&status, &warnings, data_dir.folder()));
-    }
-    print::text(&view::status_text(&status, &warnings, &data_dir))
+    let problems = problems::of_host(&data_dir, &status, &warnings).await;
+    let health = Severity::of(&problems);
+    let printed = if args.json {
+        let mut object = json::status(&status, &warnings, data_dir.folder());
+        object["health"] = serde_json::json!(health);
+        object["problems"] = serde_json::json!(problems);
+        print::json(&object)
+    } else {
+        print::text(&(view::status_text(&status, &data_dir) + &problems::text(&problems)))
+    };
+    problems::exit(printed, is_check && health == Severity::Error)
 }
 
 /// `dfnode peers`.

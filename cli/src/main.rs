@@ -17,6 +17,7 @@ mod key;
 mod list;
 mod manual;
 mod print;
+mod problems;
 mod reload;
 mod runtime;
 mod setup;
@@ -110,10 +111,14 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         }
         Command::Exec(args) => run_on(one_thread(&cli.log)?, exec::command(&args)),
         Command::Env(args) => run_on(one_thread(&cli.log)?, exec::env::command(&args)),
-        Command::Status(args) if args.all => {
-            run_on(one_thread(&cli.log)?, view::status(&args.common))
-        }
-        Command::Status(args) => run_on(one_thread(&cli.log)?, list::status(&args.common)),
+        Command::Status(args) if args.all => run_on(
+            one_thread(&cli.log)?,
+            view::status(&args.common, args.check),
+        ),
+        Command::Status(args) => run_on(
+            one_thread(&cli.log)?,
+            list::status(&args.common, args.check),
+        ),
         Command::View(command) => run_on(one_thread(&cli.log)?, view::command(command)),
         Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
         Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),

@@ -13,6 +13,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_cluster::commands::view::{ExplainDownload, FindContent, FindHosts, ShowCluster};
 use dfnode_view::content::MAX_ROWS;
 use dfnode_view::hosts::Host;
+use dfnode_view::problems::Severity;
 use dfnode_view::replies::{Asked, ContentList};
 use dfnode_view::{counted, size};
 use indicatif::HumanDuration;
@@ -23,7 +24,7 @@ use crate::args::{LsArgs, SteerArgs, ViewCommand};
 use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::list::table::table;
-use crate::{client, print};
+use crate::{client, print, problems};
 
 /// How many hosts a row of `ls` names.
 const NAMED_HOLDERS: usize = 3;
@@ -43,7 +44,7 @@ pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
 }
 
 /// `dfnode status --all`.
-pub(crate) async fn status(args: &SteerArgs) -> Result<Exit, Failure> {
+pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Failure> {
     let steer = Steer::of(args).await?;
     let limit = Some(if args.json {
         MAX_ROWS
@@ -57,16 +58,18 @@ pub(crate) async fn status(args: &SteerArgs) -> Result<Exit, Failure> {
             ..FindHosts::default()
         }))
     )?;
-    if args.json {
+    let printed = if args.json {
         let mut object = json!(cluster);
         object["members"] = json!(hosts.hosts);
-        return print::json(&object);
-    }
-    print::text(&format!(
-        "{}\n{}",
-        overview::summary(&cluster),
-        overview::hosts(&hosts)
-    ))
+        print::json(&object)
+    } else {
+        print::text(&format!(
+            "{}\n{}",
+            overview::summary(&cluster),
+            overview::hosts(&hosts)
+        ))
+    };
+    problems::exit(printed, is_check && cluster.health == Severity::Error)
 }
 
 /// All hosts. The list is empty if this host's node is too old or no daemon.

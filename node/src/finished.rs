@@ -81,6 +81,17 @@ impl Begun {
             return;
         };
         node.news.journal.end(self.ticket, ending);
+        // The proxy records its own requests to the source, and a digest needs no confirmation.
+        let is_unconfirmed = ending.summary.is_unconfirmed();
+        let has_asked = ending.summary.from_source > 0 || !ending.summary.digest_checked;
+        if ending.outcome == Outcome::Done
+            && (is_unconfirmed || has_asked && self.via.is_none())
+            && let Ok(url) = self.url.parse()
+        {
+            node.news
+                .incidents
+                .saw_source(&url, is_unconfirmed.then_some(""));
+        }
         let user = || node.news.names.user(self.caller.uid);
         let user = self.via.is_none().then(user);
         self.log(ending, user.as_deref());

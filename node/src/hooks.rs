@@ -22,12 +22,14 @@ use dfnode_transport::requests;
 use url::Url;
 
 use crate::driver::Command;
+pub use crate::incidents::{Incident, Incidents, Occurrences};
 pub use crate::journal::{Journal, Record, Request as RecordedRequest};
 pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
 pub use crate::replica::{Replica, ReplicaName};
+pub use crate::web::pages::RefreshMetrics;
 use crate::{Handle, Warning};
 
 /// The internal side of a [`Handle`].
@@ -48,6 +50,11 @@ impl<'a> Hooks<'a> {
     /// The running and the last downloads.
     pub fn journal(self) -> &'a Journal {
         &self.0.ops.news.journal
+    }
+
+    /// What has lately gone wrong with upstreams.
+    pub fn incidents(self) -> &'a Incidents {
+        &self.0.ops.news.incidents
     }
 
     /// The cache, until the node has stopped.

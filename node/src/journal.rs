@@ -82,11 +82,7 @@ impl Record {
             return errors.clone();
         }
         let kind = match &self.end {
-            Some((_, Outcome::Failed(error @ GetError::SourceRefused { .. }))) => error.to_string(),
-            Some((_, Outcome::Failed(GetError::Cluster { .. }))) => {
-                "it is blocked, or the node cannot join its cluster".to_owned()
-            }
-            Some((_, Outcome::Failed(error))) => error.reason().to_owned(),
+            Some((_, Outcome::Failed(error))) => without_names(error),
             Some(_) | None => "a read of the source failed".to_owned(),
         };
         let times = self.waits.errors.iter().map(|(unix_ms, _)| *unix_ms);
@@ -105,6 +101,26 @@ impl Record {
             self.waits.add(reason, time);
         }
     }
+}
+
+/// The cause of a failure, in words that quote neither a URL nor a digest.
+fn without_names(error: &GetError) -> String {
+    let words = match error {
+        GetError::SourceRefused { .. }
+        | GetError::NotFound
+        | GetError::NoSpace
+        | GetError::Timeout
+        | GetError::NoSource
+        | GetError::Changed
+        | GetError::Unproved
+        | GetError::Cancelled => return error.to_string(),
+        GetError::DigestMismatch { .. } => "the content does not match its digest",
+        GetError::SourceFailed { .. } => "the source cannot be reached, or has sent an error",
+        GetError::Cluster { .. } => "it is blocked, or the node cannot join its cluster",
+        GetError::Usage { .. } => "the request is invalid or not allowed",
+        GetError::Internal { .. } => "the node or its disk has failed",
+    };
+    words.to_owned()
 }
 
 /// The downloads of one node.

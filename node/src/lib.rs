@@ -15,6 +15,7 @@ mod handle;
 mod here;
 #[doc(hidden)]
 pub mod hooks;
+mod incidents;
 mod journal;
 pub mod json;
 mod listeners;

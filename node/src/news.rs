@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dfnode_gossip::PeerId;
 use tokio::sync::{Mutex, Notify, mpsc};
 
+use crate::incidents::Incidents;
 use crate::journal::Journal;
 use crate::names::Names;
 
@@ -16,6 +17,7 @@ pub(crate) struct News {
     pub(crate) members: Notify,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
+    pub(crate) incidents: Incidents,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
     pub(crate) waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
@@ -27,6 +29,7 @@ impl Default for News {
             members: Notify::new(),
             names: Names::default(),
             journal: Journal::default(),
+            incidents: Incidents::default(),
             hints,
             waiting_hints: Mutex::new(waiting),
         }

@@ -211,9 +211,21 @@ impl Bypasses {
 
     /// Counts a bypass, and logs the first loss of its kind for `host`.
     pub(crate) fn add(&self, host: &Authority, bypass: Bypass) {
-        let (reason, why) = bypass.words();
-        self.metrics.add(BYPASSES, &[("reason", reason)], 1);
-        let Some(why) = why else { return };
+        self.count(bypass);
+        self.add_loss(host, bypass);
+    }
+
+    /// The first half of [`Self::add`].
+    pub(crate) fn count(&self, bypass: Bypass) {
+        self.metrics
+            .add(BYPASSES, &[("reason", bypass.words().0)], 1);
+    }
+
+    /// The second half.
+    pub(crate) fn add_loss(&self, host: &Authority, bypass: Bypass) {
+        let (reason, Some(why)) = bypass.words() else {
+            return;
+        };
         let (mut losses, key) = (self.losses.lock(), (host.clone(), bypass));
         if let Some(loss) = losses.get_mut(&key) {
             *loss = (loss.0 + 1, Instant::now());

@@ -22,6 +22,7 @@ mod error_response;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod hub;
+mod incidents;
 mod intercept;
 mod ops;
 mod proxy;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dfnode_content::registry::ContentPath;
+use dfnode_node::hooks::{Incident, Incidents};
 use hyper::header::USER_AGENT;
 use hyper::{Method, Request, Response};
 use parking_lot::Mutex;
@@ -20,6 +21,8 @@ use crate::origin::Authority;
 pub(crate) const TEST_NAMESPACE: &str = "dfnode-doctor/";
 /// Maximum number of pairs of engine and registry. The one that was seen longest ago is forgotten first.
 const MAX_PAIRS: usize = 64;
+/// This many blobs in a row that go past the cluster are an incident, even if earlier ones were shared.
+const MAX_UNSHARED: u64 = 8;
 /// The engines, by the first word of their `User-Agent`.
 const ENGINES: &[(&str, &str)] = &[
     ("containerd", "containerd"),
@@ -94,7 +97,13 @@ struct Seen {
 
 impl Pulls {
     /// Records the response to a client's request. Refusals of the client prove nothing.
-    pub(crate) fn record<B>(&self, client: Option<Client>, host: &Authority, answer: &Response<B>) {
+    pub(crate) fn record<B>(
+        &self,
+        incidents: &Incidents,
+        client: Option<Client>,
+        host: &Authority,
+        answer: &Response<B>,
+    ) {
         let Some(client) = client else { return };
         let why = match (answer.extensions().get::<Bypass>(), answer.status()) {
             (_, status) if status.is_server_error() => Some(FAILED),
@@ -121,6 +130,15 @@ impl Pulls {
             why,
         };
         pairs.insert(pair, seen);
+        let is_lasting = seen.shared == 0 || seen.unshared >= MAX_UNSHARED;
+        let incident = Incident::UnsharedPulls(client.engine);
+        match why {
+            None => incidents.end(incident, &host.to_string()),
+            Some(why) if is_lasting && why != FAILED && client.engine != OTHER_CLIENT => {
+                incidents.add(incident, &host.to_string(), why)
+            }
+            Some(_) => {}
+        }
     }
 
     /// The records, the most recent first.
@@ -143,13 +161,21 @@ impl Pulls {
 mod tests {
     use super::*;
 
-    fn pull(pulls: &Pulls, registry: usize, status: u16, bypass: Option<Bypass>) {
+    /// Returns whether it is an incident.
+    fn pull(pulls: &Pulls, registry: usize, status: u16, bypass: Option<Bypass>) -> bool {
         let path = format!("/v2/secret/blobs/sha256:{}", "0".repeat(64));
         let request = Request::get(path).header(USER_AGENT, "containerd/v2.1.0");
         let mut answer = Response::builder().status(status).body(()).unwrap();
         bypass.map(|bypass| answer.extensions_mut().insert(bypass));
         let host = Authority::parse(&format!("h{registry}"), Some(443)).unwrap();
-        pulls.record(client_of_blob(&request.body(()).unwrap()), &host, &answer);
+        let incidents = Incidents::default();
+        pulls.record(
+            &incidents,
+            client_of_blob(&request.body(()).unwrap()),
+            &host,
+            &answer,
+        );
+        !incidents.current().is_empty()
     }
 
     #[test]
@@ -169,9 +195,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_lasting_loss_is_an_incident() {
+        let pulls = Pulls::default();
+        let lose = || pull(&pulls, 0, 200, Some(Bypass::Condition));
+        assert!(lose() && !pull(&pulls, 0, 200, None));
+        assert_eq!((1..=MAX_UNSHARED).find(|_| lose()), Some(MAX_UNSHARED));
+    }
+
+    #[test]
     fn the_records_are_bounded() {
         let pulls = Pulls::default();
-        (0..2 * MAX_PAIRS).for_each(|registry| pull(&pulls, registry, 200, None));
+        for registry in 0..2 * MAX_PAIRS {
+            pull(&pulls, registry, 200, None);
+        }
         assert!((1..=MAX_PAIRS).contains(&pulls.list().len()));
     }
 }

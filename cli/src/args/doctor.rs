@@ -10,7 +10,7 @@ use super::DataDirArgs;
 /// Arguments of `dfnode doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// Instead, say for every host of the cluster whether its pulls come through its node
+    /// Instead, show the whole cluster's problems, and which pulls have come through each host's node
     #[arg(long)]
     pub(crate) all: bool,
 

@@ -33,6 +33,10 @@ pub(crate) struct StatusArgs {
     #[arg(long)]
     pub(crate) all: bool,
 
+    /// Exit with 1 if a problem is an error
+    #[arg(long)]
+    pub(crate) check: bool,
+
     #[command(flatten)]
     pub(crate) common: SteerArgs,
 }

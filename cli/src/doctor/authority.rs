@@ -9,7 +9,7 @@ use dfnode_node::ambient;
 use dfnode_proxy::{Ca, CaError};
 use x509_parser::pem::parse_x509_pem;
 
-use super::node::{RESTART, Subject};
+use super::node::{Subject, restart};
 use super::page::{Check, list};
 use crate::print;
 
@@ -28,7 +28,7 @@ pub(super) fn check(subject: &Subject, needs_trust: bool) -> Vec<Check> {
         Ok(stored) if in_use.is_some() && in_use != stored.as_ref() => Check::fail(
             TOPIC,
             "the node still uses a certificate authority that was removed or replaced",
-            RESTART,
+            restart(),
         ),
         Ok(None) => Check::ok(
             TOPIC,

@@ -1,9 +1,11 @@
-//! Checks this host's clock against the members' clocks.
+//! Shows what the network test has found about the members' clocks. This host's own is in the list of problems.
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use dfnode_cluster::problems::platform;
 use dfnode_node::ambient;
 use dfnode_node::checkup::Checkup;
+use dfnode_view::problems::ProblemKind;
 use indicatif::HumanDuration;
 
 use super::page::{Check, count, list};
@@ -13,7 +15,6 @@ const TOPIC: &str = "clock";
 const MAX_OFFSET: Duration = Duration::from_secs(5);
 /// How far the program's file may be dated into the future, because of time zones in archives.
 const MAX_FILE_LEAD: Duration = Duration::from_hours(24);
-const REMEDY: &str = "run `timedatectl set-ntp true` where the time is wrong; certificates, tokens and signed URLs depend on it";
 
 pub(super) fn check(checkup: Option<&Checkup>) -> Check {
     let hosts = checkup.iter().flat_map(|checkup| &checkup.hosts);
@@ -26,19 +27,15 @@ pub(super) fn check(checkup: Option<&Checkup>) -> Check {
     }
     offsets.retain(|(ahead_ms, _)| size(*ahead_ms) > MAX_OFFSET);
     offsets.sort_unstable();
-    if offsets.len() > (compared / 2).max(1) {
-        let own = describe(offsets[offsets.len() / 2].0.saturating_neg());
-        return Check::fail(
-            TOPIC,
-            format!("this host is {own}, compared with most members"),
-            REMEDY,
-        );
-    }
     let wrong = offsets
         .iter()
         .map(|(ahead_ms, name)| format!("{name} is {}", describe(*ahead_ms)));
     match list(wrong) {
-        Some(wrong) => Check::fail(TOPIC, format!("compared with this host, {wrong}"), REMEDY),
+        Some(wrong) => Check::fail(
+            TOPIC,
+            format!("compared with this host, {wrong}"),
+            ProblemKind::WrongClock.remedy(platform()),
+        ),
         None => Check::ok(
             TOPIC,
             format!(
@@ -59,7 +56,7 @@ fn alone(unix_ms: u64) -> Check {
         return Check::fail(
             TOPIC,
             format!("it shows {shown}, which is before dfnode was installed"),
-            REMEDY,
+            ProblemKind::WrongClock.remedy(platform()),
         );
     }
     Check::note(

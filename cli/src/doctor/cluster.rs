@@ -1,9 +1,8 @@
 //! Checks the membership: who is in the cluster, and who should be.
 
+use dfnode_cluster::problems::platform;
 use dfnode_node::checkup::{Checkup, Host, Relation};
-use dfnode_node::parent::is_about_a_parent;
 use dfnode_node::transport::Reach;
-use dfnode_node::{Warning, WarningKind};
 use indicatif::HumanDuration;
 
 use super::page::{Check, count, list};
@@ -20,35 +19,6 @@ pub(super) fn check(checkup: &Checkup) -> Vec<Check> {
         unasked(checkup),
     ];
     lines.into_iter().flatten().collect()
-}
-
-/// Shows the node's own warnings, except those about keys, and about joins that the probes cover. They can be older
-/// than the probes, so they fail only on a lone node.
-pub(super) fn warnings(warnings: &[Warning], checkup: &Checkup) -> Vec<Check> {
-    let has_joins = !checkup.unresolved.is_empty()
-        || checkup
-            .hosts
-            .iter()
-            .any(|host| host.relation == Relation::Join);
-    warnings
-        .iter()
-        .filter(|warning| warning.kind != WarningKind::Other)
-        .filter(|warning| warning.kind != WarningKind::Join || !has_joins)
-        .map(|warning| {
-            let topic = if warning.kind == WarningKind::Address {
-                super::paths::TOPIC
-            } else {
-                TOPIC
-            };
-            Check::fail(topic, &warning.problem, &warning.remedy).noted_if(checkup.members > 0)
-        })
-        .collect()
-}
-
-/// Shows the parents that the node does not use.
-pub(super) fn parents(warnings: &[Warning]) -> impl Iterator<Item = Check> {
-    let about_parents = warnings.iter().filter(|it| is_about_a_parent(it));
-    about_parents.map(|it| Check::fail("parent", &it.problem, &it.remedy))
 }
 
 /// Names the probed hosts that match.
@@ -76,7 +46,10 @@ fn size(checkup: &Checkup) -> Check {
     match checkup.members {
         0 => Check::note(
             TOPIC,
-            "this node is alone and shares nothing; other hosts need its key and `dfnode run --join HOST`",
+            platform().choose(
+                "this node is alone and shares nothing; other hosts need its key and `dfnode run --join HOST`",
+                "this node is alone, and shares nothing until dfnode's pod runs on another",
+            ),
         ),
         all if tested < all => Check::ok(
             TOPIC,

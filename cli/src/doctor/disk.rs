@@ -3,9 +3,11 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use dfnode_cluster::problems::platform;
 use dfnode_daemon::start::store_config;
 use dfnode_node::checkup::Disk;
 use dfnode_node::store::{StoreConfig, disk_bytes};
+use dfnode_view::problems::ProblemKind;
 use indicatif::BinaryBytes;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -19,7 +21,7 @@ const KUBELET: &str = "var/lib/kubelet";
 /// The share of the disk for images that the kubelet wants free by default.
 const KUBELET_PERCENT: u64 = 15;
 
-pub(super) fn check(subject: &Subject) -> Check {
+pub(super) fn check(subject: &Subject) -> Option<Check> {
     let (disk, usage) = match &subject.running {
         Some((status, checkup)) => {
             let (used, limit) = (
@@ -35,24 +37,29 @@ pub(super) fn check(subject: &Subject) -> Check {
     };
     let (folder, free) = (subject.data.display(), BinaryBytes(disk.free_bytes));
     let floor = BinaryBytes(disk.floor_bytes);
-    match disk.error {
+    Some(match disk.error {
         Some(error) => Check::fail(
             TOPIC,
             format!("the node cannot write to {folder}: {error}"),
-            "free space there or make it writable, or give the node another folder with --data",
+            platform().choose(
+                "free space there or make it writable, or give the node another folder with --data",
+                "free space on this node or repair its disk, or change the chart's `dataDir`",
+            ),
         ),
+        None if subject.has(ProblemKind::DiskFull) => return None,
+        // No node runs, or one without a list of problems.
         None if disk.free_bytes <= disk.floor_bytes => Check::fail(
             TOPIC,
             format!(
                 "only {free} free in {folder}; the cache needs more than {floor}, or downloads bypass it and the peers"
             ),
-            "free space there, lower --keep-free, or give the node another folder with --data",
+            ProblemKind::DiskFull.remedy(platform()),
         ),
         None => Check::ok(
             TOPIC,
             format!("{free} free in {folder}, of which the cache leaves {floor}{usage}"),
         ),
-    }
+    })
 }
 
 /// Warns if the cache shares a disk with a kubelet, and may fill it until that evicts pods.
@@ -70,7 +77,10 @@ pub(super) fn beside_kubelet(subject: &Subject, root: Option<&Path>) -> Option<C
         format!(
             "the cache does not keep {KUBELET_PERCENT}% of the disk free, below which the kubelet evicts pods"
         ),
-        "set `keep-free = \"20%\"` and run `dfnode reload`",
+        platform().choose(
+            "set `keep-free = \"20%\"` and run `dfnode reload`",
+            "set the chart's `keepFree` and the cluster's `keep-free` to at least 20%",
+        ),
     );
     Some(check.noted_if(checkup.disk.free_bytes.saturating_sub(growth) > threshold))
 }

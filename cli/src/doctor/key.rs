@@ -3,13 +3,14 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use dfnode_cluster::problems::platform;
 use dfnode_daemon::key::{Membership, hidden_system_key, membership};
 use dfnode_node::checkup::{Checkup, Relation};
 use dfnode_node::cluster_key::{KEY_FILE, SYSTEM_KEY_FILE};
-use dfnode_node::parent::is_about_a_parent;
 use dfnode_node::trusted_path::writable_key;
-use dfnode_node::{Warning, WarningKind, identity};
+use dfnode_node::{Warning, identity};
 use dfnode_proxy::Ca;
+use dfnode_view::problems::ProblemKind;
 
 use super::cluster::hosts;
 use super::node::Subject;
@@ -42,19 +43,18 @@ pub(super) fn check(subject: &Subject) -> Vec<Check> {
         .iter()
         .filter_map(|file| writable_key(&absolute(file)))
         .collect();
-    // Only the node knows which key file it was started with, and whether another host has its key.
-    for warning in &subject.warnings {
-        let is_about_keys = warning.kind == WarningKind::Other && !is_about_a_parent(warning);
-        if is_about_keys && !warnings.contains(warning) {
-            warnings.push(warning.clone());
-        }
-    }
+    warnings.retain(|it| {
+        !subject
+            .problems
+            .iter()
+            .any(|known| known.problem.contains(&it.problem))
+    });
     checks.extend(
         warnings
             .iter()
             .map(|one| Check::fail(TOPIC, &one.problem, &one.remedy)),
     );
-    if !checks.iter().any(Check::is_failure) {
+    if !checks.iter().any(Check::is_failure) && !subject.has(ProblemKind::UnsafeKey) {
         checks.extend(own_key(subject));
     }
     checks
@@ -94,7 +94,10 @@ fn other_keys(checkup: &Checkup, hidden: Option<&Warning>) -> Option<Check> {
             "another cluster key than this node's ({}) is used by {others}",
             checkup.key_fingerprint
         ),
-        hidden.map_or(&copy, |hidden| &hidden.remedy),
+        platform().choose(
+            hidden.map_or(&copy, |hidden| &hidden.remedy),
+            "restart the pods that began with another Secret, with `kubectl rollout restart`",
+        ),
     );
     Some(check.noted_if(checkup.members > 0 && !is_wanted))
 }
@@ -108,5 +111,9 @@ fn exposed(file: &Path) -> Option<Check> {
             .skip(1)
             .all(|folder| others_may(folder, 0o001));
     let what = format!("every user of this host can read {}", file.display());
-    is_exposed.then(|| Check::fail(TOPIC, what, "take that permission away with `chmod o-rwx`"))
+    let remedy = platform().choose(
+        "take that permission away with `chmod o-rwx`",
+        ProblemKind::UnsafeKey.remedy(platform()),
+    );
+    is_exposed.then(|| Check::fail(TOPIC, what, remedy))
 }

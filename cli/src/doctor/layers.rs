@@ -1,5 +1,6 @@
 //! Shows whether the cluster gets the layers that containerd holds.
 
+use dfnode_cluster::problems::platform;
 use dfnode_engines::engine::Engine;
 use dfnode_engines::inspect::EngineReport;
 use dfnode_node::limits::ByteSize;
@@ -28,7 +29,10 @@ pub(super) fn check(layers: &Layers, engines: &[EngineReport]) -> Option<Check> 
     let (why, remedy) = match &layers.error {
         Some(error) => (
             error.as_str(),
-            "run `sudo dfnode setup containerd --write` and restart the node, or let its user read them",
+            platform().choose(
+                "run `sudo dfnode setup containerd --write` and restart the node, or let its user read them",
+                "let the user in the chart's `podSecurityContext` read them",
+            ),
         ),
         None if layers.is_missing => (
             "it sees none there",

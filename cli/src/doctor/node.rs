@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_cluster::problems::platform;
 use dfnode_daemon::settings::StatusAddr;
 use dfnode_engines::inspect::reachable;
-use dfnode_node::Warning;
 use dfnode_node::checkup::Checkup;
 use dfnode_node::control::{Client, ClientError};
 use dfnode_node::get::{Role, Status};
@@ -18,6 +18,7 @@ use dfnode_proxy::{
     HostPulls, ListUnshared, PROXY_PORT, ShowPulls, ShowTools, ShowUsage, ToolsView, Unshared,
     Usage,
 };
+use dfnode_view::problems::{Problem, ProblemKind};
 use indicatif::HumanDuration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -27,12 +28,25 @@ use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
 use crate::data_dir::{DataDir, Search};
 use crate::exit::Failure;
+use crate::problems;
 
 const TOPIC: &str = "node";
-const START: &str = "start it: `systemctl start dfnode`, or `dfnode run`";
-pub(super) const RESTART: &str = "restart the node: `systemctl restart dfnode`";
 /// How long the node may take to send its status, and its proxy to accept a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+fn start() -> &'static str {
+    platform().choose(
+        "start it: `systemctl start dfnode`, or `dfnode run`",
+        "run this in the container `dfnode` of dfnode's pod, or read its log with `kubectl logs`",
+    )
+}
+
+pub(super) fn restart() -> &'static str {
+    platform().choose(
+        "restart the node: `systemctl restart dfnode`",
+        "restart dfnode's pod with `kubectl delete pod`",
+    )
+}
 
 /// The node under examination.
 pub(super) struct Subject {
@@ -43,7 +57,7 @@ pub(super) struct Subject {
     /// Its responses, if it runs and has given them.
     pub(super) running: Option<(Status, Checkup)>,
     /// The problems that it has noticed by itself.
-    pub(super) warnings: Vec<Warning>,
+    pub(super) problems: Vec<Problem>,
     /// What went past the cluster in its proxy.
     pub(super) unshared: Vec<Unshared>,
     /// The pulls that came through its proxy.
@@ -67,7 +81,7 @@ impl Subject {
             data: data.map_or_else(|| SYSTEM_DATA.into(), PathBuf::from),
             settings,
             running: None,
-            warnings: Vec::new(),
+            problems: Vec::new(),
             unshared: Vec::new(),
             pulls: None,
             layers: Layers::default(),
@@ -78,7 +92,10 @@ impl Subject {
         let process = match search.find().await {
             Ok((data_dir, client)) => {
                 subject.data = data_dir.folder().to_owned();
-                subject.ask(client).await.unwrap_or_else(unanswered)
+                subject
+                    .ask(&data_dir, client)
+                    .await
+                    .unwrap_or_else(unanswered)
             }
             Err(missed) => {
                 faults.extend(
@@ -116,6 +133,10 @@ impl Subject {
         (subject, checks)
     }
 
+    pub(super) fn has(&self, kind: ProblemKind) -> bool {
+        self.problems.iter().any(|it| it.kind == kind)
+    }
+
     pub(super) fn checkup(&self) -> Option<&Checkup> {
         self.running.as_ref().map(|(_, checkup)| checkup)
     }
@@ -135,16 +156,16 @@ impl Subject {
         Some(reachable(addr))
     }
 
-    async fn ask(&mut self, mut client: Client) -> Result<Check, ClientError> {
+    async fn ask(&mut self, data_dir: &DataDir, mut client: Client) -> Result<Check, ClientError> {
         let status = timeout(TIMEOUT, client.status()).await;
         let status = status.unwrap_or(Err(ClientError::Silent))?;
         if status.role == Role::Embedded {
             let what = "no daemon runs, only the temporary node of a `dfnode get`";
-            return Ok(Check::fail(TOPIC, what, START));
+            return Ok(Check::fail(TOPIC, what, start()));
         }
         let Some(checkup) = client.checkup().await? else {
             let what = "the node is stopping or cannot open a socket; its log says which";
-            return Ok(Check::fail(TOPIC, what, RESTART));
+            return Ok(Check::fail(TOPIC, what, restart()));
         };
         let what = format!(
             "dfnode {} has run for {} in {}, as {:.10} at {}",
@@ -154,7 +175,7 @@ impl Subject {
             status.peer,
             list(&status.advertised).as_deref().unwrap_or("no address"),
         );
-        self.warnings = client.warnings().await?;
+        self.problems = problems::of_host(data_dir, &status, &client.warnings().await?).await;
         self.running = Some((status, checkup));
         Ok(Check::ok(TOPIC, what))
     }
@@ -186,9 +207,9 @@ pub(super) const DEFAULT_PROXY: SocketAddr =
 fn unanswered(error: ClientError) -> Check {
     if matches!(error, ClientError::Refused(_)) {
         let what = "the running node is of an older release, which cannot test its cluster or serve the test image";
-        return Check::fail(TOPIC, what, RESTART);
+        return Check::fail(TOPIC, what, restart());
     }
-    Check::fail(TOPIC, format!("{:#}", anyhow!(error)), RESTART)
+    Check::fail(TOPIC, format!("{:#}", anyhow!(error)), restart())
 }
 
 fn absent(missed: Vec<(DataDir, ClientError)>) -> Check {
@@ -202,12 +223,18 @@ fn absent(missed: Vec<(DataDir, ClientError)>) -> Check {
         Some((data_dir, error)) => Check::fail(
             TOPIC,
             format!("{}: {:#}", data_dir.socket().display(), anyhow!(error)),
-            "run `sudo dfnode doctor`, or name the node's folder with --data",
+            platform().choose(
+                "run `sudo dfnode doctor`, or name the node's folder with --data",
+                start(),
+            ),
         ),
         None => Check::fail(
             TOPIC,
             format!("no node runs in {}", folders.unwrap_or_default()),
-            format!("{START}; if it runs in another folder, name that with --data"),
+            format!(
+                "{}; if it runs in another folder, name that with `--data`",
+                start()
+            ),
         ),
     }
 }

@@ -3,6 +3,8 @@
 use std::fmt::{Display, Write as _};
 use std::io::{self, IsTerminal as _};
 
+use dfnode_cluster::problems::with_flags_explained;
+use dfnode_view::problems::{Problem, ProblemKind, Severity};
 use serde::Serialize;
 
 /// How many items of a list a line names.
@@ -15,6 +17,9 @@ enum Level {
     Ok,
     /// It could not be tested, or may be intended.
     Note,
+    /// A problem that is no error. The released JSON has only three words.
+    #[serde(rename = "note")]
+    Warn,
     Fail,
 }
 
@@ -47,9 +52,43 @@ impl Check {
     pub(super) fn fail(topic: &str, message: impl Display, remedy: impl Display) -> Self {
         Self {
             status: Level::Fail,
-            remedy: Some(one_line(remedy)),
+            remedy: Some(with_flags_explained(&one_line(remedy))),
             ..Self::ok(topic, message)
         }
+    }
+
+    /// The line for one of the node's problems.
+    pub(super) fn of(problem: &Problem) -> Self {
+        use ProblemKind as Kind;
+
+        let topic = match problem.kind {
+            Kind::HostDown | Kind::CannotJoin | Kind::HostSilent | Kind::TooOld | Kind::Warning => {
+                "cluster"
+            }
+            Kind::DiskFull | Kind::NoRoom => "disk",
+            Kind::FailedPulls | Kind::UnsharedPulls => "pulls",
+            Kind::PinLost | Kind::PinShort => "pins",
+            Kind::WrongClock => "clock",
+            Kind::UnsafeKey => "key",
+            Kind::ParentUnused => "parent",
+            Kind::UpstreamDown | Kind::FailedDownloads | Kind::SlowSource => "sources",
+            Kind::SettingOverridden => "config",
+            Kind::Bypass => "sharing",
+        };
+        let check = Self {
+            status: Level::Fail,
+            remedy: Some(problem.remedy.to_string()),
+            ..Self::ok(topic, &problem.problem)
+        };
+        check.mild_if(problem.severity != Severity::Error)
+    }
+
+    /// Turns a failure into a warning if `is_mild`.
+    pub(super) const fn mild_if(mut self, is_mild: bool) -> Self {
+        if is_mild {
+            self.status = Level::Warn;
+        }
+        self
     }
 
     /// Turns a failure into a note if `is_harmless`.
@@ -117,6 +156,7 @@ impl Style {
         let (word, colour) = match level {
             Level::Ok => ("ok  ", "32"),
             Level::Note => ("note", "33"),
+            Level::Warn => ("warn", "1;33"),
             Level::Fail => ("FAIL", "1;31"),
         };
         match self {
@@ -142,7 +182,7 @@ pub(super) fn render(checks: &[Check], style: Style) -> String {
         }
     }
     let number = |level| checks.iter().filter(|check| check.status == level).count();
-    let problems = count(number(Level::Fail), "problem");
+    let problems = count(number(Level::Fail) + number(Level::Warn), "problem");
     let _ = writeln!(page, "\n{problems}, {}", count(number(Level::Note), "note"));
     page
 }

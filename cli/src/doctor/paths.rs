@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::page::{Check, count, list};
 
-pub(super) const TOPIC: &str = "network";
+const TOPIC: &str = "network";
 const THIS_HOST: &str = "this host";
 /// The limit on lines about blocked paths, which keeps the output to one page.
 const MAX_LINES: usize = 6;

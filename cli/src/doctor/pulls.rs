@@ -1,13 +1,14 @@
-//! Judges by evidence whether pulls use the node: by the requests that came through its proxy since it started.
+//! Shows which pulls have come through each node's proxy since it started. The list of problems judges them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use dfnode_cluster::commands::view::ShowCluster;
 use dfnode_gossip::PeerId;
 use dfnode_node::checkup::DownMember;
 use dfnode_node::ops::{HostReply, OpErrorKind};
 use dfnode_proxy::{HostPulls, PullRecord, SurveyPulls};
 use dfnode_view::hosts::Host;
+use dfnode_view::problems::Problem;
 use indicatif::HumanDuration;
 
 use super::page::{Check, list};
@@ -16,25 +17,22 @@ use crate::client::Steer;
 use crate::exit::Failure;
 use crate::view;
 
-/// This many blobs in a row that go past the cluster are a failure, even if earlier ones were shared.
-const MAX_UNSHARED: u64 = 8;
-/// A host that has been down for longer has probably been removed.
-const RECENT: Duration = Duration::from_hours(1);
 /// The limit on the characters that are shown of a member's name.
 const MAX_NAME_CHARS: usize = 64;
-const LOOK_THERE: &str = "run `sudo dfnode doctor` on that host, which also makes a test pull";
 
-/// `dfnode doctor --all`: one line for each host.
-pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<Vec<Check>, Failure> {
+/// `dfnode doctor --all`: one line for each host, and the cluster's problems.
+pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<(Vec<Check>, Vec<Problem>), Failure> {
     let (_, mut client) = crate::client::node_of(&args.data_dir, args.config.as_deref()).await?;
     let steer = Steer::of_anybody(&args.data_dir, args.config.as_deref()).await?;
     let request = SurveyPulls::default();
-    let (survey, hosts) = tokio::join!(client.call(&request), Box::pin(view::all_hosts(&steer)));
+    let (survey, cluster, hosts) = tokio::join!(
+        client.call(&request),
+        Box::pin(steer.call(ShowCluster::default())),
+        Box::pin(view::all_hosts(&steer))
+    );
     let survey = survey??;
     let hosts: BTreeMap<&str, _> = hosts.iter().map(|host| (&*host.peer, host)).collect();
     let host = |peer: PeerId| hosts.get(&*peer.to_string()).copied();
-    let own = survey.hosts.first().and_then(|own| own.addr);
-    let port = own.map(|addr| addr.port());
     let live = survey
         .hosts
         .iter()
@@ -42,11 +40,11 @@ pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<Vec<Check>, Failur
     let down = survey
         .down
         .iter()
-        .map(|member| (member.peer, of_down(member, host(member.peer), port)));
-    Ok(live
+        .map(|member| (member.peer, of_down(member, host(member.peer))));
+    let lines = live
         .chain(down)
-        .map(|(peer, check)| check.with_details(host(peer).and_then(details)))
-        .collect())
+        .map(|(peer, check)| check.with_details(host(peer).and_then(details)));
+    Ok((lines.collect(), cluster?.problems))
 }
 
 /// The address, and the name if the host has one.
@@ -70,7 +68,7 @@ fn details(host: &Host) -> Option<String> {
     Some(details.join(", "))
 }
 
-/// A line for this host's page, if pulls were shared. The lines of the engines and of `sharing` name the problems.
+/// A line for this host's page, if pulls were shared.
 pub(super) fn of_this_host(host: &HostPulls) -> Option<Check> {
     Some(Check::ok("pulls", proof(&host.pulls)?))
 }
@@ -80,57 +78,37 @@ fn of_member(member: &HostReply<HostPulls>, known: Option<&Host>) -> Check {
     let addr = addr.map_or_else(|| member.peer.short(), |addr| addr.to_string());
     let addr = topic(addr, known);
     match &member.reply {
-        Ok(host) if known.is_some_and(|known| known.name != known.address) => judge(&addr, host),
+        Ok(host) if known.is_some_and(|known| known.name != known.address) => describe(&addr, host),
         Ok(host) => {
             let name: String = host.name.chars().take(MAX_NAME_CHARS).collect();
-            judge(&format!("{addr} {name}"), host)
+            describe(&format!("{addr} {name}"), host)
         }
-        Err(error) if error.kind == OpErrorKind::TooOld => Check::note(
-            &addr,
-            "its node is too old to tell; upgrade it, or run `sudo dfnode doctor` there",
-        ),
-        Err(error) => Check::fail(
-            &addr,
-            format!("its node does not answer: {error}"),
-            "check that the node runs there; `dfnode doctor` tests the network",
-        ),
+        Err(error) if error.kind == OpErrorKind::TooOld => {
+            Check::note(&addr, "its node is too old to tell")
+        }
+        Err(error) => Check::note(&addr, format!("its node does not answer: {error}")),
     }
 }
 
-/// The temporary node of a download has a random port, and daemons mostly have the same `port`.
-fn of_down(member: &DownMember, host: Option<&Host>, port: Option<u16>) -> Check {
-    let check = Check::fail(
-        &topic(member.addr.to_string(), host),
-        format!(
-            "its node has been down for {}",
-            HumanDuration(member.down_for)
-        ),
-        "start the node there; if the host was removed on purpose, this becomes a note after an hour",
+fn of_down(member: &DownMember, host: Option<&Host>) -> Check {
+    let what = format!(
+        "its node has been down for {}",
+        HumanDuration(member.down_for)
     );
-    check.noted_if(member.down_for >= RECENT || Some(member.addr.port()) != port)
+    Check::note(&topic(member.addr.to_string(), host), what)
 }
 
-fn judge(topic: &str, host: &HostPulls) -> Check {
-    let Some(uptime) = host.uptime else {
+fn describe(topic: &str, host: &HostPulls) -> Check {
+    let Some(uptime) = host.uptime.map(HumanDuration) else {
         return Check::note(topic, "its node has no proxy, so no pull can use it");
     };
-    let (proof, losses) = (proof(&host.pulls), losses(host));
-    let is_lasting = |it: &PullRecord| it.shared == 0 || it.unshared >= MAX_UNSHARED;
-    let has_lasting_loss = host.pulls.iter().any(is_lasting);
-    match (proof, losses) {
+    match (proof(&host.pulls), losses(host)) {
         (Some(proof), None) => Check::ok(topic, proof),
-        (Some(proof), Some(losses)) => {
-            Check::fail(topic, format!("{proof}; not shared: {losses}"), LOOK_THERE)
-                .noted_if(!has_lasting_loss)
-        }
-        (None, Some(losses)) => Check::fail(topic, format!("not shared: {losses}"), LOOK_THERE),
-        (None, None) => Check::fail(
+        (Some(proof), Some(losses)) => Check::note(topic, format!("{proof}; not shared: {losses}")),
+        (None, Some(losses)) => Check::note(topic, format!("not shared: {losses}")),
+        (None, None) => Check::ok(
             topic,
-            format!(
-                "no pull has come through its node, which has run for {}",
-                HumanDuration(uptime)
-            ),
-            LOOK_THERE,
+            format!("no pull has come through its node yet, which has run for {uptime}"),
         ),
     }
 }
@@ -163,38 +141,4 @@ fn losses(host: &HostPulls) -> Option<String> {
 
 fn source(record: &PullRecord) -> &str {
     record.registry.as_deref().unwrap_or("the test image")
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn verdict(pulls: &[(u64, u64)], tunnels: usize) -> Value {
-        let pulls = pulls.iter().map(|&(shared, unshared)| {
-            let why = (unshared > 0).then_some("a reason");
-            json!({"engine": "docker", "registry": "r:443", "shared": shared, "unshared": unshared, "why": why})
-        });
-        let tunnel = json!({"host": "t:443", "reason": "distrust", "why": "no trust", "count": 1});
-        let host = json!({"uptime": Duration::ZERO, "pulls": pulls.collect::<Vec<_>>(), "unshared": vec![tunnel; tunnels]});
-        json!(judge("a", &serde_json::from_value(host).unwrap()))
-    }
-
-    #[test]
-    fn only_evidence_of_sharing_passes() {
-        for (pulls, tunnels, status, words) in [
-            (&[][..], 0, "fail", "no pull has come"),
-            (&[], 1, "fail", "t:443 (no trust)"),
-            (&[(3, 0)], 0, "ok", "docker pulled through the node"),
-            (&[(3, 0)], 1, "note", "t:443 (no trust)"),
-            (&[(3, 1)], 0, "note", "docker from r:443 (a reason)"),
-            (&[(3, MAX_UNSHARED)], 0, "fail", "a reason"),
-            (&[(3, 0), (0, 1)], 0, "fail", "a reason"),
-        ] {
-            let check = verdict(pulls, tunnels);
-            assert_eq!(check["status"], status, "{check}");
-            assert!(check["message"].to_string().contains(words), "{check}");
-        }
-    }
 }

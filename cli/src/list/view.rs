@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use dfnode_node::Warning;
 use dfnode_node::get::{PeerView, Role, Status, TaskView};
 use dfnode_view::hosts::{Host, HostState};
 pub(crate) use dfnode_view::size;
@@ -19,7 +18,7 @@ use crate::view::{cache_text, state_text};
 const SHORT_NAME: usize = 16;
 
 /// Formats the node's status as text.
-pub(super) fn status_text(status: &Status, warnings: &[Warning], data_dir: &DataDir) -> String {
+pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<10} {value}");
@@ -57,9 +56,6 @@ pub(super) fn status_text(status: &Status, warnings: &[Warning], data_dir: &Data
         "cluster",
         format!("{} peers, {} connected; {lock}", status.peers, status.links),
     );
-    for warning in warnings {
-        line("warning", warning.to_string());
-    }
     if !status.zone.is_empty() {
         line("zone", status.zone.clone());
     }
@@ -93,7 +89,7 @@ pub(super) fn status_text(status: &Status, warnings: &[Warning], data_dir: &Data
         (status.leech, "never uploads"),
         (
             status.role == Role::Daemon,
-            "this is one node; `dfnode status --all` shows the cluster and its problems",
+            "this is one node; `dfnode status --all` shows all hosts and their problems",
         ),
     ] {
         if says {

@@ -3,41 +3,19 @@
 use std::fmt::Write as _;
 
 use dfnode_view::hosts::Host;
-use dfnode_view::problems::{ProblemKind, Severity};
 use dfnode_view::replies::{HostList, Overview};
 use dfnode_view::traffic::Saving;
 use dfnode_view::{counted, size};
 
 use super::{line, rate, since};
 use crate::list::table::table;
+use crate::problems;
 
 /// How many hosts `status --all` lists as text.
 pub(super) const MAX_HOSTS: usize = 20;
 
 pub(super) fn summary(cluster: &Overview) -> String {
-    let (mut text, hosts) = (String::new(), &cluster.hosts);
-    let health = match cluster.problems.len() {
-        0 => "ok".to_owned(),
-        count => counted(count as u64, "problem"),
-    };
-    line(&mut text, "health", health);
-    for problem in &cluster.problems {
-        let topic = if problem.severity == Severity::Error {
-            "ERROR"
-        } else {
-            "warning"
-        };
-        let began = problem
-            .since_unix_ms
-            .filter(|_| problem.kind == ProblemKind::HostDown);
-        let age = began.map(|began| format!(", for {}", since(began)));
-        line(
-            &mut text,
-            topic,
-            format!("{}{}", problem.problem, age.unwrap_or_default()),
-        );
-        line(&mut text, "", format!("fix: {}", problem.remedy));
-    }
+    let (mut text, hosts) = (problems::text(&cluster.problems), &cluster.hosts);
     let mut states = format!("{} alive", hosts.alive);
     for (count, state) in [
         (hosts.down, "down"),

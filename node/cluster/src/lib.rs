@@ -32,6 +32,7 @@ pub mod jobs;
 mod members;
 mod parent;
 mod parts;
+pub mod problems;
 mod record;
 mod share_limit;
 pub mod shares;

@@ -21,7 +21,7 @@ use crate::parent::Children;
 use crate::parts::Parts;
 use crate::record::saved::Saved;
 use crate::record::{self, RecordStore, sync};
-use crate::view::View;
+use crate::view::{View, problems};
 use crate::volumes::Volumes;
 use crate::{jobs, shares};
 
@@ -64,6 +64,7 @@ impl Steering {
         });
         // The shares' upkeep must have seen the holds that the first plan ends.
         Box::pin(jobs::keeping::start(&parts.jobs)).await;
+        problems::offer_metrics(&parts.view);
         cx.node.offer_rows(commands::rows(&Arc::downgrade(&parts)));
         Ok(Self {
             cx,

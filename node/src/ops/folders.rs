@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dfnode_api::get::{Fetch, GetError};
 use dfnode_api::principal::Principal;
-use dfnode_source::Page;
+use dfnode_source::{Page, is_web};
 use serde::{Deserialize, Serialize};
 
 use super::dispatch::Operations;
@@ -36,6 +36,15 @@ pub(super) async fn list(
                 .list(settings.clone(), uid, request.clone(), cursor.as_deref()),
         )
         .await;
+    let saw = |failure| node.news.incidents.saw_source(&request.url, failure);
+    match &listed {
+        Ok(page) => saw(page.is_unconfirmed().then_some("")),
+        // A web server may work, and merely have no index page.
+        Err(GetError::SourceFailed { .. }) if !is_web(&request.url) => {
+            saw(Some("a folder cannot be listed"))
+        }
+        Err(_) => {}
+    }
     if let (Ok(page), Some(observer)) = (&listed, node.observer.get())
         && let Some(request) = Box::pin(node.sources.directed(settings, uid, request)).await
     {

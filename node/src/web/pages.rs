@@ -8,6 +8,7 @@ use dfnode_http::Body;
 use http_body_util::{BodyExt as _, Full};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode, Uri};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use url::form_urlencoded;
 
@@ -71,7 +72,16 @@ pub(crate) async fn readiness(node: Arc<Operations>, _: Uri) -> Answer {
     line(StatusCode::SERVICE_UNAVAILABLE, why_not)
 }
 
+/// Has what runs beside the node set its gauges before a scrape.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RefreshMetrics;
+
+crate::operations! {
+    "refresh-metrics": RefreshMetrics => (), View;
+}
+
 pub(crate) async fn metrics(node: Arc<Operations>, _: Uri) -> Answer {
+    node.view(Viewer, RefreshMetrics).await;
     let status = node.view(Viewer, ShowStatus).await;
     let text = super::metrics::render(&status, has_failed_to_join(&node).await, &node.metrics);
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -115,7 +125,7 @@ pub(crate) async fn tasks(node: Arc<Operations>, uri: Uri) -> Answer {
     json(&json::tasks(&node.view(Viewer, ListTasks { newest }).await))
 }
 
-fn json(value: &impl serde::Serialize) -> Answer {
+fn json(value: &impl Serialize) -> Answer {
     match serde_json::to_string(value) {
         Ok(text) => answer(StatusCode::OK, "application/json", text),
         Err(error) => line(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),

@@ -16,6 +16,7 @@ use crate::accept::blocks;
 use crate::accept::intercepted::Interception;
 use crate::bypass::Bypass;
 use crate::error_response;
+use crate::incidents::record_tunnel;
 use crate::intercept::client::ClientSocket;
 use crate::intercept::leaf::LeafCache;
 use crate::intercept::probe;
@@ -61,6 +62,7 @@ pub(crate) async fn serve(
         Ok(route) => route,
         Err(error) => {
             shared.stats.failures.add(1);
+            record_tunnel(&shared.client, &target, Some(&error));
             return error_response::unreachable(&error.to_string());
         }
     };
@@ -86,6 +88,7 @@ pub(crate) async fn serve(
         Route::Tunnel(stream, why) => {
             shared.bypasses.add(&target, why);
             shared.stats.tunnels.add(1);
+            record_tunnel(&shared.client, &target, None);
             debug!(host = %target, "tunnel");
             let closing = shared.drain.closing.clone();
             let stream = account.count_tunnel(&target, why, stream);

@@ -13,6 +13,7 @@ use hyper::{Method, Request, Response, Version};
 
 use crate::accept::{blocks, package};
 use crate::bypass::Bypass;
+use crate::incidents::PullStep;
 use crate::origin::Origin;
 use crate::serve::{blob, checked_blob, file, lookup, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
@@ -60,13 +61,22 @@ async fn serve_allowed(
     }
     let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
     let client = pulls::client_of_blob(&request);
+    let step = PullStep::of(&request, is_token);
     let marks = request.extensions();
     let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
     let account = marks.get::<Account>().cloned().unwrap_or_default();
     let parent = trace_parent::of(request.headers());
     let answer = trace_parent::within(parent, route(shared, origin, request)).await;
     if is_last || !answer.status().is_server_error() {
-        shared.pulls.record(client, &origin.authority, &answer);
+        shared.pulls.record(
+            shared.node.hooks().incidents(),
+            client,
+            &origin.authority,
+            &answer,
+        );
+    }
+    if let Some(step) = step.filter(|_| is_last) {
+        step.record(&shared.client, &origin.authority, &answer);
     }
     let answer = account.count(&origin.authority, answer);
     answer.map(|content| body::holding(content, pull))

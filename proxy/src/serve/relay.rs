@@ -1,6 +1,6 @@
 //! Relays requests and responses unchanged, streaming both ways without caching.
 
-use dfnode_content::upstream::{UpstreamError, has_word, strip};
+use dfnode_content::upstream::{UpstreamError, has_word, is_unavailable, strip};
 use dfnode_http::Body;
 use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use hyper::upgrade::OnUpgrade;
@@ -21,7 +21,7 @@ pub(crate) async fn relay(
     mut request: Request<Body>,
     why: Bypass,
 ) -> Response<Body> {
-    shared.bypasses.add(&origin.authority, why);
+    shared.bypasses.count(why);
     let upgrade = protocol(request.headers());
     let client = match &upgrade {
         None => None,
@@ -35,6 +35,10 @@ pub(crate) async fn relay(
         .send(origin, expect::hold_body(request), upgrade)
         .await;
     let mut answer = respond(shared, answered, client);
+    // An error has no content that could have been shared.
+    if !is_unavailable(answer.status()) && !matches!(answer.status().as_u16(), 401 | 403 | 404) {
+        shared.bypasses.add_loss(&origin.authority, why);
+    }
     answer.extensions_mut().insert(why);
     answer
 }

@@ -21,6 +21,7 @@ use dfnode_node::ops::{Removed, own_rows};
 use dfnode_record::Page;
 use dfnode_source::parent::protocol::ROUTE as CONTENT_PATH;
 use dfnode_view::Summary;
+use dfnode_view::problems::Problem;
 use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Overview};
 use serde_json::Value;
 
@@ -32,7 +33,9 @@ use self::removal::{ObeyRemoval, RemoveFile, RemoveTarget, RemovedHere};
 use self::report::ObeyEntry;
 use self::setting_effect::{HostEffect, ObeySetting};
 use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, UnsetSetting};
-use self::view::{ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster};
+use self::view::{
+    ExplainDownload, FindContent, FindDownloads, FindHosts, ListProblems, ShowCluster,
+};
 use crate::api::{self, harbor, openapi};
 use crate::error::Error;
 use crate::jobs::{
@@ -82,6 +85,7 @@ dfnode_node::operations! {
         "adopt":          WithKey<Adopt>           => Reply<Resigned>,          AdminRole,    access::adopt,   POST "/api/v1/adopt";
         "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   host::audit,     GET "/api/v1/audit";
         "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          host::list,      GET "/api/v1/hosts";
+        "list-problems":  WithKey<ListProblems>    => Reply<Vec<Problem>>,      View,         view::problems;
         "view-cluster":   WithKey<ShowCluster>     => Reply<Overview>,          View,         view::overview,  GET "/api/v1/cluster";
         "view-hosts":     WithKey<FindHosts>       => Reply<HostList>,          View,         view::hosts,     GET "/api/v1/cluster/hosts";
         "view-content":   WithKey<FindContent>     => Reply<ContentList>,       View,         view::content,   GET "/api/v1/cluster/content";

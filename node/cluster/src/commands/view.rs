@@ -10,11 +10,11 @@ use dfnode_gossip::PeerId;
 use dfnode_view::content::{self, Kind, Query};
 use dfnode_view::downloads::{CELLS, Download, State};
 use dfnode_view::hosts::{HostCounts, HostState};
-use dfnode_view::problems::{self, Finding, Problem, ProblemKind, Severity};
+use dfnode_view::problems::{Problem, Severity};
 use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Other, Overview};
 use dfnode_view::traffic::Span;
 use dfnode_view::tree::TIME_LIMIT;
-use dfnode_view::{Names, Question, Text};
+use dfnode_view::{Question, Text};
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -23,7 +23,7 @@ use serde_json::Value;
 use crate::actor::Actor;
 use crate::entries::job::bytes_of;
 use crate::error::Error;
-use crate::view::{Asker, View, members};
+use crate::view::{Asker, View, members, problems};
 
 const DEFAULT_ROWS: usize = 50;
 /// The limit on the downloads that are named beside the one that is explained.
@@ -36,6 +36,10 @@ pub struct ShowCluster {
     /// How far back the traffic reaches.
     pub span: Span,
 }
+
+/// Lists the problems that this host knows without asking another.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ListProblems {}
 
 /// Lists a page of hosts with their caches and traffic.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -106,6 +110,15 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D
     text.parse().map(Some).map_err(wrong)
 }
 
+pub(crate) async fn problems(
+    view: Arc<View>,
+    actor: Actor,
+    _: ListProblems,
+) -> Result<Vec<Problem>, Error> {
+    let asker = Asker::new(view, actor)?;
+    Ok(problems::here(&asker.view, asker.who()).await)
+}
+
 pub(crate) async fn overview(
     view: Arc<View>,
     actor: Actor,
@@ -116,20 +129,20 @@ pub(crate) async fn overview(
     let gathered = asker
         .ask(Question::Overview { span, first_step }, None, TIME_LIMIT)
         .await;
-    let (mut summary, roster) = (gathered.summary, asker.view.members.roster());
+    let (summary, roster) = (gathered.summary, asker.view.members.roster());
     let down = members::down(&roster, &summary.down);
-    let (mut too_old, mut versions) = (Names::default(), BTreeMap::<&str, u64>::new());
+    let (mut too_old, mut versions) = (0, BTreeMap::<&str, u64>::new());
     for host in roster.live() {
         match members::version(host) {
             Some(version) => *versions.entry(version).or_default() += 1,
-            None => too_old.merge(Names::of(host.name().into())),
+            None => too_old += 1,
         }
     }
     let counts = [
         summary.answered,
         down.len() as u64,
         summary.silent.count,
-        too_old.count,
+        too_old,
     ];
     let hosts = HostCounts {
         total: counts.into_iter().fold(0, u64::saturating_add),
@@ -142,28 +155,10 @@ pub(crate) async fn overview(
             .map(|(version, count)| (version.into(), count))
             .collect(),
     };
-    let finding = |kind, hosts| Finding::new(kind, Text::default(), hosts);
-    let mut own = vec![
-        Finding {
-            since_unix_ms: down.iter().filter_map(|host| host.down_since_unix_ms).min(),
-            ..finding(
-                ProblemKind::HostDown,
-                down.into_iter().map(|host| host.name).collect(),
-            )
-        },
-        finding(ProblemKind::HostSilent, summary.silent),
-        finding(ProblemKind::TooOld, too_old),
-    ];
-    own.retain(|finding| finding.hosts.count > 0);
-    problems::merge(&mut summary.findings, own);
-    let problems: Vec<_> = summary.findings.into_iter().map(Problem::from).collect();
+    let problems = problems::list(&asker.view, &summary, asker.who());
     Ok(Overview {
         asked: gathered.asked,
-        health: problems
-            .iter()
-            .map(|it| it.severity)
-            .max()
-            .unwrap_or(Severity::Ok),
+        health: Severity::of(&problems),
         problems,
         hosts,
         cache: summary.cache,

@@ -9,13 +9,14 @@
 //! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
 //! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
 //! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
-//!   up, with a `forecast`.
+//!   up, with a `forecast`. `findings` has what the list of problems says of jobs.
 
 mod blocked;
 mod catalogue;
 mod copy;
 mod describe;
 pub(crate) mod ending;
+pub(crate) mod findings;
 mod follow;
 mod forecast;
 mod here;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::notes::Notes;
-use dfnode_node::ops::Principal;
-use dfnode_node::{Warning, WarningKind};
+use dfnode_node::Warning;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
@@ -123,31 +122,5 @@ impl Jobs {
 
     pub(crate) fn get(&self, id: u32) -> Option<Arc<Job>> {
         self.all.borrow().get(&id).cloned()
-    }
-
-    /// The pins that this host should hold and cannot, and the problems of its holds, in the words that `who` may see.
-    pub(crate) fn warnings(&self, who: Principal) -> Vec<Warning> {
-        let (all, local) = (self.all(), self.local.lock());
-        let pins = all.values().filter(|job| job.spec.is_pin);
-        let warnings = pins.filter_map(|job| {
-            let problem = local.get(&job.id)?.problem.as_ref()?;
-            let (name, id) = (job.name(), job.id);
-            let problem = name
-                .map(|_| problem.to_string())
-                .give_to(who)
-                .unwrap_or_else(|| problem.without_names());
-            let (what, command) = match (&job.spec.share, name.show_to(who)) {
-                (None, Some(name)) => (format!("the pin of {name}"), format!("jobs {id}")),
-                (None, None) => (format!("pin {id}"), format!("jobs {id}")),
-                (Some(_), Some(name)) => (format!("the share {name}"), "jobs".to_owned()),
-                (Some(_), None) => ("a secret share".to_owned(), "jobs".to_owned()),
-            };
-            Some(Warning {
-                kind: WarningKind::Other,
-                problem: format!("{what} is not on this host, which {problem}"),
-                remedy: format!("see `dfnode {command}`"),
-            })
-        });
-        warnings.chain(self.hold_warnings.lock().clone()).collect()
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_gossip::PeerId;
+use dfnode_node::ops::Principal;
 use dfnode_record::Role;
 use dfnode_view::hosts::HostState;
 use dfnode_view::replies::Asked;
@@ -14,8 +15,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::cache::{Gathered, Key};
 use super::gather::{MAX_KNOWN, Pass, Summarize, ask_members};
-use super::here::{self, Sight};
-use super::{View, members};
+use super::runs::Sight;
+use super::{View, here, members};
 use crate::actor::Actor;
 use crate::error::Error;
 
@@ -32,6 +33,11 @@ impl Asker {
             actor.require(&view.record, Role::Viewer, "view the cluster")?;
         }
         Ok(Self { view, actor })
+    }
+
+    /// Whose private names it may see on this host.
+    pub(crate) fn who(&self) -> Principal {
+        self.actor.sight(&self.view.record)
     }
 
     /// Asks all members, or `only` those, within `time`.
@@ -88,7 +94,7 @@ impl Asker {
         let mut summary = Summary::default();
         if is_wanted(&view.cx.node.peer()) {
             let sight = Sight {
-                who: self.actor.sight(&view.record),
+                who: self.who(),
                 known: Vec::new(),
             };
             let own = timeout(time, Box::pin(here::summary(view, question, sight))).await;
@@ -107,6 +113,9 @@ impl Asker {
         };
         for reply in Box::pin(ask_members(view, &request)).await {
             summary.merge(reply, question);
+        }
+        if matches!(question, Question::Overview { .. }) {
+            *view.silent.lock() = Some((Instant::now(), summary.silent.clone()));
         }
         let roster = view.members.roster();
         let too_old = roster

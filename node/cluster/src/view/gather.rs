@@ -15,8 +15,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep_until, timeout};
 
-use super::here::{self, Sight};
-use super::{View, members};
+use super::runs::Sight;
+use super::{View, here, members};
 
 /// The limit on the private names that a question stands in for.
 pub(super) const MAX_KNOWN: usize = 1000;

@@ -1,37 +1,18 @@
 //! This host's own answer to a question.
 
-use dfnode_node::control::Service as _;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_content::upstream::ListUnshared;
 use dfnode_node::get::Status;
-use dfnode_node::ops::Principal;
-use dfnode_node::store::disk_bytes;
 use dfnode_view::content::{Page, Query, Unnamed};
 use dfnode_view::downloads::State;
 use dfnode_view::hosts::{Cache, Load};
-use dfnode_view::problems::{self, Finding, ProblemKind};
 use dfnode_view::traffic::Ledger;
-use dfnode_view::{Names, Question, Summary, Text};
+use dfnode_view::{Names, Question, Summary};
 use tokio::task::spawn_blocking;
 
-use super::runs::Runs;
-use super::{View, inventory, members};
-
-/// How long requests that went past the cluster count as a problem.
-const BYPASS_MEMORY: Duration = Duration::from_hours(1);
-/// The reason of bypasses that cost less than sharing would.
-const HARMLESS_BYPASS: &str = "short";
-
-/// What an asker may be told of private things.
-pub(super) struct Sight {
-    /// It gets the names of those that this principal may see.
-    pub(super) who: Principal,
-    /// It gets the numbers of those with these ids and aliases.
-    pub(super) known: Vec<Text>,
-}
+use super::runs::{Runs, Sight};
+use super::{View, inventory, members, problems};
 
 pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight) -> Summary {
     let mut summary = Summary {
@@ -41,7 +22,7 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
     match question {
         Question::Overview { span, first_step } => {
             let (status, runs) = (view.cx.node.status().await, Runs::of(view, sight).await);
-            summary.findings = findings(view, &runs).await;
+            summary.findings = problems::findings(view, runs.findings()).await;
             runs.list(&mut summary, |_| true);
             let (ledger, now) = (view.history.update(&status), unix_millis());
             (summary.savings, summary.rates) = (ledger.savings(now), ledger.rates(now));
@@ -52,7 +33,7 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
         }
         Question::Loads => {
             let (status, runs) = (view.cx.node.status().await, Runs::of(view, sight).await);
-            let problems = findings(view, &runs).await.len() as u64;
+            let problems = problems::findings(view, runs.findings()).await.len() as u64;
             let load = Load {
                 uptime_seconds: status.uptime.as_secs(),
                 cache: cache(&status),
@@ -120,45 +101,4 @@ async fn content(view: &Arc<View>, query: Query, sight: Sight) -> Page {
         Page::of(&host, files, &query, &sight.known)
     });
     page.await.unwrap_or_default()
-}
-
-/// What is wrong on this host.
-async fn findings(view: &View, runs: &Runs) -> Vec<Finding> {
-    let new = |kind, subject: &str| Finding::new(kind, subject.into(), Names::default());
-    let mut found = runs.findings();
-    let (data, floor) = (
-        view.data.clone(),
-        view.cx.node.settings().store().free_floor_bytes,
-    );
-    if matches!(spawn_blocking(move || disk_bytes(&data)).await, Ok(Ok((_, free))) if free <= floor)
-    {
-        found.push(new(ProblemKind::DiskFull, ""));
-    }
-    let unshared = view
-        .cx
-        .node
-        .call(Principal::Program, ListUnshared::default())
-        .await;
-    for loss in unshared.unwrap_or_default() {
-        if loss.age < BYPASS_MEMORY && loss.reason != HARMLESS_BYPASS {
-            found.push(Finding {
-                detail: loss.why.into(),
-                amount: loss.count,
-                ..new(ProblemKind::Bypass, &loss.host)
-            });
-        }
-    }
-    // All hosts use the same words, so that their findings merge.
-    for warning in view.cx.node.warnings_for(Principal::Viewer).await {
-        found.push(Finding {
-            detail: warning.remedy.into(),
-            ..new(ProblemKind::Warning, &warning.problem)
-        });
-    }
-    let mut merged = Vec::new();
-    problems::merge(&mut merged, found);
-    for finding in &mut merged {
-        finding.hosts = Names::of(members::own_name(&view.cx));
-    }
-    merged
 }

@@ -3,16 +3,19 @@
 //! - `gather` asks the members, and answers them. `asking` begins that for a command.
 //! - `state` owns the history and the `cache` of lists and replies.
 //! - `here` is this host's own summary, from its `inventory`, its `runs` and its `history`.
+//! - `problems` makes the list of problems, for which `clock` checks the time.
 //! - `names` says which image, model, share or folder a URL belongs to. `members` describes the roster's hosts.
 
 mod asking;
 mod cache;
+mod clock;
 mod gather;
 mod here;
 mod history;
 mod inventory;
 pub(crate) mod members;
 mod names;
+pub(crate) mod problems;
 mod runs;
 mod state;
 

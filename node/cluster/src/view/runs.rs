@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dfnode_api::get::Outcome;
+use dfnode_api::get::{GetError, Outcome};
 use dfnode_api::names::Audience;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::ByteRate;
 use dfnode_content::catalogue::Group;
 use dfnode_node::Settings;
 use dfnode_node::get::WaitReason;
-use dfnode_node::hooks::Record;
+use dfnode_node::hooks::{Incidents, Record};
 use dfnode_node::ops::Principal;
 use dfnode_node::store::Progress as Held;
 use dfnode_tracker::TaskId;
@@ -22,18 +22,23 @@ use dfnode_view::problems::{Finding, ProblemKind};
 use dfnode_view::traffic::Origins;
 use dfnode_view::{Names, Summary, Text};
 
-use super::here::Sight;
 use super::names::{Address, Index, is_public_image};
 use super::{View, members};
 use crate::entries::job::bytes_of;
 
-/// How long a failed or slow download counts as a problem.
-const MEMORY_MS: u64 = 15 * 60 * 1000;
 /// A source is slow if a host has waited this long for it, and got less than this each second.
 const SLOW_SECONDS: u64 = 5;
 const SLOW_RATE: u64 = 10 << 20;
 /// How much of a digest names a layer.
 const SHORT_DIGEST: usize = 12;
+
+/// What an asker may be told of private things.
+pub(super) struct Sight {
+    /// It gets the names of those that this principal may see.
+    pub(super) who: Principal,
+    /// It gets the numbers of those with these ids and aliases.
+    pub(super) known: Vec<Text>,
+}
 
 /// One download of this host.
 struct Entry {
@@ -269,9 +274,23 @@ impl Runs {
         own.into_iter().chain(total.map(ByteRate::get)).min()
     }
 
+    /// Whether any download has lately failed or waited. That is much cheaper to learn than their names.
+    pub(super) fn may_have_findings(view: &View) -> bool {
+        let since = unix_millis().saturating_sub(Incidents::MEMORY_MS);
+        let records = view.cx.node.hooks().journal().records();
+        records.iter().any(|record| match &record.end {
+            Some((end, _)) if *end < since => false,
+            Some((_, Outcome::Failed(error))) => !is_callers_own(error),
+            Some(_) | None => source_rate(record, None).is_some_and(|rate| rate < SLOW_RATE),
+        })
+    }
+
     /// The slow sources, and the downloads that have failed and not succeeded since. They name no host yet.
     pub(super) fn findings(&self) -> Vec<Finding> {
-        let (mut found, since) = (Vec::new(), unix_millis().saturating_sub(MEMORY_MS));
+        let (mut found, since) = (
+            Vec::new(),
+            unix_millis().saturating_sub(Incidents::MEMORY_MS),
+        );
         for entries in &self.files {
             let mut has_succeeded = false;
             for Entry {
@@ -285,7 +304,9 @@ impl Runs {
                 has_succeeded |= outcome == Some(&Outcome::Done);
                 let (kind, amount) = match (outcome, source_rate(record, self.rate_limit(record))) {
                     _ if record.end.as_ref().is_some_and(|(end, _)| *end < since) => break,
-                    (Some(Outcome::Failed(_)), _) if !has_succeeded => {
+                    (Some(Outcome::Failed(error)), _)
+                        if !has_succeeded && !is_callers_own(error) =>
+                    {
                         (ProblemKind::FailedDownloads, 1)
                     }
                     (None | Some(Outcome::Done | Outcome::Abandoned), Some(rate @ ..SLOW_RATE)) => {
@@ -305,6 +326,14 @@ impl Runs {
         }
         found
     }
+}
+
+/// Whether only the caller can mend a failure, as with a wrong URL or login. Status 407 is about the node's own proxy.
+const fn is_callers_own(error: &GetError) -> bool {
+    matches!(
+        error,
+        GetError::NotFound | GetError::SourceRefused { status: ..407 | 408.. } | GetError::Usage { .. } | GetError::NoSource | GetError::Unproved | GetError::Cancelled
+    )
 }
 
 /// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose,

@@ -4,10 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dfnode_api::names::Confidential;
+use dfnode_view::Names;
 use dfnode_view::content::File;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::cache::{Kept, Recent};
+use super::clock::ClockCheck;
 use super::history::History;
 use super::names::Index;
 use crate::context::Context;
@@ -23,6 +27,11 @@ pub(crate) struct View {
     pub(crate) data: PathBuf,
     pub(crate) history: History,
     pub(super) recent: Recent,
+    pub(super) clock: ClockCheck,
+    /// The size and the free space of the cache's disk.
+    pub(super) disk: Kept<Option<(u64, u64)>>,
+    /// The members that did not answer the last question for an overview, and when that was.
+    pub(super) silent: Mutex<Option<(Instant, Names)>>,
     index: Kept<Index>,
     pub(super) files: Kept<Vec<Confidential<File>>>,
     /// Bounds the threads that make pages of content.
@@ -40,12 +49,18 @@ impl View {
             history: History::load(jobs.cx.node.clone(), &data),
             data,
             recent: Recent::default(),
+            clock: ClockCheck::default(),
+            disk: Kept::default(),
+            silent: Mutex::default(),
             index: Kept::default(),
             files: Kept::default(),
             pages: Arc::new(Semaphore::new(2)),
         });
         let own = Arc::clone(&view);
         view.cx.spawn(async move { own.history.keep().await });
+        let own = Arc::clone(&view);
+        view.cx
+            .spawn(async move { own.clock.keep(&own.members).await });
         view
     }
 

@@ -1,41 +1,113 @@
-//! What is wrong with the cluster, and what to do about it.
+//! The one list of what is wrong, which every view shows. Hosts report [`Finding`]s, and the asking node merges them
+//! and turns each into a [`Problem`].
+
+mod words;
+
+use std::cmp::Reverse;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{Names, Text, add, counted, merge_rows, size};
+use crate::text::{Names, Text, add, merge_rows};
 use crate::traffic::earliest;
 
 /// The limit on the problems of a summary.
 pub(crate) const MAX_PROBLEMS: usize = 32;
 /// The limit for each kind, so that one kind does not hide the others.
 const MAX_OF_A_KIND: usize = 8;
-/// How many hosts a sentence names.
-const NAMED: usize = 3;
 
-/// The kinds of problems, the worst first.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum ProblemKind {
+/// Declares each kind with its name and its usual severity.
+macro_rules! kinds {
+    ($($(#[$about:meta])* $kind:ident: $name:literal, $severity:ident;)*) => {
+        /// The kinds of problems, the worst first.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum ProblemKind {
+            $($(#[$about])* $kind,)*
+        }
+
+        impl ProblemKind {
+            /// Every kind.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// The word that JSON and the metrics have for it.
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $name,)*
+                }
+            }
+
+            const fn severity(self) -> Severity {
+                match self {
+                    $(Self::$kind => Severity::$severity,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
     /// Hosts are down.
-    HostDown,
+    HostDown: "host-down", Error;
+    /// A node reaches none of the members that it was told to join.
+    CannotJoin: "cannot-join", Error;
     /// A cache's disk is full.
-    DiskFull,
+    DiskFull: "disk-full", Error;
+    /// The proxy answers pulls with errors.
+    FailedPulls: "failed-pulls", Error;
+    /// A host finds no copy of a pin or share that it should hold.
+    PinLost: "pin-lost", Error;
+    /// A host's clock differs from those of most members.
+    WrongClock: "wrong-clock", Error;
+    /// Other users can write a key, or another host has it.
+    UnsafeKey: "unsafe-key", Error;
+    /// An engine's layers keep going past the cluster.
+    UnsharedPulls: "unshared-pulls", Error;
+    /// A node cannot use one of its parents.
+    ParentUnused: "parent-unused", Error;
     /// Members did not answer in time.
-    HostSilent,
+    HostSilent: "host-silent", Warning;
+    /// A registry, hub, store or web server is down or busy.
+    UpstreamDown: "upstream-down", Warning;
+    /// Too few hosts hold a pin or share.
+    PinShort: "pin-short", Warning;
     /// Downloads have failed within 15 minutes.
-    FailedDownloads,
+    FailedDownloads: "failed-downloads", Warning;
+    /// Files have not fitted a cache within 15 minutes.
+    NoRoom: "no-room", Warning;
+    /// A setting of the cluster has no effect on some hosts.
+    SettingOverridden: "setting-overridden", Warning;
     /// A source has held up downloads within 15 minutes.
-    SlowSource,
+    SlowSource: "slow-source", Warning;
     /// Requests for content have gone past the cluster within an hour.
-    Bypass,
+    Bypass: "bypass", Warning;
     /// Members cannot report.
-    TooOld,
-    /// A node's own warning.
+    TooOld: "too-old", Warning;
+    /// Any other warning of a node.
     #[serde(other)]
-    Warning,
+    Warning: "warning", Warning;
+}
+
+/// Where a node runs, which decides what its operator can do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Platform {
+    /// In a pod, which has no shell and gets its settings from the chart.
+    Pod,
+    /// Anywhere else.
+    #[default]
+    #[serde(other)]
+    Host,
+}
+
+impl Platform {
+    /// Chooses the remedy that is possible here.
+    pub const fn choose<'a>(self, on_host: &'a str, in_pod: &'a str) -> &'a str {
+        match self {
+            Self::Host => on_host,
+            Self::Pod => in_pod,
+        }
+    }
 }
 
 /// How bad something is.
@@ -48,18 +120,41 @@ pub enum Severity {
     Ok,
     /// It costs time or traffic.
     Warning,
-    /// A host does not do its part.
+    /// Pulls fail, content is lost, or a host does not do its part.
     Error,
 }
 
-/// A problem as hosts report it. Those with equal kind and subject are one.
+impl Severity {
+    /// That of the worst problem.
+    pub fn of(problems: &[Problem]) -> Self {
+        problems
+            .iter()
+            .map(|it| it.severity)
+            .max()
+            .unwrap_or(Self::Ok)
+    }
+}
+
+/// A problem as hosts report it. Those with equal kind, subject and platform are one.
+///
+/// A release reads a kind that it does not know as a warning. So every kind that 2059bc71 lacks has a warning's form:
+/// a sentence as its subject, and the remedy as its detail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// Its kind.
     pub kind: ProblemKind,
-    /// The server that it is about, or the problem of a warning.
+    /// Its severity, unless that is the usual one of its kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
+    /// Where its hosts run.
+    #[serde(default)]
+    pub platform: Platform,
+    /// The pin or share that it is about. The asking node adds its name for those who may see that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<u32>,
+    /// The server that it is about, or the sentence.
     pub subject: Text,
-    /// The cause, or the remedy of a warning. It may be empty.
+    /// The cause, which may be empty, or the remedy.
     pub detail: Text,
     /// The number of requests or downloads; for a slow source, the best rate.
     pub amount: u64,
@@ -76,6 +171,9 @@ impl Finding {
     pub fn new(kind: ProblemKind, subject: Text, hosts: Names) -> Self {
         Self {
             kind,
+            severity: None,
+            platform: Platform::Host,
+            job: None,
             subject,
             detail: Text::default(),
             amount: 0,
@@ -85,7 +183,30 @@ impl Finding {
         }
     }
 
+    /// A finding in the form of a warning, with the usual remedy of its kind. It names no host yet.
+    pub fn saying(kind: ProblemKind, sentence: impl Into<Text>, platform: Platform) -> Self {
+        Self {
+            platform,
+            detail: kind.remedy(platform).into(),
+            ..Self::new(kind, sentence.into(), Names::default())
+        }
+    }
+
+    /// Makes it a mere warning if `is_mild`.
+    #[must_use]
+    pub fn mild_if(mut self, is_mild: bool) -> Self {
+        self.severity = is_mild.then_some(Severity::Warning);
+        self
+    }
+
+    fn severity(&self) -> Severity {
+        self.severity
+            .unwrap_or_else(|| self.kind.severity())
+            .max(Severity::Warning)
+    }
+
     fn merge(&mut self, other: Self) {
+        self.severity = Some(self.severity().max(other.severity()));
         if self.kind == ProblemKind::SlowSource {
             self.amount = self.amount.max(other.amount);
         } else {
@@ -102,12 +223,23 @@ impl Finding {
 
 /// Adds `more` to `findings`, and keeps the worst.
 pub fn merge(findings: &mut Vec<Finding>, more: Vec<Finding>) {
-    let order = |a: &Finding, b: &Finding| (a.kind, &a.subject).cmp(&(b.kind, &b.subject));
+    let order = |a: &Finding, b: &Finding| {
+        (a.kind, &a.subject, a.platform).cmp(&(b.kind, &b.subject, b.platform))
+    };
     merge_rows(findings, more, order, Finding::merge);
-    findings.sort_by_key(|it| (it.kind, std::cmp::Reverse((it.hosts.count, it.amount))));
+    findings.sort_by_key(|it| (it.kind, Reverse((it.severity(), it.hosts.count, it.amount))));
     let kinds = findings.chunk_by(|one, next| one.kind == next.kind);
-    let kept = kinds.flat_map(|kind| kind.iter().take(MAX_OF_A_KIND));
-    *findings = kept.take(MAX_PROBLEMS).cloned().collect();
+    // Each kind gets its first row before any gets its second.
+    let mut ranked: Vec<_> = kinds
+        .flat_map(|kind| kind.iter().take(MAX_OF_A_KIND).enumerate())
+        .collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    *findings = ranked
+        .into_iter()
+        .take(MAX_PROBLEMS)
+        .map(|(_, it)| it.clone())
+        .collect();
+    findings.sort_by_key(|it| (Reverse(it.severity()), it.kind));
 }
 
 /// A problem in words.
@@ -131,106 +263,6 @@ pub struct Problem {
     pub download: Option<Text>,
 }
 
-impl From<Finding> for Problem {
-    fn from(finding: Finding) -> Self {
-        let (problem, remedy) = words(&finding);
-        let is_error = matches!(finding.kind, ProblemKind::HostDown | ProblemKind::DiskFull);
-        let has_subject = finding.kind != ProblemKind::Warning && !finding.subject.is_empty();
-        Self {
-            kind: finding.kind,
-            severity: if is_error {
-                Severity::Error
-            } else {
-                Severity::Warning
-            },
-            subject: if has_subject {
-                finding.subject
-            } else {
-                finding.hosts.list(NAMED).into()
-            },
-            problem: problem.into(),
-            remedy: remedy.into(),
-            hosts: finding.hosts,
-            since_unix_ms: finding.since_unix_ms,
-            download: finding.download,
-        }
-    }
-}
-
-fn words(finding: &Finding) -> (String, String) {
-    let Finding {
-        subject,
-        detail,
-        amount,
-        ..
-    } = finding;
-    let hosts = finding.hosts.list(NAMED);
-    let is = if finding.hosts.count == 1 {
-        "is"
-    } else {
-        "are"
-    };
-    let why = |what: &str| match &finding.download {
-        Some(id) => format!("`dfnode why {}` {what}", id.get(..10).unwrap_or(id)),
-        None => "it concerns private content; run `sudo dfnode top` on that host".to_owned(),
-    };
-    let cause = if detail.is_empty() {
-        String::new()
-    } else {
-        format!(": {detail}")
-    };
-    match finding.kind {
-        ProblemKind::HostDown => (
-            format!("{hosts} {is} down"),
-            "start the node there; a host that was removed on purpose is forgotten after a day"
-                .to_owned(),
-        ),
-        ProblemKind::DiskFull => (
-            format!("the cache's disk is full on {hosts}, so downloads there go past the cluster"),
-            "free space there, lower --keep-free, or give the node another folder with --data"
-                .to_owned(),
-        ),
-        ProblemKind::HostSilent => (
-            format!("{hosts} did not answer in time"),
-            "the node there is stopped, overloaded or cut off; `dfnode doctor` tests the network"
-                .to_owned(),
-        ),
-        ProblemKind::FailedDownloads => (
-            format!(
-                "{} from {subject} failed on {hosts}{cause}",
-                counted(*amount, "download")
-            ),
-            why("shows the errors"),
-        ),
-        ProblemKind::SlowSource => (
-            if *amount == 0 {
-                format!("{subject} sends next to nothing to {hosts}{cause}")
-            } else {
-                format!(
-                    "{subject} is slow: on {hosts}, a download gets at most {}/s from it",
-                    size(*amount)
-                )
-            },
-            format!(
-                "`dfnode preheat` reads it before anybody waits; {}",
-                why("shows a download")
-            ),
-        ),
-        ProblemKind::Bypass => (
-            format!(
-                "{} to {subject} went past the cluster on {hosts}{cause}",
-                counted(*amount, "request")
-            ),
-            "run `sudo dfnode doctor` there, which tests the engines and names the fix".to_owned(),
-        ),
-        ProblemKind::TooOld => (
-            format!("{hosts} {is} too old to report, or without a daemon"),
-            "upgrade dfnode there and run it as a service; files are shared meanwhile".to_owned(),
-        ),
-        ProblemKind::Warning => (format!("{hosts}: {subject}"), detail.to_string()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,7 +275,10 @@ mod tests {
         };
         let mut all = Vec::new();
         for host in ["b", "a"] {
-            let failures = (0..100).map(|it| finding(ProblemKind::FailedDownloads, it, host));
+            let kinds = ProblemKind::ALL
+                .iter()
+                .filter(|it| **it < ProblemKind::Bypass);
+            let failures = kinds.flat_map(|kind| (0..100).map(move |it| finding(*kind, it, host)));
             merge(
                 &mut all,
                 failures
@@ -251,7 +286,7 @@ mod tests {
                     .collect(),
             );
         }
-        assert_eq!(all.len(), MAX_OF_A_KIND + 1);
+        assert_eq!(all.len(), MAX_PROBLEMS);
         let last = Problem::from(all.pop().unwrap());
         assert_eq!(
             &*last.problem,

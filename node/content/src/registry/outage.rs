@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dfnode_http::Body;
 use dfnode_http::origin::Origin;
+use dfnode_node::hooks::Incident;
 use dfnode_node::notes::{Found, Reach};
 use dfnode_node::{Handle, OutagePulls};
 use dfnode_source::hubs::is_plain_404;
@@ -105,6 +106,17 @@ pub async fn ask(
             }
         }
     };
+    if is_down || noted.is_some() {
+        let (client, cause) = (
+            &registries.client,
+            answered.as_ref().map_or("it does not answer", |_| ""),
+        );
+        client
+            .node
+            .hooks()
+            .incidents()
+            .add(Incident::Down, &client.hosts.public_name(host), cause);
+    }
     if let Some(path) = ContentPath::of(request.uri().path()).filter(|path| path.is_manifest) {
         let image = registries.images.name_of(origin, path);
         match noted.as_ref().map(|content| &content.digest) {

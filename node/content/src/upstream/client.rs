@@ -8,18 +8,19 @@ use dfnode_http::origin::{Authority, Origin};
 use dfnode_http::{Allowlist, Body, DialConfig, Dialer, HostPattern, TlsTrust, TrustError};
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
+use dfnode_node::hooks::Incident;
 use futures::future::BoxFuture;
 use hyper::body::Body as _;
 use hyper::header::{CONNECTION, CONTENT_LENGTH, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
-use hyper::{Request, Response, Version};
+use hyper::{Request, Response, StatusCode, Version};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use url::Url;
 
-use super::connections::{Connections, dial_config};
+use super::connections::{Connections, dial_config, is_unavailable};
 use super::heads::{as_http1, has_word};
-use super::hosts::Hosts;
+use super::hosts::{Hosts, Verdict};
 use super::tokens::Tokens;
 use super::{UpstreamError, body, strip, trace_parent};
 
@@ -114,6 +115,28 @@ impl Client {
         (self.observer)(event);
     }
 
+    /// Records whether an upstream is up. A server to which the proxy merely forwards is never recorded as down.
+    pub fn observe(
+        &self,
+        host: &Authority,
+        is_pull: bool,
+        outcome: Result<StatusCode, &UpstreamError>,
+    ) {
+        let (incidents, server) = (self.node.hooks().incidents(), self.hosts.public_name(host));
+        let cause = match outcome {
+            Ok(status) if is_unavailable(status) && status != StatusCode::NOT_IMPLEMENTED => {
+                Some(format!("it responds with status {}", status.as_u16()))
+            }
+            Ok(_) => return incidents.end(Incident::Down, &server),
+            Err(error) => error.outage_cause().map(str::to_owned),
+        };
+        if let Some(cause) =
+            cause.filter(|_| is_pull || self.hosts.verdict(host) == Some(Verdict::Registry))
+        {
+            incidents.add(Incident::Down, &server, &cause);
+        }
+    }
+
     /// Forwards a request without its hop-by-hop headers and returns the response unchanged.
     pub async fn send(
         &self,
@@ -127,6 +150,7 @@ impl Client {
         }
         let takes_trailers = has_word(&parts.headers, &TE, "trailers");
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+        let is_pull = parts.uri.path().starts_with("/v2/");
         let uri = origin.uri(path);
         parts.uri = uri.ok_or_else(|| UpstreamError::Broken("the path is invalid".to_owned()))?;
         parts.version = Version::HTTP_11;
@@ -147,7 +171,13 @@ impl Client {
                 .insert(CONNECTION, HeaderValue::from_static("upgrade"));
         }
         let request = Request::from_parts(parts, request_body);
-        let answer = self.connections.send(request).await.inspect_err(|error| {
+        let sent = self.connections.send(request).await;
+        self.observe(
+            &origin.authority,
+            is_pull,
+            sent.as_ref().map(Response::status),
+        );
+        let answer = sent.inspect_err(|error| {
             if error.is_untrusted() {
                 self.report(Event::UntrustedHost(&origin.authority));
             }
@@ -168,9 +198,11 @@ impl Client {
             self.config.response_timeout,
             self.send(origin, question, None),
         );
-        asked
-            .await
-            .unwrap_or_else(|_| Err(UpstreamError::Silent(origin.authority.to_string())))
+        asked.await.unwrap_or_else(|_| {
+            let error = UpstreamError::Silent(origin.authority.to_string());
+            self.observe(&origin.authority, false, Err(&error));
+            Err(error)
+        })
     }
 
     /// Starts a download of a resource or range on the node.

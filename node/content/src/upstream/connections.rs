@@ -90,6 +90,22 @@ impl UpstreamError {
         }
     }
 
+    /// The cause of an [outage](Self::is_outage), in words that name nothing.
+    pub fn outage_cause(&self) -> Option<&'static str> {
+        self.is_outage().then_some(match self {
+            Self::Dial(DialError::Unknown(..))
+            | Self::Http(HttpError::Dial(DialError::Unknown(..))) => "its name does not resolve",
+            Self::Dial(DialError::Proxy(_)) | Self::Http(HttpError::Dial(DialError::Proxy(_))) => {
+                "the upstream proxy cannot be reached"
+            }
+            Self::Dial(_) | Self::Http(HttpError::Dial(_)) => "it cannot be reached",
+            Self::Busy(_) => "it limits its rate",
+            Self::Http(_) | Self::Broken(_) | Self::Silent(_) | Self::Down(_) => {
+                "it does not answer"
+            }
+        })
+    }
+
     const fn is_timeout(&self) -> bool {
         match self {
             Self::Dial(error) | Self::Http(HttpError::Dial(error)) => matches!(

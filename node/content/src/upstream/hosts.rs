@@ -100,6 +100,19 @@ impl Hosts {
             .any(|list| list.borrow().iter().any(|pattern| pattern.matches(host)))
     }
 
+    /// The name under which everybody may hear of the host. That of a store lacks the bucket.
+    pub fn public_name(&self, host: &Authority) -> String {
+        let patterns = self.of_tools.borrow();
+        let mut matching = patterns.iter().filter(|it| it.matches(host));
+        let domain = matching.find_map(|it| Some(it.to_string().strip_prefix('.')?.to_owned()));
+        domain.unwrap_or_else(|| host.to_string())
+    }
+
+    /// Whether the host is a hub, a store or a package server.
+    pub fn is_for_tools(&self, host: &Authority) -> bool {
+        self.of_tools.borrow().iter().any(|it| it.matches(host))
+    }
+
     /// Whether the host has recently asked for a client's certificate.
     pub fn wants_certificate(&self, host: &Authority) -> bool {
         self.certificate_requests.has(host)

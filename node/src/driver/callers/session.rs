@@ -26,6 +26,7 @@ use super::runs::{beyond, bytes_in, clip};
 use super::waits::{at, changed};
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
+use crate::incidents::Incident;
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -262,6 +263,7 @@ impl Session {
             return Ok(Some(Exit::Ended));
         }
         self.fall_back(&error, "cannot store the file; bypassing the cache")?;
+        self.context.news.incidents.add(Incident::NoRoom, "", "");
         let reached = Some(self.reported.done_bytes);
         Ok(Some(Exit::Direct(Bypass::NoSpace, reached)))
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_node::Handle;
+use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -105,9 +106,16 @@ impl Notes {
         if answered.is_none() && !was_slow {
             self.slow.insert(key, ());
         }
-        if answered.as_ref().is_none_or(is_down)
-            && let Some(noted) = recalling.await
-        {
+        let is_down = answered.as_ref().is_none_or(is_down);
+        if let Ok(url) = server.parse() {
+            let (incidents, server) = (self.node.hooks().incidents(), Incidents::server_of(&url));
+            match &answered {
+                None => incidents.add(Incident::Down, &server, "it does not answer in time"),
+                Some(_) if is_down => incidents.add(Incident::Down, &server, ""),
+                Some(_) => incidents.end(Incident::Down, &server),
+            }
+        }
+        if is_down && let Some(noted) = recalling.await {
             return Err(noted);
         }
         match answered {

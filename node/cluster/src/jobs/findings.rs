@@ -1,0 +1,150 @@
+//! Finds the pins and shares that are short or lost, without asking another host.
+//!
+//! All hosts use the words that anybody may see, so that their findings merge. The asking node then adds the names.
+
+use dfnode_node::ops::Principal;
+use dfnode_node::{Warning, WarningKind};
+use dfnode_view::problems::{Finding, ProblemKind};
+use tokio::time::Instant;
+
+use super::Jobs;
+use super::ending::replaces;
+use super::placement::{is_abandoned, place};
+use super::progress::Problem;
+use crate::entries::job::Job;
+use crate::problems::platform;
+
+/// Is part of each warning about a job that this host lacks.
+pub(crate) const NOT_HERE: &str = "is not on this host, which";
+
+/// What `who` may call a pin or share.
+fn title(job: &Job, who: Principal) -> String {
+    match (&job.spec.share, job.name().show_to(who)) {
+        (None, Some(name)) => format!("the pin of {name}"),
+        (None, None) => format!("pin {}", job.id),
+        (Some(_), Some(name)) => format!("the share {name}"),
+        (Some(_), None) => "a secret share".to_owned(),
+    }
+}
+
+fn finding(kind: ProblemKind, job: &Job, what: &str, remedy: &str) -> Finding {
+    let id = job.id;
+    let commands = job.spec.share.as_ref().map_or_else(
+        || format!("`dfnode jobs {id}` says more, and `dfnode unpin {id}` ends it"),
+        |_| "`dfnode unshare` ends it".to_owned(),
+    );
+    Finding {
+        job: Some(id),
+        detail: format!("{remedy}; {commands}").into(),
+        ..Finding::saying(
+            kind,
+            format!("{} {what}", title(job, Principal::Viewer)),
+            platform(),
+        )
+    }
+}
+
+impl Jobs {
+    /// The pins that this host should hold and cannot, and the problems of its holds, in the words that `who` may see.
+    pub(crate) fn warnings(&self, who: Principal) -> Vec<Warning> {
+        let (all, local) = (self.all(), self.local.lock());
+        let pins = all.values().filter(|job| job.spec.is_pin);
+        let warnings = pins.filter_map(|job| {
+            let problem = local.get(&job.id)?.problem.as_ref()?;
+            let in_full = job.name().map(|_| problem.to_string()).give_to(who);
+            let problem = in_full.unwrap_or_else(|| problem.without_names());
+            let command = job
+                .spec
+                .share
+                .as_ref()
+                .map_or_else(|| format!("jobs {}", job.id), |_| "shares".to_owned());
+            Some(Warning {
+                kind: WarningKind::Other,
+                problem: format!("{} {NOT_HERE} {problem}", title(job, who)),
+                remedy: format!("see `dfnode {command}`"),
+            })
+        });
+        warnings.chain(self.hold_warnings.lock().clone()).collect()
+    }
+
+    /// The pins and shares that this host cannot hold, unless another has taken its place.
+    pub(crate) fn own_findings(&self) -> Vec<Finding> {
+        let (all, roster, me) = (self.all(), self.members.roster(), self.cx.node.peer());
+        let pins = all
+            .values()
+            .filter(|job| job.spec.is_pin && job.is_active());
+        let found = pins.filter_map(|job| {
+            let problem = self.local.lock().get(&job.id)?.problem.clone()?;
+            let placed = place(job.id, &job.spec, job.asking_host, &roster, Instant::now());
+            if placed.chosen.len() >= placed.wanted
+                && placed.chosen.iter().all(|it| it.member.peer != me)
+            {
+                return None;
+            }
+            let short = |remedy| (ProblemKind::PinShort, "short", remedy);
+            let (kind, state, remedy) = match problem {
+                Problem::NoCopy => (
+                    ProblemKind::PinLost,
+                    "lost",
+                    ProblemKind::PinLost.remedy(platform()),
+                ),
+                Problem::NoRoom(_) => short(ProblemKind::NoRoom.remedy(platform())),
+                Problem::Blocked(_) => short("`dfnode unblock` lifts the block"),
+                Problem::Other(_) => short(ProblemKind::Warning.remedy(platform())),
+            };
+            let what = format!("is {state}, because this host {}", problem.without_names());
+            // Its user loses such a share by changing the file.
+            let has_no_replica = job.spec.share.as_ref().is_some_and(|it| it.replicas == 0);
+            Some(finding(kind, job, &what, remedy).mild_if(has_no_replica))
+        });
+        found.collect()
+    }
+
+    /// The pins that have failed, and the pins and shares that have too few hosts. Every host finds the same.
+    pub(crate) fn common_findings(&self) -> Vec<Finding> {
+        let (all, roster, now) = (self.all(), self.members.roster(), Instant::now());
+        let kind = ProblemKind::PinShort;
+        let found = all
+            .values()
+            .filter(|job| job.spec.is_pin)
+            .filter_map(|job| {
+                if job.feed.error.is_some() || is_abandoned(job, &roster) {
+                    let is_retried = all.values().any(|it| {
+                        it.spec.created > job.spec.created && replaces(&it.spec, &job.spec)
+                    });
+                    let what = "has failed before its source was read to the end";
+                    return (job.spec.share.is_none() && !is_retried)
+                        .then(|| finding(kind, job, what, "pin it again"));
+                }
+                let placed = place(job.id, &job.spec, job.asking_host, &roster, now);
+                let what = match (placed.chosen.len(), placed.wanted) {
+                    (_, 0) => "is short: no live host matches its selector".to_owned(),
+                    (chosen, wanted) if chosen < wanted => {
+                        format!("is short: only {chosen} of {wanted} hosts can hold it")
+                    }
+                    _ => return None,
+                };
+                let remedy = if placed.declining.is_empty() {
+                    kind
+                } else {
+                    ProblemKind::NoRoom
+                };
+                Some(Finding {
+                    hosts: placed.declining.iter().map(|it| it.name().into()).collect(),
+                    ..finding(kind, job, &what, remedy.remedy(platform()))
+                })
+            });
+        found.collect()
+    }
+
+    /// Gives a finding the name of its job, if `who` may see that.
+    pub(crate) fn add_name(&self, finding: &mut Finding, who: Principal) {
+        if let Some(job) = finding.job.and_then(|id| self.get(id))
+            && let Some(rest) = finding
+                .subject
+                .strip_prefix(&title(&job, Principal::Viewer))
+        {
+            finding.subject = format!("{}{rest}", title(&job, who)).into();
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Makes the list of problems. The commands, the console and the metrics show it, and judge nothing themselves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_content::upstream::ListUnshared;
+use dfnode_node::control::Service as _;
+use dfnode_node::hooks::{Incident, Occurrences, RefreshMetrics};
+use dfnode_node::metrics::Metric;
+use dfnode_node::ops::Principal;
+use dfnode_node::store::disk_bytes;
+use dfnode_view::hosts::HostState;
+use dfnode_view::problems::{self, Finding, Problem, ProblemKind, Severity};
+use dfnode_view::tree::TIME_LIMIT;
+use dfnode_view::{Names, Summary, Text, size};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::runs::{Runs, Sight};
+use super::{View, members};
+use crate::jobs::findings::NOT_HERE;
+use crate::problems::{of_warning, platform};
+
+const PROBLEMS: Metric = Metric::new(
+    "problems",
+    "Problems that `dfnode status` shows on this host",
+);
+/// How long requests that went past the cluster count as a problem.
+const BYPASS_MEMORY: Duration = Duration::from_hours(1);
+/// The reason of bypasses that cost less than sharing would.
+const HARMLESS_BYPASS: &str = "short";
+/// A host that has been down for this long has probably been removed.
+const REMOVED_AFTER_MS: u64 = 60 * 60 * 1000;
+/// How long this host's own list names the members that were silent when it last asked.
+const SILENCE_MEMORY: Duration = Duration::from_mins(1);
+
+/// What is wrong on this host, given the findings about its downloads. They name no private content.
+pub(super) async fn findings(view: &View, mut found: Vec<Finding>) -> Vec<Finding> {
+    let node = &view.cx.node;
+    let saying = |kind, sentence: String| Finding::saying(kind, sentence, platform());
+    found.extend(full_disk(view).await);
+    let incidents = node.hooks().incidents().current();
+    found.extend(
+        incidents
+            .iter()
+            .map(|((incident, server), seen)| of_incident(*incident, server, seen)),
+    );
+    let unshared = node.call(Principal::Program, ListUnshared::default()).await;
+    for loss in unshared.unwrap_or_default() {
+        if loss.age < BYPASS_MEMORY && loss.reason != HARMLESS_BYPASS {
+            found.push(Finding {
+                detail: loss.why.into(),
+                amount: loss.count,
+                ..saying(ProblemKind::Bypass, loss.host)
+            });
+        }
+    }
+    let has_peers = view.members.roster().live().nth(1).is_some();
+    let warnings = node.warnings_for(Principal::Viewer).await;
+    let warnings = warnings.iter().filter(|it| !it.problem.contains(NOT_HERE));
+    found.extend(warnings.map(|it| of_warning(it, has_peers)));
+    found.extend(view.jobs.own_findings());
+    found.extend(
+        view.clock
+            .verdict()
+            .map(|it| saying(ProblemKind::WrongClock, it)),
+    );
+    for followed in &view.cx.config.borrow().followed {
+        if let Some(obstacle) = &followed.obstacle {
+            let sentence = format!(
+                "the cluster's setting {} has no effect, because this host {obstacle}",
+                followed.setting.key
+            );
+            found.push(saying(ProblemKind::SettingOverridden, sentence));
+        }
+    }
+    let mut merged = Vec::new();
+    problems::merge(&mut merged, found);
+    for finding in &mut merged {
+        (finding.hosts, finding.platform) = (Names::of(members::own_name(&view.cx)), platform());
+    }
+    merged
+}
+
+async fn full_disk(view: &View) -> Option<Finding> {
+    let (data, floor) = (
+        view.data.clone(),
+        view.cx.node.settings().store().free_floor_bytes,
+    );
+    // A disk that hangs takes only one thread, however many ask.
+    let measure = async {
+        (
+            spawn_blocking(move || disk_bytes(&data).ok())
+                .await
+                .ok()
+                .flatten(),
+            0,
+        )
+    };
+    let (_, free) = (*view.disk.get(&view.cx, measure).await)?;
+    (free <= floor).then(|| Finding {
+        detail: format!(
+            "only {} are free, and the cache needs more than {}",
+            size(free),
+            size(floor)
+        )
+        .into(),
+        ..Finding::new(ProblemKind::DiskFull, Text::default(), Names::default())
+    })
+}
+
+fn of_incident(incident: Incident, server: &str, seen: &Occurrences) -> Finding {
+    let (kind, what) = match incident {
+        Incident::Down => (
+            ProblemKind::UpstreamDown,
+            format!("{server} is down or failing"),
+        ),
+        Incident::FailedPull => (
+            ProblemKind::FailedPulls,
+            format!("pulls from {server} have failed"),
+        ),
+        Incident::UnsharedPulls(engine) => (
+            ProblemKind::UnsharedPulls,
+            format!("the pulls of {engine} from {server} are not shared"),
+        ),
+        Incident::NoRoom => (
+            ProblemKind::NoRoom,
+            "files have not fitted the cache, and went past the cluster".to_owned(),
+        ),
+    };
+    let colon = if seen.cause.is_empty() { "" } else { ": " };
+    Finding {
+        amount: seen.count,
+        since_unix_ms: Some(seen.since_unix_ms),
+        ..Finding::saying(kind, format!("{what}{colon}{}", seen.cause), platform())
+    }
+}
+
+/// The list for `who`: what hosts have reported, and what this node knows from the members and the record.
+pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Problem> {
+    let roster = view.members.roster();
+    let finding = |kind, hosts| Finding {
+        platform: platform(),
+        ..Finding::new(kind, Text::default(), hosts)
+    };
+    let down = members::down(&roster, &summary.down);
+    let times = || down.iter().filter_map(|host| host.down_since_unix_ms);
+    let are_removed = times().all(|it| unix_millis().saturating_sub(it) >= REMOVED_AFTER_MS);
+    let too_old = roster
+        .live()
+        .filter(|it| members::state(it) == HostState::TooOld);
+    let mut common = vec![
+        Finding {
+            since_unix_ms: times().min(),
+            ..finding(
+                ProblemKind::HostDown,
+                down.iter().map(|it| it.name.clone()).collect(),
+            )
+            .mild_if(are_removed)
+        },
+        finding(ProblemKind::HostSilent, summary.silent.clone()),
+        finding(
+            ProblemKind::TooOld,
+            too_old.map(|it| it.name().into()).collect(),
+        ),
+    ];
+    common.retain(|finding| finding.hosts.count > 0);
+    let mut all = summary.findings.clone();
+    // A host that reports a pin knows the cause better.
+    let of_jobs = view.jobs.common_findings().into_iter();
+    common.extend(of_jobs.filter(|it| all.iter().all(|known| known.job != it.job)));
+    problems::merge(&mut all, common);
+    for finding in &mut all {
+        view.jobs.add_name(finding, who);
+    }
+    all.into_iter().map(Problem::from).collect()
+}
+
+/// The list as far as this host knows it without asking another.
+pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
+    let own = async {
+        let mut of_downloads = Vec::new();
+        if Runs::may_have_findings(view) {
+            let known = Vec::new();
+            of_downloads = Runs::of(view, Sight { who, known }).await.findings();
+        }
+        findings(view, of_downloads).await
+    };
+    let silent = view
+        .silent
+        .lock()
+        .clone()
+        .filter(|(at, _)| at.elapsed() < SILENCE_MEMORY);
+    let mut summary = Summary {
+        silent: silent.map(|(_, hosts)| hosts).unwrap_or_default(),
+        ..Summary::default()
+    };
+    match timeout(TIME_LIMIT, Box::pin(own)).await {
+        Ok(findings) => summary.findings = findings,
+        Err(_) => summary.silent = Names::of(members::own_name(&view.cx)),
+    }
+    list(view, &summary, who)
+}
+
+/// Has each scrape count this host's problems.
+pub(crate) fn offer_metrics(view: &Arc<View>) {
+    let weak = Arc::downgrade(view);
+    view.cx.node.offer(move |who, RefreshMetrics| {
+        let view = weak.upgrade();
+        async move {
+            if let Some(view) = view.filter(|it| !it.cx.stop.is_cancelled()) {
+                count(&view, &here(&view, who).await);
+            }
+            Ok(())
+        }
+    });
+}
+
+fn count(view: &View, problems: &[Problem]) {
+    for &kind in ProblemKind::ALL {
+        for (severity, word) in [(Severity::Warning, "warning"), (Severity::Error, "error")] {
+            let count = problems
+                .iter()
+                .map(|it| i64::from((it.kind, it.severity) == (kind, severity)))
+                .sum();
+            view.cx.node.metrics().set(
+                PROBLEMS,
+                &[("kind", kind.as_str()), ("severity", word)],
+                count,
+            );
+        }
+    }
+}
