@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use dfnode_api::get::{Caller, Ending, Fetch, GetError, Outcome, TraceParent};
+use dfnode_api::get::{Caller, Ending, Fetch, GetError, Outcome, SourcePolicy, TraceParent};
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_source::Redacted;
 use serde_json::json;
@@ -47,6 +47,7 @@ pub(crate) struct Begun {
     /// What asked, unless that was a user: `proxy` or `job`.
     via: Option<&'static str>,
     is_background: bool,
+    may_ask_source: bool,
     parent: Option<TraceParent>,
     ticket: Ticket,
     metrics: Metrics,
@@ -67,6 +68,7 @@ impl Begun {
             url: shorten(&Redacted(&request.url)),
             via: via.or_else(|| is_background.then_some("job")),
             is_background,
+            may_ask_source: request.source != SourcePolicy::Never,
             parent: request.trace_parent(),
             ticket,
             metrics: node.metrics.clone(),
@@ -85,6 +87,7 @@ impl Begun {
         let is_unconfirmed = ending.summary.is_unconfirmed();
         let has_asked = ending.summary.from_source > 0 || !ending.summary.digest_checked;
         if ending.outcome == Outcome::Done
+            && self.may_ask_source
             && (is_unconfirmed || has_asked && self.via.is_none())
             && let Ok(url) = self.url.parse()
         {

@@ -55,7 +55,7 @@ pub(crate) fn record_tunnel(client: &Client, host: &Authority, error: Option<&Up
 fn failed(client: &Client, host: &Authority, status: StatusCode) {
     let (incidents, server) = (
         client.node.hooks().incidents(),
-        client.hosts.public_name(host),
+        client.hosts.public_name(host).to_string(),
     );
     let known = incidents
         .cause(Incident::Down, &server)
@@ -68,7 +68,7 @@ fn failed(client: &Client, host: &Authority, status: StatusCode) {
 fn succeeded(client: &Client, host: &Authority) {
     let (incidents, server) = (
         client.node.hooks().incidents(),
-        client.hosts.public_name(host),
+        client.hosts.public_name(host).to_string(),
     );
     if incidents.cause(Incident::Down, &server).is_none() {
         incidents.end(Incident::FailedPull, &server);

@@ -2,6 +2,7 @@
 groups:
   - name: dfnode
     rules:
+      # No node can know these two, so only Prometheus finds them.
       - alert: DfnodeDown
         expr: up == 0 and on (job, instance) count_over_time(dfnode_ready[1d])
         for: 5m
@@ -9,14 +10,6 @@ groups:
         annotations:
           summary: "dfnode on {{ $labels.instance }} does not answer"
           description: Its host's downloads and pulls may go to the source, or fail. Read the node's log.
-
-      - alert: DfnodeCannotJoin
-        expr: dfnode_join_failed == 1
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "dfnode on {{ $labels.instance }} cannot join its cluster"
-          description: It shares nothing. `dfnode status` on that host says why.
 
       - alert: DfnodeClusterSplit
         expr: dfnode_peers + 1 < on (job) group_left () 0.75 * count by (job) (dfnode_peers)
@@ -26,70 +19,99 @@ groups:
           summary: "dfnode on {{ $labels.instance }} sees only a part of its cluster"
           description: The source sends each part its own copy. Run `dfnode doctor --all`.
 
+      # The others show the nodes' list of problems. A single failure stays in that for 15 minutes.
+      - alert: DfnodeCannotJoin
+        expr: max by (job, instance, kind) (dfnode_problems{kind="cannot-join"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "dfnode on {{ $labels.instance }} cannot join its cluster"
+          description: "`dfnode status --all` names the cause and the remedy."
+
       - alert: DfnodeHostsLost
-        expr: min by (job) (dfnode_peers_down - dfnode_peers_down offset 1h) > 0
+        expr: max by (job, kind) (dfnode_problems{kind="host-down", severity="error"}) > 0
         for: 10m
         labels: {severity: info}
         annotations:
-          summary: "{{ $value }} members of {{ $labels.job }} have left or stopped answering within an hour"
-          description: Files that only they held come from the source again. `dfnode hosts` names them.
+          summary: "Members of {{ $labels.job }} have left or stopped answering within an hour"
+          description: "`dfnode status --all` names the cause and the remedy."
 
-      # A wrong URL or credential is the caller's own fault, and is left out.
-      - alert: DfnodeDownloadsFailing
-        expr: |
-          sum by (job, instance) (
-            increase(dfnode_download_failures_total{reason!~"not-found|refused|usage|stopping"}[15m])
-          ) > 2 + 0.1 * sum by (job, instance) (increase(dfnode_downloads_total[15m]))
+      - alert: DfnodePullsFailing
+        expr: max by (job, instance, kind) (dfnode_problems{kind="failed-pulls"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "More than a tenth of the downloads on {{ $labels.instance }} fail"
-          description: The node's log has a line "download failed" with the URL and the error of each.
+          summary: "Pulls through dfnode on {{ $labels.instance }} have failed"
+          description: "`dfnode status --all` names the cause and the remedy."
 
-      - alert: DfnodeSlowFirstByte
-        expr: |
-          histogram_quantile(0.9, sum by (job, le) (rate(dfnode_download_first_byte_seconds_bucket[15m]))) > 10
-        for: 15m
+      - alert: DfnodeDownloadsFailing
+        expr: max by (job, instance, kind) (dfnode_problems{kind="failed-downloads"}) > 0
+        for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "A tenth of the downloads in {{ $labels.job }} wait more than 10 s for their first byte"
-          description: The nodes' logs say what a download "is waiting for".
+          summary: "Downloads on {{ $labels.instance }} keep failing"
+          description: "`dfnode status --all` names the cause and the remedy."
+
+      - alert: DfnodeSlowFirstByte
+        expr: max by (job, kind) (dfnode_problems{kind="slow-source"}) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "Downloads in {{ $labels.job }} keep waiting for a slow source"
+          description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeCacheCannotStore
-        expr: |
-          sum by (job, instance) (increase(dfnode_download_bypasses_total{reason="no-space"}[30m]))
-            + sum by (job, instance) (increase(dfnode_download_failures_total{reason="no-space"}[30m])) > 0
+        expr: max by (job, instance, kind) (dfnode_problems{kind=~"disk-full|no-room"}) > 0
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Files do not fit the cache on {{ $labels.instance }}"
-          description: The host reads them from the source by itself. Free its disk, or raise `cache-size`.
+          description: "`dfnode status --all` names the cause and the remedy."
 
-      # These reasons come from the set-up of a host, and last until somebody mends it.
       - alert: DfnodePullsNotShared
-        expr: |
-          sum by (job, instance, reason) (increase(dfnode_proxy_bypasses_total{
-            reason=~"no-authority|untrusted-host|distrust|mirror-login|no-key|node-failed"
-          }[1h])) > 0
+        expr: max by (job, instance, kind) (dfnode_problems{kind=~"unshared-pulls|bypass"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Requests on {{ $labels.instance }} go past the cluster: {{ $labels.reason }}"
-          description: "`dfnode doctor` on that host names the server and the remedy."
+          summary: "Requests on {{ $labels.instance }} go past the cluster"
+          description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeSourceDown
-        expr: |
-          sum by (job) (increase(dfnode_unconfirmed_downloads_total[10m])) > 0
-            or sum by (job) (increase(dfnode_proxy_outage_responses_total[10m])) > 0
-        for: 15m
+        expr: max by (job, kind) (dfnode_problems{kind="upstream-down"}) > 0
+        for: 20m
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.job }} serves versions that their source has not confirmed"
-          description: A source or registry is down, so callers get the newest version that the cluster has.
+          summary: "A source or registry of {{ $labels.job }} is down"
+          description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodePinsMissing
-        expr: dfnode_pins_missing > 0
+        expr: max by (job, kind) (dfnode_problems{kind=~"pin-lost|pin-short"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot hold {{ $value }} of its pins"
-          description: "`dfnode status` on that host says why."
+          summary: "Pins or shares of {{ $labels.job }} are short or lost"
+          description: "`dfnode status --all` names the cause and the remedy."
+
+      - alert: DfnodeWrongClock
+        expr: max by (job, instance, kind) (dfnode_problems{kind="wrong-clock"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is wrong"
+          description: "`dfnode status --all` names the cause and the remedy."
+
+      - alert: DfnodeMembersNotReporting
+        expr: max by (job, kind) (dfnode_problems{kind=~"host-silent|too-old"}) > 0
+        for: 60m
+        labels: {severity: info}
+        annotations:
+          summary: "Members of {{ $labels.job }} do not report"
+          description: "`dfnode status --all` names the cause and the remedy."
+
+      - alert: DfnodeMisconfigured
+        expr: max by (job, instance, kind) (dfnode_problems{kind=~"unsafe-key|parent-unused|setting-overridden|warning"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "dfnode on {{ $labels.instance }} has the problem {{ $labels.kind }}"
+          description: "`dfnode status --all` names the cause and the remedy."

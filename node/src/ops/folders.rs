@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_api::get::{Fetch, GetError};
+use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
 use dfnode_source::{Page, is_web};
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,7 @@ pub(super) async fn list(
         .await;
     let saw = |failure| node.news.incidents.saw_source(&request.url, failure);
     match &listed {
+        _ if request.source == SourcePolicy::Never => {}
         Ok(page) => saw(page.is_unconfirmed().then_some("")),
         // A web server may work, and merely have no index page.
         Err(GetError::SourceFailed { .. }) if !is_web(&request.url) => {

@@ -86,7 +86,9 @@ pub(crate) async fn serve(
         }
         Route::Tunnel(..) if shared.drain.has_begun() => return error_response::stopping(),
         Route::Tunnel(stream, why) => {
-            shared.bypasses.add(&target, why);
+            shared
+                .bypasses
+                .add(&shared.client.hosts.public_name(&target), why);
             shared.stats.tunnels.add(1);
             record_tunnel(&shared.client, &target, None);
             debug!(host = %target, "tunnel");

@@ -87,7 +87,9 @@ impl Interception {
     async fn tunnel(&self, client: Client, received: &[u8], why: Bypass) -> Result<(), BodyError> {
         let shared = &self.shared;
         shared.stats.tunnels.add(1);
-        shared.bypasses.add(&self.target, why);
+        shared
+            .bypasses
+            .add(&shared.client.hosts.public_name(&self.target), why);
         let mut there = shared
             .client
             .connections

@@ -91,7 +91,9 @@ impl Client<'_> {
         let grant = match Box::pin(authorize::check(&self)).await? {
             Verdict::Granted(grant) => grant,
             Verdict::Answered(answer, why) => {
-                shared.bypasses.add(&origin.authority, why);
+                shared
+                    .bypasses
+                    .add(&shared.client.hosts.public_name(&origin.authority), why);
                 let mut answer = relay::respond(shared, Ok(answer), None);
                 answer.extensions_mut().insert(why);
                 return Ok(answer);

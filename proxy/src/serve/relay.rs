@@ -37,7 +37,9 @@ pub(crate) async fn relay(
     let mut answer = respond(shared, answered, client);
     // An error has no content that could have been shared.
     if !is_unavailable(answer.status()) && !matches!(answer.status().as_u16(), 401 | 403 | 404) {
-        shared.bypasses.add_loss(&origin.authority, why);
+        shared
+            .bypasses
+            .add_loss(&shared.client.hosts.public_name(&origin.authority), why);
     }
     answer.extensions_mut().insert(why);
     answer

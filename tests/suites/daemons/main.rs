@@ -16,6 +16,7 @@ mod keeping;
 mod outages;
 mod pins;
 mod preheat;
+mod problems;
 mod record;
 mod removal;
 mod roles;

@@ -37,10 +37,7 @@ fn four_questions_take_one_command_each() {
         &status,
         &["source.test:80 went past the cluster", name_b, "`If-`"],
     );
-    a.wait_for_line(
-        &status,
-        &["1 download from source.test failed", name_b, "404"],
-    );
+    assert!(!a.ok(&status).contains("404"));
     for command in [&status[..], &["peers"]] {
         a.wait_for_line(command, &[name_dead, "down for", "rack", "slot=2"]);
         a.wait_for_line(

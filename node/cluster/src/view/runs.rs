@@ -285,6 +285,15 @@ impl Runs {
         })
     }
 
+    /// Whether a later request for the same URL has succeeded. It may have had another task.
+    fn was_repeated(&self, failed: &Record) -> bool {
+        self.files.iter().flatten().any(|Entry { record, .. }| {
+            matches!(record.end, Some((_, Outcome::Done)))
+                && record.began_unix_ms > failed.began_unix_ms
+                && record.request.url.for_node() == failed.request.url.for_node()
+        })
+    }
+
     /// The slow sources, and the downloads that have failed and not succeeded since. They name no host yet.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let (mut found, since) = (
@@ -305,7 +314,9 @@ impl Runs {
                 let (kind, amount) = match (outcome, source_rate(record, self.rate_limit(record))) {
                     _ if record.end.as_ref().is_some_and(|(end, _)| *end < since) => break,
                     (Some(Outcome::Failed(error)), _)
-                        if !has_succeeded && !is_callers_own(error) =>
+                        if !has_succeeded
+                            && !is_callers_own(error)
+                            && !self.was_repeated(record) =>
                     {
                         (ProblemKind::FailedDownloads, 1)
                     }
@@ -332,7 +343,7 @@ impl Runs {
 const fn is_callers_own(error: &GetError) -> bool {
     matches!(
         error,
-        GetError::NotFound | GetError::SourceRefused { status: ..407 | 408.. } | GetError::Usage { .. } | GetError::NoSource | GetError::Unproved | GetError::Cancelled
+        GetError::NotFound | GetError::SourceRefused { status: ..=406 | 408.. } | GetError::Usage { .. } | GetError::NoSource | GetError::Unproved | GetError::Cancelled
     )
 }
 

@@ -111,11 +111,11 @@ pub async fn ask(
             &registries.client,
             answered.as_ref().map_or("it does not answer", |_| ""),
         );
-        client
-            .node
-            .hooks()
-            .incidents()
-            .add(Incident::Down, &client.hosts.public_name(host), cause);
+        client.node.hooks().incidents().add(
+            Incident::Down,
+            &client.hosts.public_name(host).to_string(),
+            cause,
+        );
     }
     if let Some(path) = ContentPath::of(request.uri().path()).filter(|path| path.is_manifest) {
         let image = registries.images.name_of(origin, path);

@@ -122,7 +122,10 @@ impl Client {
         is_pull: bool,
         outcome: Result<StatusCode, &UpstreamError>,
     ) {
-        let (incidents, server) = (self.node.hooks().incidents(), self.hosts.public_name(host));
+        let (incidents, server) = (
+            self.node.hooks().incidents(),
+            self.hosts.public_name(host).to_string(),
+        );
         let cause = match outcome {
             Ok(status) if is_unavailable(status) && status != StatusCode::NOT_IMPLEMENTED => {
                 Some(format!("it responds with status {}", status.as_u16()))
@@ -179,7 +182,9 @@ impl Client {
         );
         let answer = sent.inspect_err(|error| {
             if error.is_untrusted() {
-                self.report(Event::UntrustedHost(&origin.authority));
+                self.report(Event::UntrustedHost(
+                    &self.hosts.public_name(&origin.authority),
+                ));
             }
         })?;
         self.tokens.learn(&self.hosts, origin, answer.headers());

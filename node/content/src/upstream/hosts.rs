@@ -101,11 +101,12 @@ impl Hosts {
     }
 
     /// The name under which everybody may hear of the host. That of a store lacks the bucket.
-    pub fn public_name(&self, host: &Authority) -> String {
+    pub fn public_name(&self, host: &Authority) -> Authority {
         let patterns = self.of_tools.borrow();
         let mut matching = patterns.iter().filter(|it| it.matches(host));
-        let domain = matching.find_map(|it| Some(it.to_string().strip_prefix('.')?.to_owned()));
-        domain.unwrap_or_else(|| host.to_string())
+        let domain = matching
+            .find_map(|it| Authority::parse(it.to_string().strip_prefix('.')?, Some(host.port())));
+        domain.unwrap_or_else(|| host.clone())
     }
 
     /// Whether the host is a hub, a store or a package server.

@@ -16,15 +16,6 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'dfnode_join_failed{job="p2p", instance="a"}', values: 1x20}
-      - {series: 'dfnode_join_failed{job="p2p", instance="ok"}', values: 0x14 1x5}
-    promql_expr_test:
-      - expr: *firing
-        eval_time: 20m
-        exp_samples: [{labels: '{alertname="DfnodeCannotJoin", instance="a"}', value: 1}]
-
-  - interval: 1m
-    input_series:
       - {series: 'dfnode_peers{job="p2p", instance="a"}', values: 0x20}
       - {series: 'dfnode_peers{job="p2p", instance="ok"}', values: 2x20}
       - {series: 'dfnode_peers{job="p2p", instance="ok2"}', values: 2x20}
@@ -37,74 +28,127 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'dfnode_peers_down{job="p2p", instance="a"}', values: 2x69 3x90}
-      - {series: 'dfnode_peers_down{job="p2p", instance="b"}', values: 0x69 1x90}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="cannot-join", severity="error"}', values: 1x10 0x5}
     promql_expr_test:
-      - expr: *firing
-        eval_time: 85m
-        exp_samples: [{labels: '{alertname="DfnodeHostsLost"}', value: 1}]
-      - {expr: *firing, eval_time: 140m, exp_samples: []}
-
-  - interval: 1m
-    input_series:
-      - {series: 'dfnode_downloads_total{job="p2p", instance="a"}', values: 0+10x30}
-      - {series: 'dfnode_download_failures_total{job="p2p", instance="a", reason="timeout"}', values: 0+2x30}
-      - {series: 'dfnode_downloads_total{job="p2p", instance="ok"}', values: 0+20x30}
-      - {series: 'dfnode_download_failures_total{job="p2p", instance="ok", reason="timeout"}', values: 0+1x30}
-      - {series: 'dfnode_download_failures_total{job="p2p", instance="ok", reason="not-found"}', values: 0+9x30}
-    promql_expr_test:
-      - expr: *firing
-        eval_time: 30m
-        exp_samples: [{labels: '{alertname="DfnodeDownloadsFailing", instance="a"}', value: 1}]
-
-  - interval: 1m
-    input_series:
-      - {series: 'dfnode_download_first_byte_seconds_bucket{job="p2p", le="10.0"}', values: 0+5x30 160+10x30}
-      - {series: 'dfnode_download_first_byte_seconds_bucket{job="p2p", le="30.0"}', values: 0+10x61}
-      - {series: 'dfnode_download_first_byte_seconds_bucket{job="p2p", le="+Inf"}', values: 0+10x61}
-    promql_expr_test:
-      - expr: *firing
-        eval_time: 30m
-        exp_samples: [{labels: '{alertname="DfnodeSlowFirstByte"}', value: 1}]
-      - {expr: *firing, eval_time: 60m, exp_samples: []}
-
-  - interval: 1m
-    input_series:
-      - {series: 'dfnode_download_bypasses_total{job="p2p", instance="a", reason="no-space"}', values: 0x5 1x5}
-      - {series: 'dfnode_download_failures_total{job="p2p", instance="a", reason="no-space"}', values: 0x11}
-      - {series: 'dfnode_download_bypasses_total{job="p2p", instance="ok", reason="no-space"}', values: 3x11}
-      - {series: 'dfnode_download_bypasses_total{job="p2p", instance="ok", reason="source-only"}', values: 0+1x11}
-      - {series: 'dfnode_download_failures_total{job="p2p", instance="ok", reason="no-space"}', values: 0x11}
-    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
       - expr: *firing
         eval_time: 10m
-        exp_samples: [{labels: '{alertname="DfnodeCacheCannotStore", instance="a"}', value: 1}]
+        exp_samples: [{labels: '{alertname="DfnodeCannotJoin", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 12m, exp_samples: []}
 
   - interval: 1m
     input_series:
-      - {series: 'dfnode_proxy_bypasses_total{job="p2p", instance="a", reason="distrust"}', values: 0x5 4x20}
-      - {series: 'dfnode_proxy_bypasses_total{job="p2p", instance="ok", reason="no-content"}', values: 0+9x25}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="host-down", severity="error"}', values: 1x10 0x5}
     promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="DfnodeHostsLost"}', value: 1}]
+      - {expr: *firing, eval_time: 12m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="failed-pulls", severity="error"}', values: 1x5 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="DfnodePullsFailing", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 7m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="failed-downloads", severity="error"}', values: 1x20 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: []}
       - expr: *firing
         eval_time: 20m
-        exp_samples: [{labels: '{alertname="DfnodePullsNotShared", instance="a"}', value: 1}]
+        exp_samples: [{labels: '{alertname="DfnodeDownloadsFailing", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 22m, exp_samples: []}
 
   - interval: 1m
     input_series:
-      - {series: 'dfnode_unconfirmed_downloads_total{job="files", instance="a"}', values: 0+1x20}
-      - {series: 'dfnode_unconfirmed_downloads_total{job="images", instance="a"}', values: 0x20}
-      - {series: 'dfnode_proxy_outage_responses_total{job="images", instance="a"}', values: 0+1x20}
-      - {series: 'dfnode_unconfirmed_downloads_total{job="once", instance="ok"}', values: 0x14 1x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="slow-source", severity="error"}', values: 1x20 0x5}
     promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: []}
       - expr: *firing
         eval_time: 20m
-        exp_samples: [{labels: '{alertname="DfnodeSourceDown"}', value: 2}]
+        exp_samples: [{labels: '{alertname="DfnodeSlowFirstByte"}', value: 1}]
+      - {expr: *firing, eval_time: 22m, exp_samples: []}
 
   - interval: 1m
     input_series:
-      - {series: 'dfnode_pins_missing{job="p2p", instance="a"}', values: 1x35}
-      - {series: 'dfnode_pins_missing{job="p2p", instance="ok"}', values: 1x10 0x25}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="disk-full", severity="error"}', values: 1x5 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="no-room", severity="error"}', values: 1x5 0x5}
     promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
       - expr: *firing
-        eval_time: 35m
-        exp_samples: [{labels: '{alertname="DfnodePinsMissing", instance="a"}', value: 1}]
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="DfnodeCacheCannotStore", instance="a"}', value: 2}]
+      - {expr: *firing, eval_time: 7m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="unshared-pulls", severity="error"}', values: 1x5 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="bypass", severity="error"}', values: 1x5 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="DfnodePullsNotShared", instance="a"}', value: 2}]
+      - {expr: *firing, eval_time: 7m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="upstream-down", severity="error"}', values: 1x20 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="DfnodeSourceDown"}', value: 1}]
+      - {expr: *firing, eval_time: 22m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="pin-lost", severity="error"}', values: 1x30 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="pin-short", severity="error"}', values: 1x30 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 29m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="DfnodePinsMissing"}', value: 2}]
+      - {expr: *firing, eval_time: 32m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="wrong-clock", severity="error"}', values: 1x10 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="DfnodeWrongClock", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 12m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="host-silent", severity="error"}', values: 1x60 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="too-old", severity="error"}', values: 1x60 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 59m, exp_samples: []}
+      - expr: *firing
+        eval_time: 60m
+        exp_samples: [{labels: '{alertname="DfnodeMembersNotReporting"}', value: 2}]
+      - {expr: *firing, eval_time: 62m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="unsafe-key", severity="error"}', values: 1x15 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="parent-unused", severity="error"}', values: 1x15 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="setting-overridden", severity="error"}', values: 1x15 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="warning", severity="error"}', values: 1x15 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="DfnodeMisconfigured", instance="a"}', value: 4}]
+      - {expr: *firing, eval_time: 17m, exp_samples: []}

@@ -61,6 +61,9 @@ fn each_host_is_judged_by_its_pulls() {
     fs::write(origin.file(&path), "layer").unwrap();
     let mut cluster = prepare(&lab);
     cluster.node_mut(3).set_env("DFNODE_PROXY", "off");
+    cluster
+        .node_mut(1)
+        .set_env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
     cluster.start_all();
     let [a, b, c, d] = [0, 1, 2, 3].map(|at| &cluster.nodes()[at]);
     let (proxy, url) = ("http://127.0.0.1:65001", origin.url(&path));
@@ -73,10 +76,16 @@ fn each_host_is_judged_by_its_pulls() {
         ("ok", &*topic(a), "containerd pulled through the node"),
         (
             "fail",
+            "pulls",
+            "the pulls of containerd from source.test:80",
+        ),
+        (
+            "note",
             &*topic(b),
             "not shared: containerd from source.test:80",
         ),
-        ("fail", &*topic(c), "no pull has come through"),
+        ("ok", &*topic(c), "no pull has come through"),
+        ("fail", "pulls", "kubectl exec"),
         ("note", &*topic(d), "no proxy"),
     ];
     expect_all(d, &lines);
@@ -135,7 +144,13 @@ fn a_dead_host_is_named_everywhere() {
     let tells = |line: &str| line.contains("left or stopped answering") && line.contains(&dead);
     wait_until("the log line", || a.log().lines().any(tells));
     expect(a, &[("note", "cluster", &format!("down or gone: {dead}"))]);
-    expect_all(a, &[("fail", &topic(&cluster.nodes()[2]), "has been down")]);
+    expect_all(
+        a,
+        &[
+            ("note", &topic(&cluster.nodes()[2]), "has been down"),
+            ("fail", "cluster", "is down"),
+        ],
+    );
     wait_until("the metric", || {
         page(a, "metrics").contains("dfnode_peers_down 1\n")
     });
