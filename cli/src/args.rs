@@ -32,7 +32,8 @@ pub(crate) use get::{EmbeddedArgs, GetArgs, NetrcArgs, StoreArgs};
 pub(crate) use groups::with_groups;
 pub(crate) use share::ShareArgs;
 pub(crate) use steer::{
-    AccessCommand, GrantedRole, JobArgs, JobsArgs, KeyArg, SettingArgs, SteerArgs, SteerCommand,
+    AccessCommand, ApplyArgs, GrantedRole, JobArgs, JobsArgs, KeyArg, SettingArgs, SteerArgs,
+    SteerCommand,
 };
 pub(crate) use view::{LsArgs, StatusArgs, ViewCommand};
 
@@ -157,6 +158,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("pin s3://BUCKET/data/ --every-zone", "on one host in each zone"),
     ("unpin r.example/base:1", "let the caches evict it again"),
     ("unpin 123456789", "the same by the pin's id"),
+    ("apply cluster.json", "pin, block and set what it lists"),
+    ("apply cluster.json --dry-run", "see what would change"),
     ("jobs", "list the pins, preheats and shares"),
     ("jobs 123456789 --cancel", "end one"),
     ("has r.example/app:1", "exit code 0 if this host has all of it"),

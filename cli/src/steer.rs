@@ -1,6 +1,8 @@
 //! The commands that steer the cluster through this host's daemon.
 
 mod access;
+mod apply;
+mod format;
 mod has;
 mod jobs;
 mod logins;
@@ -8,25 +10,16 @@ mod progress;
 pub(crate) mod settings;
 mod share;
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, RemoveBlock};
 use dfnode_cluster::commands::host::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
 use dfnode_cluster::shares::Unshare;
 
+use self::format::{table_or, time};
 use crate::args::SteerCommand;
 use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
 use crate::get::opener::Opener;
-use crate::list::table::table;
-
-/// A time in UTC, to the second.
-fn time(unix_ms: u64) -> String {
-    // The formatter takes no later time.
-    let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(1 << 47));
-    humantime::format_rfc3339_seconds(time).to_string()
-}
 
 /// Runs one of the commands.
 pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
@@ -76,6 +69,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
                 .show(RemoveBlock { rule }, change_text)
                 .await
         }
+        SteerCommand::Apply(args) => Box::pin(apply::command(&args)).await,
         SteerCommand::Hosts(common) => hosts(&Steer::of(&common).await?).await,
         SteerCommand::Access(command) => access::command(command).await,
         SteerCommand::Audit(common) => audit(&Steer::of(&common).await?).await,
@@ -101,20 +95,6 @@ fn change_text(change: &BlockChange) -> String {
     warn_of_old_hosts(&change.written.too_old);
     let lines = [&change.written.what].into_iter().chain(&change.notes);
     lines.flat_map(|line| [line, "\n"]).collect()
-}
-
-/// A table, or a sentence if it has no rows.
-fn table_or<const N: usize>(
-    none: &str,
-    heading: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
-) -> String {
-    let rows: Vec<_> = rows.collect();
-    if rows.is_empty() {
-        format!("{none}\n")
-    } else {
-        table(heading, &rows)
-    }
 }
 
 async fn blocks(steer: &Steer) -> Result<Exit, Failure> {

@@ -26,6 +26,14 @@ pub fn faults(settings: &Settings) -> Vec<Failure> {
     faults
 }
 
+/// Checks a setting for the cluster. Returns a warning for a harmful value.
+///
+/// # Errors
+/// With a message for the user.
+pub fn cluster_setting(key: &str, value: &str) -> Result<Option<String>, String> {
+    crate::config::cluster::check(key, value)
+}
+
 /// Like [`faults`], but does not read the cluster key, which may come from a pipe.
 pub(crate) fn faults_without_key(settings: &Settings) -> Vec<Failure> {
     let values = &settings.values;

@@ -17,6 +17,7 @@ pub mod exit;
 pub mod identity;
 pub mod key;
 pub mod log;
+mod node_labels;
 mod process;
 pub mod reload;
 mod run;
@@ -28,6 +29,5 @@ mod systemd;
 pub mod text_file;
 pub mod threads;
 mod traces;
-mod zone;
 
 pub use run::{Daemon, run};

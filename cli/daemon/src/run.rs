@@ -23,12 +23,12 @@ use tracing::{info, warn};
 use crate::config::{Flags, Settings, absolute};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
+use crate::node_labels::NodeLabels;
 use crate::process::Process;
 use crate::reload::{self, Running};
 use crate::services::{Services, ServicesConfig};
 use crate::settings::DRAIN_TIMEOUT;
 use crate::start::{is_folder_in_use, make_folder, name_owner, node_config, start_options};
-use crate::zone::HostZone;
 use crate::{identity, log, signals};
 
 /// The retry interval while another node is releasing the data folder.
@@ -65,7 +65,7 @@ struct State {
     process: Process,
     running: Running,
     membership: Membership,
-    zone: HostZone,
+    labels: NodeLabels,
     is_renewed: AtomicBool,
 }
 
@@ -86,12 +86,12 @@ impl Daemon {
         make_folder(&settings.data)?;
         let membership = key::membership_of_daemon(&settings, membership)?;
         announce(&membership, &settings);
-        let zone = HostZone::read(&settings.values).await;
+        let labels = NodeLabels::read(&settings).await;
         let state = Box::new(State {
             process,
             running: Running::new(settings, &membership),
             membership,
-            zone,
+            labels,
             is_renewed: AtomicBool::new(false),
         });
         Box::pin(start_serving(state, false)).await
@@ -128,7 +128,7 @@ impl Daemon {
 async fn start_serving(mut state: Box<State>, is_restart: bool) -> Result<Daemon, Failure> {
     let (running, membership) = (&mut state.running, &state.membership);
     let own = node_config(&running.settings, membership.clone(), Role::Daemon)?;
-    let zone = state.zone.zone().unwrap_or(own.labels.zone);
+    let zone = state.labels.zone().unwrap_or(own.labels.zone);
     let saved = Saved::load(
         &own.data,
         &own.keys,
@@ -157,7 +157,9 @@ async fn start_serving(mut state: Box<State>, is_restart: bool) -> Result<Daemon
     state
         .process
         .observe(&node.handle(), &of_services.steering.name);
-    let services = match Services::start(of_services, saved, settings, node.handle()).await {
+    let labels = state.labels.all().clone();
+    let services = match Services::start(of_services, saved, labels, settings, node.handle()).await
+    {
         Ok(services) => services,
         Err(failure) => {
             // Do not keep running without a configured part.
@@ -210,7 +212,7 @@ async fn run_until_stopped(
             return Ok(Some(Exit::Ok));
         }
         () = identity::renewed(&handle, &data, &state.is_renewed) => true,
-        () = state.zone.appeared() => true,
+        () = state.labels.follow(&handle, services.steering.node_labels()) => true,
         never = serve_reloads(&handle, &mut services, running, process) => match never {},
     };
     let Services { proxy, steering } = services;

@@ -1,5 +1,7 @@
 //! The parts of a daemon beside its node: the proxy and the steering.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, anyhow};
 use dfnode_cluster::{Saved, Steering, check_card};
 use dfnode_node::Handle;
@@ -75,10 +77,11 @@ impl Services {
     pub(crate) async fn start(
         config: ServicesConfig,
         saved: Saved,
+        node_labels: BTreeMap<String, String>,
         settings: &Settings,
         node: Handle,
     ) -> Result<Self, Failure> {
-        let steering = Steering::start(saved, config.steering, node.clone()).await?;
+        let steering = Steering::start(saved, config.steering, node_labels, node.clone()).await?;
         let proxy = match config.proxy {
             Some(config) => Some(
                 start_proxy(config, settings, node)

@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "run", "setup", "doctor"]),
     ("Download and share", &["get", "exec", "env", "share", "unshare"]),
     ("See what happens", &["status", "top", "why", "ls", "hosts", "has"]),
-    ("Steer the cluster", &["preheat", "pin", "unpin", "jobs", "rm", "block", "unblock"]),
+    ("Steer the cluster", &["preheat", "pin", "unpin", "jobs", "rm", "block", "unblock", "apply"]),
     ("Configure and secure", &["config", "reload", "key", "ca", "access", "audit"]),
 ];
 const OTHERS: &str = "Other commands";

@@ -95,6 +95,8 @@ pub(crate) enum SteerCommand {
         #[command(flatten)]
         common: SteerArgs,
     },
+    /// Make the cluster's pins, blocks and settings those of a file; what was made by hand stays
+    Apply(ApplyArgs),
     /// List the cluster's hosts with their names, zones and labels
     Hosts(SteerArgs),
     /// Manage the keys and tokens that may steer the cluster
@@ -180,6 +182,7 @@ pub(crate) struct JobArgs {
     #[arg(
         long,
         value_name = "KEY=VALUE",
+        value_parser = Label::of_selector,
         value_delimiter = ',',
         help_heading = "Hosts"
     )]
@@ -198,6 +201,31 @@ pub(crate) struct JobArgs {
 
     #[command(flatten)]
     pub(crate) common: SteerArgs,
+}
+
+/// Arguments of `dfnode apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    /// JSON with `owner`, `pins`, `blocks` and `settings`; what that owner has made and does not list is removed
+    pub(crate) file: PathBuf,
+
+    /// Keep running, try again what has failed, and restore what is removed or lost
+    #[arg(long, group = "mode")]
+    pub(crate) watch: bool,
+
+    /// Only print what would change; the exit code is 1 if anything would
+    #[arg(long, group = "mode")]
+    pub(crate) dry_run: bool,
+
+    /// Only look for mistakes in the file, without a node
+    #[arg(long, group = "mode")]
+    pub(crate) check: bool,
+
+    #[command(flatten)]
+    pub(crate) key: KeyArg,
+
+    #[command(flatten)]
+    pub(crate) data_dir: DataDirArgs,
 }
 
 /// Arguments of `dfnode jobs`.

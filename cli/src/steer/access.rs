@@ -7,7 +7,7 @@ use dfnode_base::{ambient, private_file};
 use dfnode_cluster::commands::access::{Adopt, GrantRole, ListRoles, Resigned, RevokeRole};
 use dfnode_cluster::{Role, SecretKey, Signer as _};
 
-use super::{table_or, time};
+use super::format::{table_or, time};
 use crate::args::{AccessCommand, GrantedRole};
 use crate::client::{Steer, read_key};
 use crate::config::absolute;

@@ -1,25 +1,24 @@
 //! `dfnode preheat`, `pin` and `jobs`.
 
+use dfnode_cluster::Error;
+use dfnode_cluster::commands::WithKey;
 use dfnode_cluster::jobs::{CancelJob, JobView, ListJobs, ShowJob, StartJob};
 use dfnode_cluster::shares::ListShares;
+use dfnode_node::ops::Operation;
 
+use super::format::{table_or, time};
 use super::logins::Logins;
-use super::{progress, share, table_or, time};
+use super::{progress, share};
 use crate::args::{JobArgs, JobsArgs};
 use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::print;
 
-/// Starts a preheat, or a pin that may be exported.
-pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Failure> {
-    let (steer, mut logins) = (
-        Steer::of(&args.common).await?,
-        Box::pin(Logins::find(args)).await?,
-    );
-    steer.check_trust()?;
+/// The request for a preheat, or for a pin that may be exported, without credentials.
+pub(super) fn request(args: &JobArgs, pin: Option<bool>) -> StartJob {
     let patterns = |all: &[glob::Pattern]| all.iter().map(ToString::to_string).collect();
-    let request = |prepared| StartJob {
+    StartJob {
         names: args.names.clone(),
         pin: pin.is_some(),
         export: pin == Some(true),
@@ -35,18 +34,48 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
         recursive: args.recursive,
         include: patterns(&args.include),
         exclude: patterns(&args.exclude),
-        prepared,
         ..StartJob::default()
-    };
+    }
+}
+
+/// Starts a job with this user's credentials, by the command that `wrap` makes of it.
+pub(super) async fn submit<C>(
+    steer: &Steer,
+    args: &JobArgs,
+    pin: Option<bool>,
+    wrap: impl Fn(StartJob) -> C,
+) -> Result<(JobView, Logins), Failure>
+where
+    WithKey<C>: Operation<Reply = Result<JobView, Error>>,
+{
+    let mut logins = Box::pin(Logins::find(args)).await?;
+    steer.check_trust()?;
     let job = loop {
-        match steer.call(request(logins.prepared())).await {
+        let job = StartJob {
+            prepared: logins.prepared(),
+            ..request(args, pin)
+        };
+        match steer.call(wrap(job)).await {
             Ok(job) => break job,
             Err(failure) if logins.adapt_to(&failure)? => {}
-            Err(failure) => return Err(logins.explain(&steer, failure).await),
+            Err(failure) => return Err(logins.explain(steer, failure).await),
         }
     };
     logins.warn();
     print::warnings(job.skipped.iter().map(|it| format!("skipped {it}")));
+    if job.pin && job.wanted == 0 {
+        print::warnings([format!(
+            "no live host matches pin {}, which waits for one; `dfnode hosts` lists labels and zones",
+            job.id
+        )]);
+    }
+    Ok((job, logins))
+}
+
+/// Starts a preheat, or a pin that may be exported.
+pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Failure> {
+    let steer = Steer::of(&args.common).await?;
+    let (job, logins) = submit::<StartJob>(&steer, args, pin, |job| job).await?;
     for id in &job.replaced {
         print::note(format!(
             "this replaces pin {id} of the same names once it is ready; files that only that pin has can then be evicted"

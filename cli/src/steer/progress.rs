@@ -8,7 +8,7 @@ use dfnode_cluster::jobs::{HostProgress, JobState, JobView, ShowJob};
 use dfnode_view::counted;
 use tokio::time::{Instant, sleep};
 
-use super::{table_or, time};
+use super::format::{table_or, time};
 use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;

@@ -5,7 +5,7 @@ use dfnode_cluster::commands::settings::{
     ClusterSettings, ListSettings, SetSetting, UnsetSetting, for_zone,
 };
 
-use super::table_or;
+use super::format::table_or;
 use crate::args::{SettingArgs, SteerArgs};
 use crate::client::{Steer, warn_of_old_hosts};
 use crate::config::Settings;

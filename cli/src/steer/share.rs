@@ -18,7 +18,8 @@ use dfnode_node::control::Client;
 use dfnode_source::share::{Address, Key};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{progress, table_or, time};
+use super::format::{table_or, time};
+use super::progress;
 use crate::args::{ShareArgs, SteerArgs};
 use crate::client::{Steer, refusal};
 use crate::exit::{Exit, Failure};

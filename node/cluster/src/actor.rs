@@ -10,6 +10,7 @@ use dfnode_node::outbound::Allowlist;
 use dfnode_record::{Draft, Entry, Record, Role, SecretKey, Signer};
 
 use crate::context::Context;
+use crate::entries::owner;
 use crate::error::Error;
 use crate::record::RecordStore;
 use crate::record::audit::name_of;
@@ -28,6 +29,8 @@ pub(crate) const PREHEATER_OPERATIONS: [&str; 5] = [
 pub(crate) struct Actor {
     front: Front,
     key: Option<SecretKey>,
+    /// The [owner] of the entries that it writes.
+    owner: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +53,7 @@ impl Actor {
         Self {
             front: Front::Socket(who),
             key,
+            owner: None,
         }
     }
 
@@ -57,6 +61,7 @@ impl Actor {
         Self {
             front: Front::Api(addr),
             key: Some(key),
+            owner: None,
         }
     }
 
@@ -65,7 +70,13 @@ impl Actor {
         Self {
             front: Front::Api(addr),
             key: None,
+            owner: None,
         }
+    }
+
+    pub(crate) fn for_owner(mut self, owner: &str) -> Self {
+        self.owner = Some(owner.to_owned());
+        self
     }
 
     pub(crate) const fn key(&self) -> Option<&SecretKey> {
@@ -191,7 +202,8 @@ impl Actor {
 
     /// Signs `drafts` in the actor's name.
     pub(crate) fn sign(&self, record: &RecordStore, drafts: Vec<Draft>) -> Vec<Arc<Entry>> {
-        record.sign(self.signer(record), &self.via(&record.cx), drafts)
+        let via = owner::mark(self.owner.as_deref(), &self.via(&record.cx));
+        record.sign(self.signer(record), &via, drafts)
     }
 
     /// The principal whose tasks the actor may know of. A viewer sees the names of all jobs anyway.

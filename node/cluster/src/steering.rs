@@ -1,5 +1,6 @@
 //! Starts and stops the steering of one daemon.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,11 +38,17 @@ pub struct Steering {
 }
 
 impl Steering {
-    /// Starts beside a node that was given the [policy](Saved::policy) of `saved`.
+    /// Starts beside a node that was given the [policy](Saved::policy) of `saved`. `node_labels` are the host's labels in
+    /// Kubernetes.
     ///
     /// # Errors
     /// If the node's key cannot be read again.
-    pub async fn start(saved: Saved, config: Config, node: Handle) -> Result<Self, IdentityError> {
+    pub async fn start(
+        saved: Saved,
+        config: Config,
+        node_labels: BTreeMap<String, String>,
+        node: Handle,
+    ) -> Result<Self, IdentityError> {
         let (data, settings) = (saved.data.clone(), saved.settings());
         let identity = Identity::load_or_create(&data)?;
         let cx = Arc::new(Context {
@@ -50,7 +57,7 @@ impl Steering {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
-        let members = Members::start(Arc::clone(&cx), &data).await;
+        let members = Members::start(Arc::clone(&cx), &data, node_labels).await;
         let record = RecordStore::new(members, identity, saved);
         let (changes, jobs) = (record.subscribe(), jobs::start(&record));
         record::start(&record);
@@ -96,6 +103,11 @@ impl Steering {
         });
     }
 
+    /// Returns the channel that takes the host's changed labels in Kubernetes.
+    pub fn node_labels(&self) -> watch::Sender<BTreeMap<String, String>> {
+        self.parts.record.members.node_labels.clone()
+    }
+
     /// Waits until the cluster's settings for this host change, and returns them.
     ///
     /// # Cancel safety
@@ -119,7 +131,12 @@ impl Steering {
         move |who| {
             let all = |parts: Arc<Parts>| {
                 let sight = Actor::local(who, None).sight(&parts.record);
-                [parts.jobs.warnings(sight), sync::warnings(&parts.record)].concat()
+                [
+                    parts.jobs.warnings(sight),
+                    sync::warnings(&parts.record),
+                    parts.record.unapplied.warnings(),
+                ]
+                .concat()
             };
             parts.upgrade().map(all).unwrap_or_default()
         }

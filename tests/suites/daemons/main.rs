@@ -7,6 +7,7 @@
     reason = "the fixture fails a test as the test itself does"
 )]
 
+mod apply;
 mod blocks;
 mod catalogue;
 mod fixture;

@@ -91,7 +91,7 @@ settings! {
     #[arg(long, value_name = "ZONE", env = "DFNODE_ZONE")]
     zone: Option<String>, Restart;
 
-    /// In a Kubernetes pod, take the zone from this label of the host that `NODE_NAME` names, unless --zone is set
+    /// In a Kubernetes pod, follow the labels of the host that `NODE_NAME` names, and take the zone from this one, unless --zone is set
     #[arg(long, value_name = "LABEL", env = "DFNODE_ZONE_LABEL")]
     zone_label: Option<String>, Restart;
 

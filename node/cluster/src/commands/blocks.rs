@@ -14,7 +14,7 @@ use super::removal::with_owner;
 use super::report::{self, HostRemoval, ObeyEntry};
 use crate::actor::Actor;
 use crate::entries::block::{Block, MAX_ALSO, blocks, check_name, key_of};
-use crate::entries::draft;
+use crate::entries::{draft, owner};
 use crate::error::{Error, printable};
 use crate::record::blocks::update_policy;
 use crate::record::removals::Outcome;
@@ -164,6 +164,12 @@ pub(crate) async fn remove(
         .into_iter()
         .filter(|it| *it == request.rule || is_same_rule(it, &rule))
     {
+        notes.extend(
+            record
+                .lock()
+                .get(&key_of(&rule))
+                .and_then(|it| owner::reminder(&it.body)),
+        );
         let ended = Block {
             rule,
             reason: None,
@@ -188,7 +194,7 @@ pub(crate) async fn remove(
 }
 
 /// Returns when the hosts that answer have obeyed.
-async fn write(
+pub(super) async fn write(
     record: &RecordStore,
     actor: &Actor,
     block: &Block,

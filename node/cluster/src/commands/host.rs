@@ -72,11 +72,7 @@ pub(super) fn all(record: &RecordStore) -> Vec<HostView> {
         peer: host.member.peer.to_string(),
         address: host.address(),
         zone: host.member.labels.zone.to_string(),
-        labels: host
-            .card
-            .as_ref()
-            .map(|card| card.labels.clone())
-            .unwrap_or_default(),
+        labels: host.labels(),
         state: match (&host.card, host.down_since) {
             (_, Some(_)) => "down",
             (Some(_), None) => "alive",

@@ -11,10 +11,11 @@ pub mod report;
 mod setting_effect;
 pub mod settings;
 pub mod view;
+pub mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use dfnode_node::ops::row::Row;
 use dfnode_node::ops::{Removed, own_rows};
@@ -36,12 +37,15 @@ use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, Unset
 use self::view::{
     ExplainDownload, FindContent, FindDownloads, FindHosts, ListProblems, ShowCluster,
 };
+use self::wishes::{Applied, Apply, StartWishedPin};
 use crate::api::{self, harbor, openapi};
 use crate::error::Error;
 use crate::jobs::{
     self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, ReadClock, ShowJob, StartJob,
 };
 use crate::members::declined::{self, ListDeclined};
+use crate::members::label_set::LabelSet;
+use crate::members::label_sync::{self, PullLabels};
 use crate::parts::Parts;
 pub use crate::record::Written;
 use crate::record::audit::AuditLine;
@@ -83,6 +87,8 @@ dfnode_node::operations! {
         "list-roles":     WithKey<ListRoles>       => Reply<Vec<KeyView>>,      ViewerRole,   access::list,    GET "/api/v1/roles";
         "revoke-role":    WithKey<RevokeRole>      => Reply<Resigned>,          AdminRole,    access::revoke,  POST "/api/v1/roles/{name}/revoke";
         "adopt":          WithKey<Adopt>           => Reply<Resigned>,          AdminRole,    access::adopt,   POST "/api/v1/adopt";
+        "apply":          WithKey<Apply>           => Reply<Applied>,           ViewerRole,   wishes::apply;
+        "apply-pin":      WithKey<StartWishedPin>  => Reply<JobView>,           OperatorRole, wishes::start_pin;
         "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   host::audit,     GET "/api/v1/audit";
         "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          host::list,      GET "/api/v1/hosts";
         "list-problems":  WithKey<ListProblems>    => Reply<Vec<Problem>>,      View,         view::problems;
@@ -103,6 +109,7 @@ dfnode_node::operations! {
         "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
         "pull-record":  PullRecord      => Page,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
+        "pull-labels":  PullLabels      => Vec<Arc<LabelSet>>,  Member, label_sync::sets;
         "jobs-here":    JobsHere        => BTreeMap<u32, Here>, Member, jobs::jobs_here;
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
         "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;

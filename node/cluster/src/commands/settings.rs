@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::setting_effect::ask_all;
 pub use super::setting_effect::{SettingEffect, SettingException};
 use crate::actor::Actor;
-use crate::entries::draft;
 pub use crate::entries::setting::{ClusterSettings, Followed, Obstacle, SettingView, for_zone};
 use crate::entries::setting::{all, key_of, place};
+use crate::entries::{draft, owner};
 use crate::error::Error;
 use crate::record::{RecordStore, Written};
 
@@ -134,8 +134,14 @@ pub(crate) async fn unset(
             "{key} is not set {place}; `dfnode config list` shows what is"
         )));
     }
+    let reminder = record
+        .lock()
+        .get(&key)
+        .and_then(|it| owner::reminder(&it.body));
     let entries = actor.write(&record, vec![draft(key, None::<&()>)?]).await?;
-    Ok(Written::of(&record, &entries))
+    let mut written = Written::of(&record, &entries);
+    written.what.extend(reminder.map(|it| format!("\n{it}")));
+    Ok(written)
 }
 
 pub(crate) async fn list(

@@ -190,7 +190,11 @@ pub(crate) async fn hosts(
         request.limit.unwrap_or(DEFAULT_ROWS),
     );
     let mut all = members::down(&roster, &[]);
-    all.extend(roster.live().map(members::describe));
+    all.extend(
+        roster
+            .live()
+            .map(|it| members::with_node_labels(it, search)),
+    );
     all.retain(|host| host.matches(search));
     all.sort_by(|a, b| (a.state, &a.name, &a.peer).cmp(&(b.state, &b.name, &b.peer)));
     let mut total = all.len();

@@ -50,6 +50,9 @@ pub(crate) struct Spec {
     /// The signed ends of the pins that this one replaces. They enter the record once it is ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) ends: Vec<Arc<Entry>>,
+    /// If `dfnode apply` has made this pin, the hash of what its file says about it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) wish: Option<String>,
     /// Only a preheat is marked so. A pin is deleted.
     pub(crate) is_cancelled: bool,
     /// The user's share that this pin keeps. Then no operator has written it.

@@ -6,6 +6,7 @@ mod files;
 pub(crate) mod grant;
 pub(crate) mod job;
 pub(crate) mod list;
+pub(crate) mod owner;
 pub(crate) mod removal;
 pub(crate) mod setting;
 pub(crate) mod share;

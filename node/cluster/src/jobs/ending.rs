@@ -70,7 +70,7 @@ pub(super) fn may_replace(new: &JobView, old: &JobView) -> bool {
     new.state == JobState::Ready || new.state == JobState::Short && new.ready >= needed
 }
 
-/// Whether a new job replaces an old one: both are operators' pins of the same names, labels and zone.
+/// Whether a new job replaces an old one: both are pins of the same names, labels and zone, and made by hand.
 pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
     let keys = |it: &Spec| {
         it.names
@@ -78,7 +78,9 @@ pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
             .map(|name| key(name))
             .collect::<BTreeSet<_>>()
     };
-    [new, old].iter().all(|it| it.is_pin && it.share.is_none())
+    [new, old]
+        .iter()
+        .all(|it| it.is_pin && it.share.is_none() && it.wish.is_none())
         && keys(new) == keys(old)
         && (&new.hosts.labels, &new.hosts.zone) == (&old.hosts.labels, &old.hosts.zone)
 }

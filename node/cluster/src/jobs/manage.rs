@@ -15,8 +15,8 @@ use super::names::{Relation, Wanted, named};
 use super::view::JobView;
 use super::{Jobs, keeping, survey};
 use crate::actor::Actor;
-use crate::entries::draft;
 use crate::entries::job::{Job, Spec, key_of};
+use crate::entries::{draft, owner};
 use crate::error::Error;
 use crate::record::Written;
 
@@ -235,10 +235,10 @@ pub(crate) async fn cancel(
     }
     let mut written = Written::of(&jobs.record, &entries);
     if !pins.is_empty() {
-        let ends = pins
-            .iter()
-            .zip(&views)
-            .map(|(job, view)| describe_end(&jobs, job, view));
+        let ends = pins.iter().zip(&views).flat_map(|(job, view)| {
+            let reminder = owner::reminder(&job.entries[0].body);
+            [describe_end(&jobs, job, view)].into_iter().chain(reminder)
+        });
         written.what = ends.collect::<Vec<_>>().join("\n");
     }
     Ok(written)

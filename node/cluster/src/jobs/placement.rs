@@ -116,7 +116,7 @@ fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
         && wanted
             .labels
             .iter()
-            .all(|(key, value)| card.labels.get(key) == Some(value))
+            .all(|(key, value)| host.label(key) == Some(value.as_str()))
 }
 
 fn word(bytes: &[u8; 32]) -> u64 {

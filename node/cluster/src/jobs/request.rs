@@ -68,6 +68,9 @@ pub struct StartJob {
     /// For each name, the request as the command has prepared it with its user's files and variables.
     #[schemars(skip)]
     pub prepared: BTreeMap<String, Prepared>,
+    /// The hash of the wish that this pin fulfils. Only the node sets it.
+    #[serde(skip)]
+    pub wish: Option<String>,
 }
 
 /// A name with its credential.
@@ -99,6 +102,7 @@ impl StartJob {
             is_exported: self.export,
             hosts: self.selector()?,
             created: unix_millis(),
+            wish: self.wish.clone(),
             ..Spec::default()
         };
         check_length(&spec)?;
@@ -112,7 +116,7 @@ impl StartJob {
             ..Selector::default()
         };
         for (key, value) in &self.labels {
-            let Label(key, value) = format!("{key}={value}").parse()?;
+            let Label(key, value) = Label::of_selector(&format!("{key}={value}"))?;
             selector.labels.insert(key, value);
         }
         let is_narrowed = self.zone.is_some() || !self.labels.is_empty();

@@ -13,6 +13,8 @@ use dfnode_record::PREHEATER_IDS;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::label_set::{LabelSet, is_label};
+
 /// The limit on the jobs that a card declines.
 pub(super) const MAX_DECLINED: usize = 8;
 const MAX_NAME_BYTES: usize = 128;
@@ -29,6 +31,9 @@ pub(crate) struct MemberInfo {
     pub(crate) name: String,
     #[serde(rename = "l", skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) labels: BTreeMap<String, String>,
+    /// The hash of its [labels from Kubernetes](super::label_set).
+    #[serde(rename = "k", skip_serializing_if = "Option::is_none")]
+    pub(crate) label_hash: Option<String>,
     /// When its identity was made, in milliseconds since 1970.
     #[serde(rename = "s")]
     pub(crate) since: u64,
@@ -51,6 +56,8 @@ pub(crate) struct Host {
     /// `None` for an older release, and for the node of a single download.
     pub(crate) card: Option<Arc<MemberInfo>>,
     pub(crate) down_since: Option<Instant>,
+    /// The set that its card names, or the one before until that has arrived.
+    node_labels: Option<Arc<LabelSet>>,
 }
 
 /// The live members, this node among them, and those that went down lately.
@@ -64,6 +71,9 @@ pub(crate) struct Roster {
 /// The declined jobs of the members whose cards have no room for them all.
 pub(super) type LongLists = BTreeMap<PeerId, Arc<BTreeSet<u32>>>;
 
+/// Sets of labels, by their hashes.
+pub(super) type LabelSets = BTreeMap<String, Arc<LabelSet>>;
+
 /// A label as users write it: `KEY=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -73,10 +83,24 @@ impl FromStr for Label {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        Self::parse(text, |key, value| is_word(key) && is_word(value))
+    }
+}
+
+impl Label {
+    /// Parses a label that chooses hosts. As in Kubernetes, its value may be empty.
+    ///
+    /// # Errors
+    /// With a message for the user.
+    pub fn of_selector(text: &str) -> Result<Self, String> {
+        Self::parse(text, is_label)
+    }
+
+    fn parse(text: &str, is_valid: fn(&str, &str) -> bool) -> Result<Self, String> {
         let parts = text
             .split_once('=')
             .map(|(key, value)| (key.trim(), value.trim()));
-        let parts = parts.filter(|(key, value)| is_word(key) && is_word(value));
+        let parts = parts.filter(|(key, value)| is_valid(key, value));
         parts
             .map(|(key, value)| Self(key.to_owned(), value.to_owned()))
             .ok_or_else(|| {
@@ -125,6 +149,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
     let card = MemberInfo {
         name: name.to_owned(),
         labels: labels.clone(),
+        label_hash: None,
         since: 1 << 42,
         // It fits because real ids are a digit shorter.
         record_format: None,
@@ -160,6 +185,27 @@ impl Host {
         self.card
             .as_ref()
             .map_or_else(|| self.address(), |card| card.name.clone())
+    }
+
+    pub(super) fn label_hash(&self) -> Option<&String> {
+        self.card.as_ref()?.label_hash.as_ref()
+    }
+
+    /// The value of a label. The host's own setting goes before its node in Kubernetes.
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+        let card = self.card.as_ref()?;
+        let own = card.labels.get(key).map(String::as_str);
+        own.or_else(|| self.node_labels.as_ref()?.get(&card.name, key))
+    }
+
+    /// All its labels.
+    pub(crate) fn labels(&self) -> BTreeMap<String, String> {
+        let Some(card) = &self.card else {
+            return BTreeMap::new();
+        };
+        let of_node = self.node_labels.iter().flat_map(|it| it.iter(&card.name));
+        let of_node = of_node.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        of_node.chain(card.labels.clone()).collect()
     }
 
     pub(crate) fn needs_lists_in_record(&self) -> bool {
@@ -247,6 +293,16 @@ impl Roster {
         own.map_or("", |host| host.member.labels.zone.as_str())
     }
 
+    /// Gives each host the set that its card names, and drops the sets that no card names.
+    pub(super) fn take_labels(&mut self, sets: &mut LabelSets) {
+        for host in self.hosts.values_mut().filter(|it| it.card.is_some()) {
+            let known = |hash: &String| sets.get(hash).or(host.node_labels.as_ref()).cloned();
+            host.node_labels = host.label_hash().and_then(known);
+        }
+        let named: BTreeSet<_> = self.all().filter_map(Host::label_hash).collect();
+        sets.retain(|hash, _| named.contains(hash));
+    }
+
     /// The roster in which `members` are alive, this node first.
     pub(crate) fn next(&self, now: Instant, members: Vec<(Member, Option<Bytes>)>) -> Self {
         let (me, mut hosts) = (
@@ -268,6 +324,7 @@ impl Roster {
             hosts.insert(
                 member.peer,
                 Host {
+                    node_labels: self.get(&member.peer).and_then(|it| it.node_labels.clone()),
                     member,
                     card,
                     down_since: None,
@@ -343,6 +400,30 @@ mod tests {
             r#"{"n":"h3.lan","l":{"gpu":"yes"},"s":5,"d":[7]}"#
         );
         assert_eq!(MemberInfo::decode(br#"{"n":"\u001b[2J"}"#), None);
+    }
+
+    #[test]
+    fn a_host_keeps_labels_until_new_ones_arrive() {
+        let (mut roster, mut sets) = (Roster::default(), LabelSets::new());
+        for (pool, has_arrived, expected) in [
+            (Some("a"), true, Some("a")),
+            (Some("b"), false, Some("a")),
+            (Some("b"), true, Some("b")),
+            (None, false, None),
+        ] {
+            let labels = ["pool", "gpu"].map(|key| Some((key.to_owned(), pool?.to_owned())));
+            let set = LabelSet::of("h3.lan", &labels.into_iter().flatten().collect());
+            let member = example(3, |card| card.label_hash = set.hash());
+            roster = roster.next(Instant::now(), vec![member]);
+            sets.extend(set.hash().filter(|_| has_arrived).zip(Some(Arc::new(set))));
+            roster.take_labels(&mut sets);
+            let host = roster.all().next().unwrap();
+            assert_eq!(
+                (host.label("pool"), host.label("gpu")),
+                (expected, Some("yes"))
+            );
+            assert_eq!(sets.len(), usize::from(has_arrived));
+        }
     }
 
     #[test]

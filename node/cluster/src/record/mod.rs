@@ -14,6 +14,7 @@ mod store;
 mod sweep;
 pub(crate) mod sync;
 pub(crate) mod target_removal;
+mod unapplied;
 mod witness;
 
 use std::sync::Arc;

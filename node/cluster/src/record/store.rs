@@ -21,12 +21,13 @@ use super::audit::Audit;
 use super::lists::{ListStore, Wanted};
 use super::removals::{Outcome, Removals};
 use super::saved::{RecordFile, Saved};
+use super::unapplied::Unapplied;
 use super::witness::Witness;
 use crate::context::Context;
 use crate::entries::job::{self, AllJobs, Files};
 use crate::entries::list::{List, ListId};
 use crate::entries::share::Share;
-use crate::entries::{describe, makes_room};
+use crate::entries::{describe, makes_room, owner};
 use crate::error::Error;
 use crate::members::Members;
 
@@ -36,6 +37,7 @@ pub(crate) struct RecordStore {
     pub(crate) identity: NodeSigner,
     pub(crate) audit: Audit,
     pub(crate) removals: Removals,
+    pub(crate) unapplied: Unapplied,
     /// Signals that the node's policy has other blocks.
     pub(crate) blocks_changed: Notify,
     /// For the key of each block, the number of the entry that this host has obeyed, and what that removed.
@@ -75,6 +77,7 @@ impl RecordStore {
             identity: NodeSigner(identity),
             audit: Audit::new(&saved.data),
             removals: Removals::default(),
+            unapplied: Unapplied::default(),
             blocks_changed: Notify::new(),
             swept: watch::Sender::default(),
             in_policy: Mutex::default(),
@@ -177,7 +180,8 @@ impl RecordStore {
     ) -> Vec<Arc<Entry>> {
         let (record, now) = (self.lock(), unix_millis());
         for draft in &mut drafts {
-            via.clone_into(&mut draft.via);
+            // An entry that an admin signs again keeps its owner.
+            draft.via = owner::mark(owner::of(draft), via);
             if draft.number == 0 {
                 draft.number = record.next_number(now, &draft.key);
             }

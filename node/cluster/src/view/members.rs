@@ -49,6 +49,19 @@ pub(crate) fn describe(host: &Host) -> HostView {
     }
 }
 
+/// Like [`describe`], with its labels from Kubernetes. Of the many that have a prefix, it has those that `search` finds.
+pub(crate) fn with_node_labels(host: &Host, search: &str) -> HostView {
+    let (mut view, search) = (describe(host), search.to_lowercase());
+    for (key, value) in host.labels() {
+        let is_found =
+            !search.is_empty() && format!("{key}={value}").to_lowercase().contains(&search);
+        if is_found || !key.contains('/') {
+            view.labels.insert(key.into(), value.into());
+        }
+    }
+    view
+}
+
 /// The hosts that went down last.
 pub(super) fn lately_down(roster: &Roster) -> Vec<HostView> {
     let mut down: Vec<_> = roster

@@ -84,7 +84,11 @@ fn a_node_starts_without_the_kubernetes_api() {
     node.start_and_wait();
     assert_eq!(node.status().unwrap()["zone"], "");
     let log = node.log();
-    assert!(log.contains("cannot read the host's label rack"), "{log}");
+    assert!(log.contains("cannot read the host's labels"), "{log}");
+    node.kill();
+    fs::write(node.data().join("node-labels"), r#"{"rack": "r7"}"#).unwrap();
+    node.start_and_wait();
+    assert_eq!(node.status().unwrap()["zone"], "r7");
 }
 
 #[test]

@@ -1,0 +1,141 @@
+//! Reads the file of `dfnode apply`. The keys of a pin stand for flags of `dfnode pin`, whose parser checks them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, bail};
+use clap::{Args as _, Command, FromArgMatches as _};
+use dfnode_cluster::commands::wishes::Apply;
+use dfnode_daemon::check::cluster_setting;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::args::{JobArgs, ignore_empty_variables};
+use crate::steer::jobs;
+use crate::text_file;
+
+/// The keys of a pin beside `name` and `export`, with their flags.
+const FLAGS: [(&str, &str); 12] = [
+    ("anonymous", "anonymous"),
+    ("endpoint", "endpoint"),
+    ("everyZone", "every-zone"),
+    ("exclude", "exclude"),
+    ("hosts", "hosts"),
+    ("include", "include"),
+    ("labels", "label"),
+    ("platforms", "platform"),
+    ("recursive", "recursive"),
+    ("region", "region"),
+    ("revision", "revision"),
+    ("zone", "zone"),
+];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    owner: String,
+    #[serde(default)]
+    pins: Vec<Pin>,
+    #[serde(default)]
+    blocks: Vec<Block>,
+    #[serde(default)]
+    settings: BTreeMap<String, Value>,
+}
+
+#[derive(Deserialize)]
+struct Pin {
+    name: String,
+    #[serde(default)]
+    export: bool,
+    #[serde(flatten)]
+    flags: BTreeMap<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Block {
+    name: String,
+    #[serde(default)]
+    reason: String,
+}
+
+/// Returns the request, and the arguments for each of its pins.
+pub(super) fn read(path: &Path) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
+    parse(&text_file::read(path)?).with_context(|| path.display().to_string())
+}
+
+fn parse(json: &str) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
+    let file: File = serde_json::from_str(json)?;
+    let settings = file.settings.into_iter().filter(|it| !it.1.is_null());
+    let mut request = Apply {
+        owner: file.owner,
+        blocks: file
+            .blocks
+            .into_iter()
+            .map(|it| (it.name, it.reason))
+            .collect(),
+        settings: settings.map(|(key, value)| (key, text(&value))).collect(),
+        ..Apply::default()
+    };
+    let mut all = Vec::new();
+    for (number, pin) in (1..).zip(&file.pins) {
+        let (hash, args) = pin.parse().with_context(|| format!("pin {number}"))?;
+        request
+            .pins
+            .push((hash, jobs::request(&args, Some(pin.export))));
+        all.push(args);
+    }
+    request.check(cluster_setting).map_err(|why| anyhow!(why))?;
+    Ok((request, all))
+}
+
+fn text(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+impl Pin {
+    /// Returns its hash too. If a release computed another, an upgrade would resolve all names again.
+    fn parse(&self) -> anyhow::Result<(String, JobArgs)> {
+        let mut words = Vec::new();
+        for (key, value) in &self.flags {
+            let Some((_, flag)) = FLAGS.iter().find(|it| it.0 == key) else {
+                bail!(
+                    "unknown key `{key}`; a pin has name, export, {}",
+                    FLAGS.map(|it| it.0).join(", ")
+                );
+            };
+            match value {
+                Value::Null | Value::Bool(false) => {}
+                Value::Bool(true) => words.push(format!("--{flag}")),
+                Value::Number(_) | Value::String(_) => {
+                    words.push(format!("--{flag}={}", text(value)))
+                }
+                Value::Array(all) => {
+                    words.extend(all.iter().map(|it| format!("--{flag}={}", text(it))))
+                }
+                Value::Object(all) => words.extend(
+                    all.iter()
+                        .map(|it| format!("--{flag}={}={}", it.0, text(it.1))),
+                ),
+            }
+        }
+        words.sort_unstable();
+        words.extend(["--".to_owned(), self.name.clone()]);
+        let hash = blake3::hash(&serde_json::to_vec(&(self.export, &words))?);
+        let parser = ignore_empty_variables(JobArgs::augment_args(Command::new("pin")));
+        let matches = parser
+            .no_binary_name(true)
+            .try_get_matches_from(words)
+            .map_err(|error| {
+                let message = error.to_string();
+                let line = message.lines().next().unwrap_or_default();
+                anyhow!("{}", line.trim_start_matches("error: "))
+            })?;
+        Ok((
+            hash.to_hex()[..16].to_owned(),
+            JobArgs::from_arg_matches(&matches)?,
+        ))
+    }
+}

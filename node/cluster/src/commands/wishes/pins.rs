@@ -1,0 +1,123 @@
+//! Decides which pins `dfnode apply` starts and ends. It does no I/O.
+
+use crate::jobs::JobState;
+
+/// A pin that the file lists.
+pub(super) struct Wished<'a> {
+    pub(super) hash: &'a str,
+    pub(super) names: Vec<String>,
+}
+
+/// A pin that the same owner has in the record.
+pub(super) struct Made<'a> {
+    pub(super) id: u32,
+    pub(super) hash: &'a str,
+    pub(super) names: Vec<String>,
+    pub(super) state: JobState,
+    /// The number of hosts that have it.
+    pub(super) ready: usize,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// The positions of the wishes that have no working pin.
+    pub(super) start: Vec<usize>,
+    pub(super) end: Vec<u32>,
+    /// The pins that stay only until their successors are ready.
+    pub(super) waiting: Vec<u32>,
+}
+
+impl Made<'_> {
+    const fn works(&self) -> bool {
+        !matches!(self.state, JobState::Failed | JobState::Lost)
+    }
+
+    fn may_replace(&self, old: &Self) -> bool {
+        self.state == JobState::Ready
+            || self.state == JobState::Short && self.ready >= old.ready.max(1)
+    }
+}
+
+/// `made` has the oldest pin first.
+pub(super) fn plan(wished: &[Wished<'_>], made: &[Made<'_>]) -> Plan {
+    // A broken pin stays until another has begun, so that `dfnode jobs` shows its error.
+    let best = |hash: &str| {
+        let own = made.iter().filter(|pin| pin.hash == hash);
+        own.max_by_key(|pin| (pin.works(), pin.ready))
+    };
+    let mut plan = Plan::default();
+    for (index, wish) in wished.iter().enumerate() {
+        let is_repeated = wished[..index].iter().any(|it| it.hash == wish.hash);
+        if !is_repeated && !best(wish.hash).is_some_and(Made::works) {
+            plan.start.push(index);
+        }
+    }
+    for (index, pin) in made.iter().enumerate() {
+        // An older pin of the same name is no successor: both were listed together.
+        let is_awaited = |wish: &Wished<'_>| {
+            let is_older = |other: &Made<'_>| made[..index].iter().any(|it| it.id == other.id);
+            wish.names.iter().any(|name| pin.names.contains(name))
+                && best(wish.hash)
+                    .is_none_or(|it| !(it.works() && is_older(it) || it.may_replace(pin)))
+        };
+        if wished.iter().any(|wish| wish.hash == pin.hash) {
+            plan.end
+                .extend(best(pin.hash).filter(|it| it.id != pin.id).map(|_| pin.id));
+        } else if pin.state != JobState::Failed && wished.iter().any(is_awaited) {
+            plan.waiting.push(pin.id);
+        } else {
+            plan.end.push(pin.id);
+        }
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::JobState::{Failed, Lost, Ready, Running, Short};
+    use super::*;
+
+    /// The first letter of a hash is the pin's name, and a pin's id is its position.
+    #[test]
+    fn pins_follow_the_file_without_a_gap() {
+        for (hashes, pins, expected) in [
+            ("a1 a1", &[][..], "[0] [] []"),
+            ("a1", &[("a1", Short)], "[] [] []"),
+            ("", &[("a1", Ready)], "[] [0] []"),
+            ("b1", &[("a1", Ready)], "[0] [0] []"),
+            ("a2", &[("a1", Ready)], "[0] [] [0]"),
+            ("a2", &[("a1", Ready), ("a2", Running)], "[] [] [0]"),
+            ("a2", &[("a1", Ready), ("a2", Short)], "[] [] [0]"),
+            ("a2", &[("a1", Ready), ("a2", Ready)], "[] [0] []"),
+            ("a1", &[("a1", Ready), ("a2", Running)], "[] [1] []"),
+            ("a1", &[("a1", Short), ("a2", Ready)], "[] [1] []"),
+            ("a1 a2", &[("a1", Ready), ("a2", Ready)], "[] [] []"),
+            ("a1", &[("a1", Lost)], "[0] [] []"),
+            ("a1", &[("a1", Failed), ("a1", Failed)], "[0] [0] []"),
+            ("a1", &[("a1", Ready), ("a1", Running)], "[] [1] []"),
+        ] {
+            let names = |hash: &str| vec![hash[..1].to_owned()];
+            let wished = hashes.split_whitespace().map(|hash| Wished {
+                hash,
+                names: names(hash),
+            });
+            let made = (0..).zip(pins).map(|(id, &(hash, state))| Made {
+                id,
+                hash,
+                names: names(hash),
+                state,
+                ready: usize::from(state == Ready),
+            });
+            let Plan {
+                start,
+                end,
+                waiting,
+            } = plan(&wished.collect::<Vec<_>>(), &made.collect::<Vec<_>>());
+            assert_eq!(
+                format!("{start:?} {end:?} {waiting:?}"),
+                expected,
+                "{hashes}: {pins:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! `dfnode apply`.
+
+use std::fs;
+
+use dfnode_tests::wait::wait_until;
+use serde_json::{Value, json};
+
+use crate::fixture::{Cluster, Node, REFUSED};
+
+/// Writes the file of `owner`, and returns its path.
+fn file(node: &Node, owner: &str, mut wishes: Value) -> String {
+    let path = node.path(owner);
+    wishes["owner"] = owner.into();
+    fs::write(&path, wishes.to_string()).unwrap();
+    path
+}
+
+/// The ids of the jobs, the blocked rules, and the values of the settings.
+fn record(node: &Node) -> [Vec<Value>; 3] {
+    [
+        (&["jobs"][..], "id"),
+        (&["block"], "rule"),
+        (&["config", "list"], "value"),
+    ]
+    .map(|(command, field)| {
+        let list = node.json(command);
+        list.as_array()
+            .unwrap()
+            .iter()
+            .map(|it| it[field].clone())
+            .collect()
+    })
+}
+
+#[test]
+fn only_the_owners_unlisted_entries_are_removed() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([one, other], url) = (cluster.each(), cluster.source.publish("a", b"content"));
+    one.ok(&["pin", &url, "--hosts", "all", "--wait"]);
+    one.ok(&["block", "hand.example"]);
+    one.ok(&["block", "http://files.example/a"]);
+    one.ok(&["config", "set", "--cluster", "cache-ttl=9d"]);
+    one.ok(&[
+        "apply",
+        &file(one, "team", json!({"blocks": [{"name": "team.example"}]})),
+    ]);
+    let mut expected = record(one);
+    let wishes = json!({
+        "pins": [{"name": url, "hosts": "all"}],
+        "blocks": [{"name": "hand.example", "reason": "listed"}, {"name": "https://files.example/a"}],
+        "settings": {"cache-ttl": "1d", "max-age": "5s", "total-limit": "1G"},
+    });
+    let path = file(one, "git", wishes);
+    let dry = one.run(&["apply", &path, "--dry-run"]);
+    assert!(
+        dry.code == Some(1) && dry.stdout.contains(&format!("would pin {url}")),
+        "{dry:#?}"
+    );
+    assert_eq!(record(one), expected);
+
+    let done = one.run(&["apply", &path]);
+    assert!(
+        done.code == Some(0) && done.stderr.contains("cache-ttl stays 9d"),
+        "{done:#?}"
+    );
+    one.ok(&["jobs", &url, "--wait"]);
+    assert_eq!(record(one).map(|it| it.len()), [2, 4, 3]);
+    for node in [other, one] {
+        assert_eq!(node.ok(&["apply", &path]), "nothing has to change\n");
+    }
+
+    one.ok(&["config", "set", "--cluster", "total-limit=2G"]);
+    expected[2].push("2G".into());
+    other.ok(&["apply", &file(one, "git", json!({}))]);
+    assert_eq!(record(other), expected);
+}
+
+#[test]
+fn a_mistake_in_the_file_changes_nothing() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    node.ok(&[
+        "apply",
+        &file(node, "git", json!({"blocks": [{"name": "a.example"}]})),
+    ]);
+    for (wishes, named) in [
+        (json!({"block": []}), "unknown field `block`"),
+        (json!({"blocks": [{"name": "sha256:abc"}]}), "block 1: "),
+        (
+            json!({"pins": [{"name": "a:1", "label": "a=b"}]}),
+            "pin 1: unknown key `label`",
+        ),
+        (
+            json!({"pins": [{"name": "a:1", "hosts": 0}]}),
+            "pin 1: the hosts",
+        ),
+        (
+            json!({"pins": [{"name": "a:1", "labels": {"a b": "c"}}]}),
+            "KEY=VALUE",
+        ),
+        (
+            json!({"settings": {"max-aje": "1s"}}),
+            "max-aje is no setting",
+        ),
+    ] {
+        let done = node.run(&["apply", &file(node, "git", wishes)]);
+        assert!(
+            done.code == Some(2) && done.stderr.contains(named),
+            "{done:#?}"
+        );
+    }
+    assert_eq!(record(node)[1], ["a.example"]);
+}
+
+#[test]
+fn a_watch_retries_restores_and_reports() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([node, other], url) = (cluster.each(), cluster.source.publish("a", b"content"));
+    let late = format!("{url}-late");
+    let pins = json!([{"name": late, "hosts": "all"}, {"name": url, "labels": {"gpu": ""}}]);
+    let watch = node.spawn(&[
+        "apply",
+        &file(node, "git", json!({"pins": pins})),
+        "--watch",
+    ]);
+    for words in [&format!("cannot pin {late}"), "no live host matches"] {
+        wait_until(words, || watch.log().contains(words));
+    }
+    other.wait_for_line(&["status", "--all", "--json"], &["cannot start 1 pin"]);
+    cluster.source.publish("a-late", b"later");
+    other.wait_for_line(&["jobs"], &[&late, "ready"]);
+    assert!(
+        node.ok(&["unpin", &late])
+            .contains("`dfnode apply` made it for git")
+    );
+    node.wait_for_line(&["jobs"], &[&late, "ready"]);
+    assert!(!node.ok(&["status", "--json"]).contains("cannot start"));
+}
+
+#[test]
+fn changes_need_a_role_and_owners_survive_adoption() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let (key, path) = (
+        node.path("admin"),
+        file(node, "git", json!({"settings": {"max-age": "5s"}})),
+    );
+    node.ok(&["apply", &path]);
+    let public = node.ok(&["access", "new-key", &key]);
+    node.configure(&format!("admin-key = ['{}']", public.trim()));
+    node.ok(&["reload"]);
+    node.ok(&["access", "adopt", "--access-key", &key]);
+    assert_eq!(node.ok(&["apply", &path]), "nothing has to change\n");
+    file(node, "git", json!({}));
+    assert_eq!(node.run(&["apply", &path]).code, REFUSED);
+    assert_eq!(
+        node.ok(&["apply", &path, "--access-key", &key]),
+        "unset max-age for the cluster\n"
+    );
+}
