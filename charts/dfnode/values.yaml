@@ -14,6 +14,34 @@ imagePullSecrets: []
 existingSecret: ""
 existingSecretKey: cluster.key
 
+# What the cluster pins, blocks and sets. A change restarts no node. What you take out of these lists is removed from the
+# cluster, and what people have made with commands or in the console stays.
+cluster:
+  # Each has a `name`: an image, a model, a folder or a file. It may have these flags of `dfnode pin`: hosts, labels, zone,
+  # everyZone, platforms, recursive, include, exclude, endpoint, region, revision, anonymous and export.
+  #   - {name: "registry.example/app:1", labels: {gpu: h100}}
+  pins: []
+  #   - {name: "registry.example/app:0.9", reason: it holds a password}
+  blocks: []
+  # Live settings, such as `total-limit: 100M`.
+  settings: {}
+  # A Secret of the type docker-registry, with the logins for the pins' images.
+  pullSecret: ""
+  # A Secret with variables, such as HF_TOKEN, AWS_SECRET_ACCESS_KEY or DFNODE_ACCESS_KEY. Its entries are also files
+  # in /etc/dfnode-env.
+  envSecret: ""
+  # One pod applies all this. It runs even if the lists are empty, in order to remove their last entries.
+  enabled: true
+  # That pod also takes those of the nodes' `tolerations` that have a key. Tolerating all would keep it on a dead host.
+  tolerations:
+    - {key: CriticalAddonsOnly, operator: Exists}
+    - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+    - {key: nvidia.com/gpu, operator: Exists}
+  resources:
+    requests:
+      cpu: 1m
+      memory: 16Mi
+
 # Keys of dfnode.toml (docs/guides/configuration.md), such as `cache-size: 50G`. `source` holds the tables [source.NAME].
 config: {}
 # Certificate authorities of private registries, in PEM.
@@ -37,7 +65,8 @@ socketDir: ""
 # The cluster's setting `outage-pulls` replaces this default, but no other value.
 outagePulls: public
 
-# The host's label that gives its node the zone. The pods get the right to `get` nodes for it; "" turns both off.
+# Each host takes the labels of its Kubernetes node, and this one names its zone. The pods get the right to `get` nodes
+# for that. "" turns off the labels, the zone and the right.
 zoneLabel: topology.kubernetes.io/zone
 
 # A Service through which pods use their own host's node, as an HTTP proxy, a registry mirror or a hub of models.
@@ -144,7 +173,7 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# Only the container `dfnode` gets a token, and only for `zoneLabel`. The account `default` gets no rights and no zone.
+# Only the container `dfnode` gets a token, and only for `zoneLabel`. The account `default` gets no rights, labels or zone.
 serviceAccount:
   create: true
   name: ""
@@ -162,7 +191,7 @@ commonLabels: {}
 podLabels: {}
 podAnnotations: {}
 
-# Additions to the container `dfnode`.
+# Additions to the container `dfnode`, and to the check before an upgrade. The pod of `cluster` gets all but extraArgs.
 extraArgs: []
 extraEnv: []
 extraEnvFrom: []

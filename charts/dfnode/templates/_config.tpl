@@ -134,9 +134,9 @@ unknown variable and refuses an unknown key. `config` and `extraEnv` take preced
 {{- $port }}
 {{- end }}
 
-{{/* The label that names the zone, if it is needed. The account `default` gets no rights, because other pods share it. */}}
+{{/* The label that names the zone, if hosts take labels. The account `default` gets no rights, because other pods share it. */}}
 {{- define "dfnode.zoneLabel" -}}
-{{- if not (or (hasKey (.Values.config | default dict) "zone") (eq (include "dfnode.serviceAccountName" .) "default")) }}
+{{- if ne (include "dfnode.serviceAccountName" .) "default" }}
 {{- .Values.zoneLabel | default "" }}
 {{- end }}
 {{- end }}

@@ -95,3 +95,27 @@ securityContext:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
+
+{{- define "dfnode.socketDir" -}}
+{{ .Values.socketDir | default (print "/run/" (include "dfnode.fullname" .)) }}
+{{- end }}
+
+{{- define "dfnode.applyName" -}}
+{{ include "dfnode.fullname" . | trunc 57 }}-apply
+{{- end }}
+
+{{/* The file for `dfnode apply`, or nothing if that is off. */}}
+{{- define "dfnode.wishes" -}}
+{{- $cluster := .Values.cluster | default dict | deepCopy }}
+{{- if and $cluster (ne (toString $cluster.enabled) "false") }}
+{{- $owner := print .Release.Namespace "/" .Release.Name }}
+{{- $settings := $cluster.settings | default dict }}
+{{- /* YAML reads a bare off as false. */}}
+{{- if eq (get $settings "outage-pulls" | toString) "false" }}
+{{- $_ := set $settings "outage-pulls" "off" }}
+{{- end }}
+{{- dict "owner" (trunc -96 $owner) "pins" ($cluster.pins | default list) "blocks" ($cluster.blocks | default list) "settings" $settings | toRawJson }}
+{{- else if or $cluster.pins $cluster.blocks $cluster.settings }}
+{{- fail "cluster.pins, cluster.blocks and cluster.settings have no effect with cluster.enabled=false" }}
+{{- end }}
+{{- end }}

@@ -171,7 +171,7 @@ spec:
             type: DirectoryOrCreate
         - name: dfnode-socket
           hostPath:
-            path: {{ .Values.socketDir | default (print "/run/" (include "dfnode.fullname" .)) | quote }}
+            path: {{ include "dfnode.socketDir" . | quote }}
             type: DirectoryOrCreate
         - name: dfnode-tmp
           emptyDir: {}

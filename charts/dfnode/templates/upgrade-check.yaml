@@ -1,6 +1,8 @@
 {{- /*
-Stops an upgrade with a mistake in `config` or `image` before it reaches the DaemonSet. Even a stalled update spreads,
+Stops an upgrade with a mistake in the values before it reaches the DaemonSet. Even a stalled update spreads,
 because Kubernetes replaces every old pod that is not ready for a moment.
+
+The check takes its arguments, variables and volumes from the new DaemonSet, so that it sees what a node would.
 */}}
 {{- $ready := list }}
 {{- $selector := include "dfnode.selectorLabels" . | fromYaml }}
@@ -15,7 +17,26 @@ because Kubernetes replaces every old pod that is not ready for a moment.
 {{- end }}
 {{- end }}
 {{- if $ready }}
-{{- $beside := index $ready (randInt 0 (len $ready)) -}}
+{{- $beside := index $ready (randInt 0 (len $ready)) }}
+{{- /* The ConfigMap with new certificates comes only after this Job, and a node starts without its join-file. */}}
+{{- $values := omit .Values "caCertificates" }}
+{{- $config := omit (.Values.config | default dict) "join-file" }}
+{{- $_ := set $values "config" (eq (get $config "cacert") "/etc/dfnode/ca.pem" | ternary (omit $config "cacert") $config) }}
+{{- $context := set (pick . "Release" "Chart" "Capabilities" "Template") "Values" $values }}
+{{- $pod := (include (print .Template.BasePath "/daemonset.yaml") $context | fromYaml).spec.template }}
+{{- $node := first $pod.spec.containers }}
+{{- /* The Job must not wait for a Secret or ConfigMap that the same upgrade brings. It fails if it needs one. */}}
+{{- $sources := concat $pod.spec.volumes ($node.envFrom | default list) }}
+{{- range concat $pod.spec.volumes $node.env }}
+{{- $sources = concat $sources (dig "projected" "sources" list .) (list (.valueFrom | default dict)) }}
+{{- end }}
+{{- range $sources }}
+{{- range pick . "secret" "secretRef" "secretKeyRef" "configMap" "configMapRef" "configMapKeyRef" }}
+{{- $_ := set . "optional" true }}
+{{- end }}
+{{- end }}
+{{- $cluster := .Values.cluster | default dict }}
+{{- $hasWishes := or $cluster.pins $cluster.blocks $cluster.settings -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -35,34 +56,34 @@ spec:
         {{- omit . "app.kubernetes.io/name" | toYaml | nindent 8 }}
       {{- end }}
       annotations:
-        {{- /* The files and variables that these keys need are missing here. */}}
-        dfnode.toml: |
-          {{- include "dfnode.toml" (omit (.Values.config | default dict) "cacert" "join-file" "source") | trim | nindent 10 }}
+        dfnode.toml: {{ get $pod.metadata.annotations "dfnode.toml" | toJson }}
+        cluster.json: {{ include "dfnode.wishes" . | toJson }}
     spec:
       restartPolicy: Never
       # It runs beside a ready pod, because with these tolerations the scheduler might choose a dead host.
       {{- pick $beside "nodeName" "serviceAccountName" "tolerations" | toYaml | nindent 6 }}
-      hostNetwork: true
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      imagePullSecrets: {{ .Values.imagePullSecrets | default list | toJson }}
-      securityContext: {{ .Values.podSecurityContext | default dict | toJson }}
+      {{- pick $pod.spec "hostNetwork" "dnsPolicy" "dnsConfig" "hostAliases" "enableServiceLinks" "automountServiceAccountToken" "imagePullSecrets" "securityContext" | toYaml | nindent 6 }}
       containers:
         - name: check
           {{- include "dfnode.container" . | nindent 10 }}
-          args: [config, check, --data=/var/lib/dfnode]
-          env:
-            {{- include "dfnode.env" (set (pick . "Release" "Chart") "Values" (omit .Values "extraEnv")) | nindent 12 }}
-          resources:
-            {{- .Values.containerd.resources | default dict | toYaml | nindent 12 }}
+          args: {{ concat (list "config" "check") (rest $node.args) | toJson }}
+          {{- pick $node "env" "envFrom" "volumeMounts" | toYaml | nindent 10 }}
+          resources: {{ .Values.containerd.resources | default dict | toJson }}
+        {{- if $hasWishes }}
+        - name: check-cluster
+          {{- include "dfnode.container" . | nindent 10 }}
+          args: [apply, /etc/dfnode/cluster.json, --check]
+          resources: {{ .Values.containerd.resources | default dict | toJson }}
           volumeMounts:
-            - name: config
+            - name: dfnode-wishes
               mountPath: /etc/dfnode
+        {{- end }}
       volumes:
-        - name: config
+        {{- toYaml $pod.spec.volumes | nindent 8 }}
+        - name: dfnode-wishes
           downwardAPI:
             items:
-              - path: dfnode.toml
+              - path: cluster.json
                 fieldRef:
-                  fieldPath: metadata.annotations['dfnode.toml']
+                  fieldPath: metadata.annotations['cluster.json']
 {{- end }}

@@ -22,7 +22,7 @@ const API_SERVER: &str = "kube-apiserver --etcd-servers http://127.0.0.1:2379 --
 /// No host is taken for dead because the machine is busy.
 const CONTROLLERS: &str = "kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 \
     --root-ca-file authority.pem --service-account-private-key-file accounts.key --node-monitor-grace-period 10m \
-    --controllers daemonset,endpointslice,garbagecollector,job,nodelifecycle,root-ca-cert-publisher,serviceaccount";
+    --controllers daemonset,deployment,endpointslice,garbagecollector,job,nodelifecycle,replicaset,root-ca-cert-publisher,serviceaccount";
 const SCHEDULER: &str =
     "kube-scheduler --kubeconfig kubeconfig --leader-elect=false --secure-port 0";
 pub(super) const DNS: &str = "coredns -conf Corefile";

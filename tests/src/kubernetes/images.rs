@@ -28,20 +28,29 @@ awk 1 /usr/share/ca-certificates/mozilla/*.crt >etc/ssl/certs/ca-certificates.cr
 
 /// Stores the images `pause` and `dfnode`, and returns a layer with busybox.
 pub(super) fn store(storage: &Storage, scratch: &Path) -> Layer {
-    let busybox = layer(storage, scratch, BUSYBOX);
+    let busybox = layer(storage, scratch, BUSYBOX, Path::new("sh"));
     let sleep = json!({"Entrypoint": ["/bin/sleep", "1000000"]});
     storage.image_running("pause", vec![busybox.clone()], &sleep);
-    let run = json!({"Env": ["PATH=/usr/bin"], "Entrypoint": ["/usr/bin/dfnode"], "Cmd": ["run"]});
-    storage.image_running("dfnode", vec![layer(storage, scratch, DFNODE)], &run);
+    store_dfnode(storage, scratch, "dfnode", Path::new(dfnode_path()));
     busybox
 }
 
-fn layer(storage: &Storage, scratch: &Path, script: &str) -> Layer {
+/// Stores an image for the chart with this `program`.
+pub fn store_dfnode(storage: &Storage, scratch: &Path, repository: &str, program: &Path) {
+    let run = json!({"Env": ["PATH=/usr/bin"], "Entrypoint": ["/usr/bin/dfnode"], "Cmd": ["run"]});
+    storage.image_running(
+        repository,
+        vec![layer(storage, scratch, DFNODE, program)],
+        &run,
+    );
+}
+
+fn layer(storage: &Storage, scratch: &Path, script: &str, program: &Path) -> Layer {
     let folder = tempfile::tempdir_in(scratch).unwrap();
     let script = format!("umask 022; mkdir root; cd root\n{script}\ntar -cf ../layer .");
     let mut shell = Command::new("sh");
     shell.current_dir(&folder);
-    shell.args(["-ec", &script, dfnode_path()]);
+    shell.args(["-ec", &script]).arg(program);
     Job::new(shell).run().expect_success(&script);
     storage.layer(std::fs::read(folder.path().join("layer")).unwrap())
 }

@@ -17,6 +17,7 @@ use dfnode_testkit::skip::skip_unless_ci;
 use serde_json::{Value, json};
 
 use self::groups::Groups;
+pub use self::images::store_dfnode;
 use crate::binary::tools_folder;
 use crate::engines::{Way, command};
 use crate::lab::{Finished, Host, Job, Lab, Process, Turn, share_turn};

@@ -74,11 +74,10 @@ fn a_hung_node_is_killed_within_seconds() {
 }
 
 #[test]
-fn only_a_zone_from_labels_gets_rights() {
+fn hosts_that_take_no_labels_get_no_rights() {
     let Some(helm) = Helm::find() else { return };
     for mut values in [
         json!({"zoneLabel": ""}),
-        json!({"config": {"zone": "rack-7"}}),
         json!({"serviceAccount": {"create": false}}),
     ] {
         values["existingSecret"] = json!("key");
@@ -101,6 +100,7 @@ fn the_values_of_the_release_still_work() {
         "extraVolumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],
     });
     for later in [
+        "cluster",
         "keepFree",
         "socketDir",
         "outagePulls",
@@ -230,6 +230,43 @@ fn values_reach_the_objects_and_the_node() {
 }
 
 #[test]
+fn wishes_need_no_hook_and_restart_no_node() {
+    let Some(helm) = Helm::find() else { return };
+    let mut values = json!({"existingSecret": "key"});
+    let without = helm.render(&values).unwrap();
+    values["cluster"] = json!({
+        "pins": [
+            {"name": "r.example/a:1", "labels": {"node-role.kubernetes.io/gpu": ""}, "platforms": ["all"], "zone": "a"},
+            {"name": "hf://a/b", "revision": "v1", "include": ["*.json"], "exclude": ["a*"], "hosts": 2, "everyZone": true},
+            {"name": "s3://b/c", "endpoint": "https://s3.example", "region": "r", "anonymous": true, "recursive": true, "export": true},
+        ],
+        "blocks": [{"name": "r.example/a:0", "reason": "it's \"bad\": $(A) # <&>"}],
+        "settings": {"total-limit": 100_000_000, "outage-pulls": false, "packages": true, "registry": ["a", "b"]},
+        "pullSecret": "pull",
+        "envSecret": "tokens",
+    });
+    let release = helm.check(&values);
+    assert_eq!(release.pod(), without.pod());
+    assert!(!format!("{release:?}").contains("helm.sh/hook"));
+    // Without wishes the pod stays, to remove the last ones.
+    for rendered in [&release, &without] {
+        let pod = &rendered.object("Deployment")["spec"]["template"];
+        assert!(!selects(
+            &rendered.object("Service")["spec"]["selector"],
+            pod
+        ));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, text(&pod["metadata"]["annotations"]["cluster.json"])).unwrap();
+        let mut check = Command::new(dfnode_path());
+        check
+            .env_clear()
+            .args(["apply", "--check"])
+            .arg(file.path());
+        Job::new(check).run().expect_success("apply --check");
+    }
+}
+
+#[test]
 fn the_dashboard_and_the_alerts_are_installed() {
     let Some(helm) = Helm::find() else { return };
     let release = helm.check(&json!({
@@ -282,6 +319,14 @@ fn wrong_values_are_named() {
         (
             json!({"podProxy": {"upstreams": ["https://a"]}}),
             "upstreams",
+        ),
+        (
+            json!({"cluster": {"pins": [{"name": "a:1", "label": {}}]}}),
+            "label",
+        ),
+        (
+            json!({"cluster": {"enabled": false, "pins": [{"name": "a:1"}]}}),
+            "cluster.enabled",
         ),
         (json!({"keepFree": "120%"}), "keepFree"),
         (json!({"outagePulls": "yes"}), "outagePulls"),

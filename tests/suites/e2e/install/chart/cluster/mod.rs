@@ -5,6 +5,7 @@ mod models;
 mod releases;
 mod site;
 mod uses;
+mod wishes;
 
 use std::time::Instant;
 
@@ -32,8 +33,17 @@ fn the_chart_works_in_a_real_kubernetes() {
         hosts: lab.hosts(),
     };
     for (name, step) in named![
+        wishes::install_the_last_release,
+        wishes::an_upgrade_brings_wishes_and_tls,
+        wishes::no_problem_is_shown,
+        wishes::the_console_works_over_tls,
+        wishes::a_later_label_brings_the_pin,
+        wishes::applied_manifests_end_only_the_charts_wishes,
+        wishes::a_rollback_brings_them_back,
+        wishes::remove_the_installation,
         releases::install,
         releases::a_packages_folder_gets_a_remedy,
+        wishes::no_problem_is_shown,
         uses::nodes_take_their_hosts_zones,
         uses::three_pulls_cost_one_copy,
         uses::one_command_reports_on_all_hosts,

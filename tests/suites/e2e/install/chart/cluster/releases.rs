@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::site::Site;
 
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/dfnode");
+pub(super) const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/dfnode");
 const UPGRADE: &str = "helm upgrade dfnode ./chart";
 const SOCKET: &str = "/run/containerd/containerd.sock";
 
@@ -100,11 +100,11 @@ pub(super) fn a_typo_spares_the_old_pods(site: &mut Site<'_>) {
         .run("kubectl rollout status daemonset/dfnode --timeout 5m");
     let revisions = || site.cluster.list("controllerrevisions").len();
     let before = revisions();
-    let typos = "--set config.cache-sise=1G,config.cache-ttl=soon";
+    let typos = "--set config.cache-sise=1G,config.cache-ttl=soon,cluster.settings.max-aje=1s";
     let upgrade = format!("{UPGRADE} --reset-then-reuse-values {typos}");
     let done = site.cluster.try_run(&upgrade);
     assert_eq!(done.code, Some(1), "{done:#?}");
-    for named in ["cache-sise", "soon"] {
+    for named in ["cache-sise", "soon", "max-aje"] {
         assert!(done.stderr.contains(named), "{done:#?}");
     }
     assert_eq!(revisions(), before);
