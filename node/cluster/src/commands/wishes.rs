@@ -338,7 +338,9 @@ impl Change {
             }
             Self::Set(request) => {
                 let done = settings::set(Arc::clone(record), actor, request).await?;
-                let warning = Vec::from_iter(done.warning.map(|it| format!("warning: {it}")));
+                let warning = Vec::from_iter(done.warning.map(|it| {
+                    format!("warning: {it}; correct the file or the chart's values first")
+                }));
                 return Ok([vec![done.written.what], done.notes, warning].concat());
             }
             // `dfnode unblock` would also end other people's spellings of the rule.

@@ -163,8 +163,8 @@ pub(super) fn an_upgrade_brings_wishes_and_tls(site: &mut Site<'_>) {
 pub(super) fn no_problem_is_shown(site: &mut Site<'_>) {
     site.cluster.run(APPLIED);
     // A pod that was replaced counts as down for a moment.
-    for command in ["status", "doctor"] {
-        let line = format!("kubectl exec daemonset/dfnode -- dfnode {command} --all --json");
+    for command in ["status --all", "doctor --all", "doctor"] {
+        let line = format!("kubectl exec daemonset/dfnode -- dfnode {command} --json");
         wait_for(&format!("no problem in `{line}`"), || {
             let Finished { code, stdout, .. } = site.cluster.try_run(&line);
             let page: Value = serde_json::from_str(&stdout).unwrap_or_default();
