@@ -28,6 +28,9 @@ use crate::data_dir::DataDir;
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);
 /// How long a volume is kept whose mount point has lost its mount. After a reboot, the kubelet may ask for it again.
 const UNMOUNTED_GRACE: Duration = Duration::from_mins(1);
+/// How long a call waits for a daemon that may be starting. The kubelet doubles its pause after each failure.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const START_POLL: Duration = Duration::from_millis(200);
 /// How long the end of a pod waits for the daemon.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -115,10 +118,12 @@ impl Driver {
 
     fn claim(&self, path: &Path) -> Result<Claim<'_>, Status> {
         let pods = self.args.kubelet_dir.join("pods");
-        let is_below = path.parent().is_some_and(|it| it.starts_with(&pods));
+        let above = |levels| path.ancestors().nth(levels);
+        let is_below = above(5) == Some(pods.as_path())
+            && above(2).is_some_and(|it| it.ends_with("volumes/kubernetes.io~csi"));
         if !is_below || path.components().any(|it| it == Component::ParentDir) {
             return Err(Status::invalid(format!(
-                "{} is not in {}; correct the driver's --kubelet-dir (in the chart, volumes.kubeletDir)",
+                "{} is no CSI volume in {}; correct the driver's --kubelet-dir (in the chart, volumes.kubeletDir)",
                 path.display(),
                 pods.display()
             )));
@@ -149,6 +154,11 @@ impl Driver {
 
     /// Returns the data folder and the name of the tree.
     async fn prepare(&self, request: &PrepareVolume) -> Result<(DataDir, String), Status> {
+        let give_up = Instant::now() + START_TIMEOUT;
+        while Instant::now() < give_up && Box::pin(client::node(&self.args.data_dir)).await.is_err()
+        {
+            sleep(START_POLL).await;
+        }
         match self.ask(request).await? {
             (data, VolumeState::Ready(tree)) => Ok((data, tree)),
             (_, VolumeState::Failed(error)) => Err(request::explain(&error, &request.source)),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dfnode_http::Allowlist;
+use dfnode_node::get::GetError;
 use dfnode_node::ops::{OpError, Principal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -155,11 +156,22 @@ pub(crate) async fn prepare(
     request: PrepareVolume,
 ) -> Result<VolumeState, OpError> {
     let attempt = volumes.join_or_begin(request)?;
+    let has_broken_off = matches!(
+        attempt.outcome.get(),
+        Some(VolumeState::Failed(Error::Source(
+            _,
+            GetError::SourceFailed { .. }
+        )))
+    );
     let limit = attempt.began.elapsed().clamp(MIN_WAIT, MAX_WAIT);
     if timeout(limit, attempt.finished.cancelled()).await.is_err() {
         return Ok(VolumeState::Downloading(attempt.progress.to_string()));
     }
     volumes.forget(&attempt);
+    if has_broken_off {
+        // The download continues during the kubelet's pause.
+        volumes.join_or_begin(attempt.request.clone())?;
+    }
     attempt.outcome.get().cloned().ok_or_else(OpError::stopping)
 }
 

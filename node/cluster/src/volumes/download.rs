@@ -16,6 +16,8 @@ use super::layout::Cached;
 use crate::error::{Error, printable};
 
 const FILES_AT_ONCE: usize = 8;
+pub(super) const ROOM_ADVICE: &str =
+    "raise cache-size, free some of the disk, or select files with the attribute `include`";
 
 /// A file's request, and its length if a listing has named that.
 pub(super) type Wanted = (Fetch, Option<u64>);
@@ -66,6 +68,9 @@ pub(super) async fn all(
         Box::pin(async move {
             match one(node, &wanted[index], progress, index).await {
                 Ok(cached) => Ok((index, cached)),
+                Err(error @ GetError::NoSpace) => {
+                    Err(Error::Failed(format!("{error}; {ROOM_ADVICE}")))
+                }
                 Err(error) => Err(Error::Source(plain(&wanted[index].0.url), error)),
             }
         })
@@ -98,8 +103,10 @@ async fn one(
             return is_as_listed.then_some(cached).ok_or(GetError::Changed);
         }
     }
-    let what = "a volume needs its files in the cache, but that has no space for this one, or the source's response cannot be shared";
-    Err(GetError::Internal { what: what.into() })
+    let what = format!(
+        "a volume needs its files in the cache, but the source's response cannot be cached, or there is no space; for space, {ROOM_ADVICE}"
+    );
+    Err(GetError::Internal { what })
 }
 
 /// Waits for the end of a download. Returns `None` if it has bypassed the cache.

@@ -16,10 +16,11 @@ use dfnode_node::ops::{ListFolder, OpError, Principal};
 use dfnode_source::share::{Address, Target as ShareTarget};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
+use dfnode_view::size;
 use tokio::task::spawn_blocking;
 use url::Url;
 
-use super::download::{self, Progress};
+use super::download::{self, Progress, ROOM_ADVICE};
 use super::layout::{Item, Layout};
 use super::request::PrepareVolume;
 use crate::error::{Error, printable};
@@ -137,6 +138,11 @@ impl Pod<'_> {
         if wanted.is_empty() {
             return Err(self.no_match());
         }
+        // Files with the same tag may be one file of the cache.
+        let distinct: BTreeSet<_> = (versions(&contents).into_iter())
+            .filter_map(|(path, length, tag)| Some((tag.unwrap_or(path), length?)))
+            .collect();
+        self.check_room(distinct.into_iter().map(|(_, length)| length))?;
         let files = download::all(self.node, &wanted, self.progress).await?;
         // Without a commit, only a second listing shows that the files belong together.
         if contents.version.is_none() {
@@ -188,6 +194,7 @@ impl Pod<'_> {
         if items.is_empty() && !list.files.is_empty() {
             return Err(self.no_match());
         }
+        self.check_room(wanted.iter().filter_map(|(_, length)| *length))?;
         for folder in list.folders.iter().filter(|it| takes(&it.path)) {
             items.insert(on_disk(&folder.path), Item::Folder);
         }
@@ -214,6 +221,21 @@ impl Pod<'_> {
         });
         let list = read.await.map_err(|_| OpError::stopping())?;
         list.map_err(|why| Error::Failed(format!("cannot use the shared folder: {why}")))
+    }
+
+    /// A volume that can never fit would empty the cache at each of the kubelet's attempts.
+    fn check_room(&self, lengths: impl Iterator<Item = u64>) -> Result<(), Error> {
+        let store = self.node.hooks().store().ok_or_else(OpError::stopping)?;
+        let (bytes, most) = (lengths.fold(0, u64::saturating_add), store.most_bytes());
+        if bytes > most {
+            return Err(Error::Failed(format!(
+                "{} has {}, but this host's cache can take at most {}; {ROOM_ADVICE}",
+                self.target(),
+                size(bytes),
+                size(most)
+            )));
+        }
+        Ok(())
     }
 
     fn no_match(&self) -> Error {

@@ -35,7 +35,7 @@ pub enum VolumeState {
     Downloading(String),
     /// The tree of this name has the files, and stays until the volume is released.
     Ready(String),
-    /// Nothing is kept for it. The next request begins again.
+    /// The attempt has failed. The next request gets the outcome of another.
     Failed(Error),
 }
 

@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Plays the kubelet for `dfnode csi --kubelet-dir ~/kubelet`. The volume of POD appears at ~/POD.
 
+VOLUME=volumes/kubernetes.io~csi/model
+
 # field NUMBER: wraps the input, of less than 16 KiB, as a protobuf field.
 field() {
     local value LC_ALL=C
@@ -30,9 +32,9 @@ call() {
 ask() {
     local pod=$1 pair number
     shift
-    mkdir -p "kubelet/pods/$pod" && ln -sfn "kubelet/pods/$pod/mount" "${pod##*/}"
+    mkdir -p "kubelet/pods/$pod/$VOLUME" && ln -sfn "kubelet/pods/$pod/$VOLUME/mount" "${pod##*/}"
     {
-        printf %s "$HOME/kubelet/pods/$pod/mount" | field 4
+        printf %s "$HOME/kubelet/pods/$pod/$VOLUME/mount" | field 4
         for pair; do
             [[ $pair = [a-z]* ]] && number=8 || number=7
             { printf %s "${pair%%=*}" | field 1; printf %s "${pair#*=}" | field 2; } | field $number
@@ -49,13 +51,13 @@ publish() {
 
 # refused CODE TEXT POD NAME=VALUE…
 refused() {
-    exits "$1" publish "${@:3}" && grep -q -- "$2" said && [ ! -e "kubelet/pods/$3/mount" ]
+    exits "$1" publish "${@:3}" && grep -q -- "$2" said && [ ! -e "kubelet/pods/$3/$VOLUME/mount" ]
 }
 
 unpublish() {
     for pod; do
-        printf %s "$HOME/kubelet/pods/$pod/mount" | field 2 | call csi.v1.Node/NodeUnpublishVolume
-        [ ! -e "kubelet/pods/$pod/mount" ]
+        printf %s "$HOME/kubelet/pods/$pod/$VOLUME/mount" | field 2 | call csi.v1.Node/NodeUnpublishVolume
+        [ ! -e "kubelet/pods/$pod/$VOLUME/mount" ]
     done
 }
 

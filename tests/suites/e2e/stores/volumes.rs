@@ -67,7 +67,7 @@ fn pods_share_one_copy_that_outlasts_dfnode() {
         [ $(grep -c ~/kubelet /proc/mounts) = 2 ]; [ $(ls data/volumes | wc -l) = 1 ]
         (cd a; [ "$(as_user cat config empty)" = one ]; as_user cmp a/model - < ~/weights)
         (cd data; exits 2 as_user ls volumes/*/files; exits 2 as_user ls cache/lock)
-        mount -o remount,bind,rw kubelet/pods/a/mount; exits 1 tee a/config <<< two; exits 1 touch a/new
+        mount -o remount,bind,rw a/; exits 1 tee a/config <<< two; exits 1 touch a/new
         publish c source=hf://owner/open 'include=a, config' exclude=config; [ "$(ls c/)" = a ]
         publish d source=hf://owner/open/a/model; cmp d/model weights
         dfnode rm --all || true; dfnode has hf://owner/open/a/model"#;
@@ -81,11 +81,10 @@ fn pods_share_one_copy_that_outlasts_dfnode() {
     node.kill();
     drop(first);
     // A reboot takes the mounts. Pod b comes back, c is deleted, and the kubelet forgets d.
-    let script = "cmp a/a/model weights; umount kubelet/pods/[bcd]/mount; rm -r kubelet/pods/d";
+    let script = "cmp a/a/model weights; umount b/ c/ d/; rm -r kubelet/pods/d";
     run(&hub, &node, script);
     let second = driver(&hub, &node, "--upstream source.test");
-    let script = "publish a source=hf://owner/open; unpublish c c
-        refused 14 'does not answer' f source=hf://owner/open";
+    let script = "publish a source=hf://owner/open; unpublish c c";
     run(&hub, &node, script);
     drop(second);
     node.start_and_wait();
@@ -141,7 +140,9 @@ fn a_folders_download_outlives_the_call() {
     let node = &cluster.nodes()[0];
     let _driver = driver(&store, node, &format!("--upstream {}", lab.source().v4()));
     let script = r#"
-        dfnode config set --cluster total-limit=100K
+        dfnode config set --cluster cache-size=10M
+        refused 14 'has 20.* at most 10.*cache-size' x source=$URL/set/ $(env | grep ^OSS_)
+        dfnode config unset --cluster cache-size; dfnode config set --cluster total-limit=100K
         exits 10 ask a source=$URL/set/ $(env | grep ^OSS_); grep 'still downloading: .* of 20.* of 2 files' said
         dfnode config unset --cluster total-limit; soon compgen -G 'data/volumes/*/users/*'
         publish a source=$URL/set/ $(env | grep ^OSS_)
