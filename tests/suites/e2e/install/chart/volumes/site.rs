@@ -40,6 +40,7 @@ impl<'lab> Site<'lab> {
             "config": {"hub-upstream": ENDPOINT},
             // The cache holds only volumes.
             "containerd": {"enabled": false, "root": ""},
+            "cluster": {"enabled": false},
             "updateStrategy": {"rollingUpdate": {"maxUnavailable": "100%"}},
             "minReadySeconds": 0,
             // No node is restarted, however busy the machine is.
