@@ -183,6 +183,8 @@ fn a_listing_stops_at_the_limit() {
         done.code == Some(2) && done.stderr.contains("at most 50000 files"),
         "{done:#?}"
     );
+    let requests = cluster.source.requests_of(&cluster.nodes[0]);
+    assert!(requests < 1000, "{requests} requests for broken links");
 }
 
 #[test]

@@ -25,9 +25,33 @@ use crate::requester::Requester;
 const MAX_PAGES: usize = 10_000;
 /// If so many links with one extension have all led to plain files, the others are taken to be files too.
 const SAMPLES: usize = 16;
+/// The same holds if so many have led nowhere, and none to a page or folder. Their downloads will say what is wrong.
+const BROKEN_SAMPLES: usize = 64;
 const PROBES_AT_ONCE: usize = 4;
 /// How many optional entries of a folder are looked for. The others count as any file does.
 const MAX_OPTIONAL: usize = 256;
+
+/// What the links with one extension have led to.
+#[derive(Default)]
+struct Samples {
+    files: usize,
+    broken: usize,
+    has_others: bool,
+}
+
+impl Samples {
+    const fn count(&mut self, kind: &Kind) {
+        match kind {
+            Kind::File => self.files += 1,
+            Kind::Unreadable => self.broken += 1,
+            Kind::Page(_) | Kind::Folder(_) => self.has_others = true,
+        }
+    }
+
+    const fn are_enough(&self) -> bool {
+        !self.has_others && (self.files >= SAMPLES || self.broken >= BROKEN_SAMPLES)
+    }
+}
 
 struct Crawl {
     folder: Folder,
@@ -39,8 +63,8 @@ struct Crawl {
     optional: BTreeSet<String>,
     /// The paths that have turned out to be folders.
     slashless: BTreeSet<String>,
-    /// How many links with each extension have led to plain files. `None` once one has not.
-    samples: BTreeMap<String, Option<usize>>,
+    /// By extension.
+    samples: BTreeMap<String, Samples>,
     /// The further pages to read, each with the query that its link has.
     further: VecDeque<(Url, String)>,
     seen_pages: BTreeSet<Url>,
@@ -346,12 +370,12 @@ impl Crawl {
         while batch.len() < PROBES_AT_ONCE
             && let Some(entry) = self.unsure.pop_front()
         {
-            let files = extension(&entry.path).and_then(|it| *self.samples.get(it)?);
+            let samples = extension(&entry.path).and_then(|it| self.samples.get(it));
             let is_wanted = self
                 .found
                 .get(&entry.path)
                 .is_some_and(|it| it.contains(&entry));
-            if is_wanted && (files < Some(SAMPLES) || is_page(&entry.path)) {
+            if is_wanted && (!samples.is_some_and(Samples::are_enough) || is_page(&entry.path)) {
                 batch.push(entry);
             }
         }
@@ -361,12 +385,8 @@ impl Crawl {
         }
         let kinds = try_join_all(probes).await?;
         for (entry, kind) in batch.into_iter().zip(kinds) {
-            if let Some(end) = extension(&entry.path).filter(|_| !matches!(kind, Kind::Unreadable))
-            {
-                let files = self.samples.entry(end.to_owned()).or_insert(Some(0));
-                *files = files
-                    .filter(|_| matches!(kind, Kind::File))
-                    .map(|it| it + 1);
+            if let Some(end) = extension(&entry.path) {
+                self.samples.entry(end.to_owned()).or_default().count(&kind);
             }
             match kind {
                 Kind::File | Kind::Unreadable => {}
