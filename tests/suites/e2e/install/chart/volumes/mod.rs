@@ -27,7 +27,7 @@ fn pods_mount_models_in_a_real_kubernetes() {
     for (name, step) in named![
         mounting::six_pods_cost_one_copy,
         mounting::pods_without_the_right_get_nothing,
-        mounting::print_the_delay_of_a_further_pod,
+        mounting::a_further_pod_downloads_nothing,
         mounting::a_slow_download_shows_its_progress,
         mounting::root_cannot_change_a_volume,
         surviving::readers_outlive_a_kill_and_an_upgrade,

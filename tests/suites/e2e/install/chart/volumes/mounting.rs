@@ -26,6 +26,12 @@ fn used_bytes(site: &Site<'_>, host: &Host) -> u64 {
     site.cluster.on(host, script).trim().parse().unwrap()
 }
 
+/// All that the hub has sent, in copies of the model.
+fn copies_sent(site: &Site<'_>) -> f64 {
+    let body_bytes = |line: &str| line.rsplit(' ').next()?.parse::<u64>().ok();
+    as_float(site.hub.log().lines().filter_map(body_bytes).sum()) / as_float(site.bytes)
+}
+
 /// Leaves the readers running.
 pub(super) fn six_pods_cost_one_copy(site: &mut Site<'_>) {
     let before: Vec<_> = site
@@ -43,11 +49,9 @@ pub(super) fn six_pods_cost_one_copy(site: &mut Site<'_>) {
         .run("kubectl wait --for condition=Ready --timeout 5m pod -l app=reader");
     site.wait_for_readers("mapped");
 
-    let log = site.hub.log();
-    let body_bytes = |line: &str| line.rsplit(' ').next()?.parse::<u64>().ok();
-    let copies = as_float(log.lines().filter_map(body_bytes).sum()) / as_float(site.bytes);
+    let copies = copies_sent(site);
     eprintln!("six pods cost the hub {copies:.3} copies");
-    assert!((1.0..=ONE_COPY).contains(&copies), "{log}");
+    assert!((1.0..=ONE_COPY).contains(&copies), "{}", site.hub.log());
     for (host, before) in site.hosts.iter().zip(before) {
         let copies = as_float(used_bytes(site, host) - before) / as_float(site.bytes);
         eprintln!("the disk of {} has {copies:.3} copies", host.name());
@@ -94,10 +98,8 @@ pub(super) fn pods_without_the_right_get_nothing(site: &mut Site<'_>) {
 }
 
 /// The delay is printed, and not judged, because it depends on the machine's load.
-pub(super) fn print_the_delay_of_a_further_pod(site: &mut Site<'_>) {
-    if !full() {
-        return;
-    }
+pub(super) fn a_further_pod_downloads_nothing(site: &mut Site<'_>) {
+    let before = copies_sent(site);
     let seconds_to_start = |name: &str, pod: &Value| {
         let created = Instant::now();
         site.cluster.create(pod);
@@ -105,17 +107,19 @@ pub(super) fn print_the_delay_of_a_further_pod(site: &mut Site<'_>) {
         created.elapsed().as_secs_f64()
     };
     let mut delays = Vec::new();
-    for host in site.hosts {
+    for host in site.hosts.iter().take(if full() { 3 } else { 1 }) {
         let [plain, further] = ["plain", "further"].map(|kind| format!("{kind}-{}", host.name()));
         let without = seconds_to_start(&plain, &plain_pod(&plain, host));
         let with = seconds_to_start(&further, &pod(&further, host, MODEL, Some("right")));
         eprintln!("a pod starts in {with:.2} s with the volume, and in {without:.2} s without");
         delays.push(with - without);
     }
+    assert!(copies_sent(site) - before < 0.01, "{}", site.hub.log());
     delays.sort_by(f64::total_cmp);
     eprintln!(
         "start delay of a further pod: median {:.2} s, worst {:.2} s",
-        delays[1], delays[2]
+        delays[delays.len() / 2],
+        delays[delays.len() - 1]
     );
 }
 
