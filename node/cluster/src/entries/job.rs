@@ -29,7 +29,7 @@ const FEED: &str = "feed";
 /// The jobs of the record, by their ids.
 pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
 
-/// What an operator wants.
+/// What an operator wants. A preheater may set every field that the record's rule for that role does not refuse.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Spec {

@@ -165,10 +165,17 @@ pub(crate) async fn show(
                 && job.id.to_string() == request.job
         };
         found.retain(|job| actor.has_signed(&job.entries[0]) || is_cancelled(job));
-        if found.is_empty() {
-            let why = "this key has started no such preheat; other jobs need the role viewer";
-            return Err(Error::NotFound(why.to_owned()));
+        let why = "this key has started no such preheat; other jobs need the role viewer";
+        let job = found
+            .first()
+            .ok_or_else(|| Error::NotFound(why.to_owned()))?;
+        let mut view = view_of(&jobs, job.id).await?;
+        if !actor.has_signed(&job.entries[0]) {
+            // It may be that of another preheater.
+            (view.names, view.error, view.hosts) =
+                (vec!["a hidden name".to_owned()], None, Vec::new());
         }
+        return Ok(view);
     }
     let id = found
         .first()

@@ -106,7 +106,7 @@ export function set(setting) {
       if (!reply.warning) return report;
       // The dialog stays open with a warning, so that the user can read it and correct the value.
       dispatchEvent(new Event("changed"));
-      throw new Error(`${report}. Warning: ${reply.warning}`);
+      throw new Error(`The value is set, with a warning: ${reply.warning} (${report})`);
     },
   });
 }
