@@ -198,7 +198,7 @@ fn marks_pins_and_blocks_images(browser: &Browser<'_>) {
     look(browser, "content");
     browser.run("location.hash = 'content?within=registry.test/app:1'");
     browser.wait_for_text("#page", "Only in registry.test/app:1");
-    browser.click("#page", "Block");
+    browser.click("main", "Block");
     submit(browser, &[], "Block");
     browser.wait_for_text("#toast", "registry.test/app:1");
 }
