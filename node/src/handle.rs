@@ -80,9 +80,11 @@ impl Handle {
         });
         let (node, sender, wait) = (self.clone(), Arc::new(sender), download.wait_reason());
         let mut starting = Box::pin(node.start(caller, request, ticket, Arc::clone(&sender)));
+        // If the caller gives up, this must be dropped before the sender. Otherwise it ends as if the node were stopping.
+        let awaited = download;
         tokio::select! {
             biased;
-            started = &mut starting => return started.map(|()| download),
+            started = &mut starting => return started.map(|()| awaited),
             () = wait.retried() => {}
         }
         // A busy hub may make the caller wait for minutes, which only the download can tell it.
@@ -93,7 +95,7 @@ impl Handle {
                 () = sender.gone() => {}
             }
         });
-        Ok(download)
+        Ok(awaited)
     }
 
     /// Prepares a request and hands it to the driver.

@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dfnode_api::policy::plain;
 use dfnode_http::Allowlist;
 use dfnode_node::get::GetError;
+use dfnode_node::hooks::Keeping;
 use dfnode_node::ops::{OpError, Principal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -28,6 +30,8 @@ const MIN_WAIT: Duration = Duration::from_secs(10);
 const MAX_WAIT: Duration = Duration::from_secs(90);
 /// A preparation for which nobody has asked for this long has lost its pod.
 const ABANDONED_AFTER: Duration = Duration::from_mins(10);
+/// Longer files are secured before the trees are locked.
+const LARGE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The volumes of this host.
 pub(crate) struct Volumes {
@@ -113,6 +117,9 @@ impl Volumes {
             layout = Box::pin(gathering) => layout?,
             () = attempt.unwanted() => return Err(unwanted()),
         };
+        // Slow syncs and copies must not hold up other volumes. `add` repeats what fails here.
+        let (hooks, large) = (self.jobs.cx.node.hooks(), layout.tasks_over(LARGE_BYTES));
+        let _ = hooks.secure(&large, Keeping::OwnCopy).await;
         let trees = self.trees.lock().await;
         if attempt.forgotten.is_cancelled() {
             return Err(unwanted());
@@ -168,6 +175,16 @@ pub(crate) async fn prepare(
         return Ok(VolumeState::Downloading(attempt.progress.to_string()));
     }
     volumes.forget(&attempt);
+    // The download may have ended minutes ago. The driver's sweep releases its tree.
+    let url = &attempt.request.source.url;
+    if let Some(VolumeState::Ready(_)) = attempt.outcome.get()
+        && let Err(blocked) = volumes.jobs.cx.node.hooks().policy().check_url(url)
+    {
+        return Ok(VolumeState::Failed(Error::Source(
+            plain(url),
+            blocked.into(),
+        )));
+    }
     if has_broken_off {
         // The download continues during the kubelet's pause.
         volumes.join_or_begin(attempt.request.clone())?;

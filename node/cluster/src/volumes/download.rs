@@ -13,11 +13,10 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
 use super::layout::Cached;
+use super::room::ROOM_ADVICE;
 use crate::error::{Error, printable};
 
 const FILES_AT_ONCE: usize = 8;
-pub(super) const ROOM_ADVICE: &str =
-    "raise cache-size, free some of the disk, or select files with the attribute `include`";
 
 /// A file's request, and its length if a listing has named that.
 pub(super) type Wanted = (Fetch, Option<u64>);
@@ -120,18 +119,25 @@ async fn follow(
         match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
             GetEvent::Started(started) => {
                 let store = node.hooks().store().ok_or(GetError::Cancelled)?;
-                let is_cached = started.file.0.metadata().is_ok_and(|it| it.nlink() > 0);
-                if !is_cached && started.length != Some(0) {
+                let found = started.file.0.metadata().ok();
+                let inode = found.filter(|it| it.nlink() > 0).map(|it| it.ino());
+                if inode.is_none() && started.length != Some(0) {
                     return Ok(None);
                 }
-                begun = Some((started.task, started.version, store.shield(started.task)));
+                begun = Some((
+                    started.task,
+                    started.version,
+                    inode,
+                    store.shield(started.task),
+                ));
             }
             GetEvent::Progress(so_far) => report(so_far.done_bytes, so_far.length),
             GetEvent::Restarted => report(0, None),
             GetEvent::Done(summary) => {
-                return Ok(begun.map(|(task, version, shield)| Cached {
+                return Ok(begun.map(|(task, version, inode, shield)| Cached {
                     task,
                     version,
+                    inode,
                     length: summary.bytes,
                     _shield: shield,
                 }));

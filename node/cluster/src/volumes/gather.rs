@@ -16,13 +16,13 @@ use dfnode_node::ops::{ListFolder, OpError, Principal};
 use dfnode_source::share::{Address, Target as ShareTarget};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
-use dfnode_view::size;
 use tokio::task::spawn_blocking;
 use url::Url;
 
-use super::download::{self, Progress, ROOM_ADVICE};
+use super::download::{self, Progress};
 use super::layout::{Item, Layout};
 use super::request::PrepareVolume;
+use super::room::Lengths;
 use crate::error::{Error, printable};
 use crate::jobs::{Jobs, patterns, region, shares};
 
@@ -126,29 +126,46 @@ impl Pod<'_> {
                 printable(path)
             )));
         }
-        let (mut wanted, mut items) = (Vec::new(), BTreeMap::new());
-        for (index, file) in contents.files.iter().enumerate() {
-            self.check(&file.entry.url)?;
+        let (mut wanted, mut items, mut lengths) =
+            (Vec::new(), BTreeMap::new(), Lengths::default());
+        for file in &contents.files {
+            let entry = &file.entry;
+            self.check(&entry.url)?;
+            let path = file_names::on_disk(&file.path, &entry.url);
+            match entry.length {
+                // The listing has told this pod all of it.
+                Some(0) => {
+                    items.insert(path, Item::EmptyFile);
+                    continue;
+                }
+                Some(length) => lengths.add(length, entry.tag.as_ref().unwrap_or(&file.path)),
+                None => {}
+            }
             let request = file.request().await;
             let request = request.map_err(|error| Error::Source(file.name(), error))?;
-            wanted.push((request, file.entry.length));
-            let path = file_names::on_disk(&file.path, &file.entry.url);
-            items.insert(path, Item::whole(index));
+            items.insert(path, Item::whole(wanted.len()));
+            wanted.push((request, entry.length));
         }
-        if wanted.is_empty() {
+        if items.is_empty() {
             return Err(self.no_match());
         }
-        // Files with the same tag may be one file of the cache.
-        let distinct: BTreeSet<_> = (versions(&contents).into_iter())
-            .filter_map(|(path, length, tag)| Some((tag.unwrap_or(path), length?)))
-            .collect();
-        self.check_room(distinct.into_iter().map(|(_, length)| length))?;
+        self.check_room(lengths).await?;
         let files = download::all(self.node, &wanted, self.progress).await?;
-        // Without a commit, only a second listing shows that the files belong together.
+        // Without a commit, only a second look shows that the files belong together.
         if contents.version.is_none() {
             let later = Box::pin(resolve(&target, selection, self)).await?;
-            if !versions(&contents).is_subset(&versions(&later)) {
-                return Err(Error::Source(target.to_string(), GetError::Changed));
+            let mut is_same = versions(&contents) == versions(&later);
+            // An index page names no versions. Under an allowlist, each download asks the source for its own.
+            if is_same && files.len() > 1 && later.files.iter().any(|it| it.entry.tag.is_none()) {
+                let again = download::all(self.node, &wanted, &Progress::default()).await?;
+                is_same = files.iter().zip(&again).all(|(first, second)| {
+                    first.version == second.version || (first.length, second.length) == (0, 0)
+                });
+            }
+            if !is_same {
+                return Err(Error::Failed(format!(
+                    "{target} changed during the download, or its server names no versions; a volume has files of one version"
+                )));
             }
         }
         Ok(Layout { files, items })
@@ -176,11 +193,13 @@ impl Pod<'_> {
         let takes = |path: &str| self.selection.takes(&on_disk(path).to_string_lossy(), &url);
         // The list is held too, because further pods need it.
         let mut wanted = vec![(Fetch::new(address.url()), None)];
-        let (mut items, mut indexes) = (BTreeMap::new(), BTreeMap::new());
+        let (mut items, mut indexes, mut lengths) =
+            (BTreeMap::new(), BTreeMap::new(), Lengths::default());
         for file in list.files.iter().filter(|it| takes(&it.path)) {
             let index = *indexes.entry(file.part).or_insert_with(|| {
                 let part = list.parts[file.part];
                 let request = Fetch::new(address.part(part.digest).url());
+                lengths.add(part.length, request.url.path());
                 wanted.push((request, Some(part.length)));
                 wanted.len() - 1
             });
@@ -194,7 +213,7 @@ impl Pod<'_> {
         if items.is_empty() && !list.files.is_empty() {
             return Err(self.no_match());
         }
-        self.check_room(wanted.iter().filter_map(|(_, length)| *length))?;
+        self.check_room(lengths).await?;
         for folder in list.folders.iter().filter(|it| takes(&it.path)) {
             items.insert(on_disk(&folder.path), Item::Folder);
         }
@@ -223,19 +242,11 @@ impl Pod<'_> {
         list.map_err(|why| Error::Failed(format!("cannot use the shared folder: {why}")))
     }
 
-    /// A volume that can never fit would empty the cache at each of the kubelet's attempts.
-    fn check_room(&self, lengths: impl Iterator<Item = u64>) -> Result<(), Error> {
+    async fn check_room(&self, lengths: Lengths) -> Result<(), Error> {
         let store = self.node.hooks().store().ok_or_else(OpError::stopping)?;
-        let (bytes, most) = (lengths.fold(0, u64::saturating_add), store.most_bytes());
-        if bytes > most {
-            return Err(Error::Failed(format!(
-                "{} has {}, but this host's cache can take at most {}; {ROOM_ADVICE}",
-                self.target(),
-                size(bytes),
-                size(most)
-            )));
-        }
-        Ok(())
+        let checked = spawn_blocking(move || lengths.check(&store)).await;
+        let checked = checked.map_err(|_| OpError::stopping())?;
+        checked.map_err(|why| Error::Failed(format!("{} {why}", self.target())))
     }
 
     fn no_match(&self) -> Error {

@@ -24,6 +24,8 @@ const PROGRAM_MODE: u32 = 0o755;
 pub(super) struct Cached {
     pub(super) task: TaskId,
     pub(super) version: VersionId,
+    /// The file that was verified for this pod. An older tree may have the same version in one that the cache has given up.
+    pub(super) inode: Option<u64>,
     pub(super) length: u64,
     pub(super) _shield: Pin,
 }
@@ -43,6 +45,7 @@ pub(super) enum Item {
         packed: Option<(u64, u64)>,
         is_program: bool,
     },
+    EmptyFile,
     Folder,
     Link(PathBuf),
 }
@@ -58,10 +61,10 @@ impl Item {
 }
 
 impl Layout {
-    /// The tasks that it needs.
-    pub(super) fn tasks(&self) -> Vec<TaskId> {
-        let with_bytes = self.files.iter().filter(|it| it.length > 0);
-        with_bytes.map(|it| it.task).collect()
+    /// Its tasks of more than `bytes`.
+    pub(super) fn tasks_over(&self, bytes: u64) -> Vec<TaskId> {
+        let longer = self.files.iter().filter(|it| it.length > bytes);
+        longer.map(|it| it.task).collect()
     }
 
     /// A name that only layouts with the same content and `salt` have.
@@ -74,16 +77,21 @@ impl Layout {
         for (path, item) in &self.items {
             add(path.as_os_str().as_encoded_bytes());
             match item {
+                // The source may give an empty file without a version.
+                Item::File {
+                    index, is_program, ..
+                } if self.files[*index].length == 0 => add(&[u8::from(*is_program)]),
                 Item::File {
                     index,
                     packed,
                     is_program,
                 } => {
                     let file = &self.files[*index];
-                    add(format!("file {} {packed:?} {is_program}", file.length).as_bytes());
+                    add(format!("file {:?} {packed:?} {is_program}", file.inode).as_bytes());
                     add(file.task.as_bytes());
                     add(file.version.as_bytes());
                 }
+                Item::EmptyFile => add(b"empty"),
                 Item::Folder => add(b"folder"),
                 Item::Link(target) => {
                     add(b"link");
@@ -127,6 +135,9 @@ impl Layout {
                     if file.length == 0 {
                         create(&path, mode)?;
                     } else if let Some(range) = packed {
+                        if range.1 >= store.usable_disk_bytes() {
+                            return Err(HoldError::NoRoom);
+                        }
                         let pack = tree.join(format!("pack-{index}"));
                         if !pack.exists() {
                             store.link(version, 0, &pack)?;
@@ -136,6 +147,7 @@ impl Layout {
                         store.link(version, mode, &path)?;
                     }
                 }
+                Item::EmptyFile => drop(create(&path, FILE_MODE)?),
                 Item::Folder => {}
                 Item::Link(ref target) => symlink(target, path)?,
             }

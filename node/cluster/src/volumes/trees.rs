@@ -47,7 +47,7 @@ impl Trees {
         // Without that file, pods share the cached files but no tree.
         let boot = fs::read(BOOT_ID);
         let boot = boot.unwrap_or_else(|_| dfnode_base::ambient::random_bytes::<16>().into());
-        let (name, tasks, hooks) = (layout.name(&boot), layout.tasks(), self.node.hooks());
+        let (name, tasks, hooks) = (layout.name(&boot), layout.tasks_over(0), self.node.hooks());
         let hold = Hold {
             id: format!("{HOLD_PREFIX}{name}"),
             kind: HoldKind::Volume,
@@ -55,14 +55,16 @@ impl Trees {
             payload: Vec::new(),
             tasks: tasks.as_slice().into(),
         };
-        let id = hold.id.clone();
-        if let Err(error) = hooks.put_hold(hold).await {
+        let (id, tree) = (hold.id.clone(), self.folder.join(&name));
+        let is_new = !tree.join(USERS).try_exists()?;
+        if let Err(error) = hooks.put_hold(hold).await
+            && is_new
+        {
             // The store keeps even the files of a hold that it could not write.
             let _ = hooks.end_hold(&id).await;
             return Err(error);
         }
-        let tree = self.folder.join(&name);
-        if !tree.join(USERS).try_exists()? {
+        if is_new {
             hooks.secure(&tasks, Keeping::OwnCopy).await?;
             let (store, tree) = (hooks.store(), tree.clone());
             let writing = spawn_blocking(move || {
@@ -114,11 +116,9 @@ impl Trees {
     }
 
     async fn try_remove_unused(&self) -> Result<(), HoldError> {
+        let mut outcome = Ok(());
         for tree in trees_in(&self.folder)? {
-            if paths_in(&tree.join(USERS))?.is_empty() {
-                unless_absent(fs::remove_dir(tree.join(USERS)))?;
-                tokio::fs::remove_dir_all(tree).await?;
-            }
+            outcome = remove_if_unused(&tree).await.and(outcome);
         }
         for hold in self.node.hooks().holds() {
             if let Some(name) = hold.id.strip_prefix(HOLD_PREFIX)
@@ -127,8 +127,16 @@ impl Trees {
                 self.node.hooks().end_hold(&hold.id).await?;
             }
         }
-        Ok(())
+        Ok(outcome?)
     }
+}
+
+async fn remove_if_unused(tree: &Path) -> io::Result<()> {
+    if paths_in(&tree.join(USERS))?.is_empty() {
+        unless_absent(fs::remove_dir(tree.join(USERS)))?;
+        tokio::fs::remove_dir_all(tree).await?;
+    }
+    Ok(())
 }
 
 fn user_link(tree: &Path, mount_point: &Path) -> PathBuf {

@@ -16,6 +16,12 @@ const FOR_OTHERS: u32 = 0o077;
 
 #[doc(hidden)]
 impl Store {
+    /// The free space beyond that which must stay free. Blocks briefly.
+    pub fn usable_disk_bytes(&self) -> u64 {
+        let floor = self.inner().config().free_floor_bytes;
+        self.inner().free_bytes().saturating_sub(floor)
+    }
+
     /// An upper bound on the bytes that a hold can keep, even if the cache has them already. Blocks briefly.
     pub fn most_bytes(&self) -> u64 {
         let (config, used) = (self.inner().config(), self.stats().used_bytes);

@@ -91,7 +91,11 @@ fn pods_share_one_copy_that_outlasts_dfnode() {
     let _third = driver(&hub, &node, "--upstream source.test");
     let script = r#"
         publish b source=hf://owner/open; unpublish e; [ "$(cat a/config b/config)" = onetwo ]
-        unpublish a b; soon nothing_is_left"#;
+        dfnode config set --cluster cache-size=20M; publish c source=hf://owner/open"#;
+    run(&hub, &node, script);
+    hub.put(&[("a/model", &noise(2, 12_000_000))]);
+    let script = "refused 14 'at most 7.63 MiB beside' x source=hf://owner/open
+        unpublish a b c; soon nothing_is_left";
     run(&hub, &node, script);
 }
 
@@ -122,11 +126,12 @@ fn only_a_pods_own_secret_counts() {
     // The hub redirects to port 9001 for the weights.
     drop(first);
     let _second = driver(&hub, &node, "--upstream source.test:9000");
-    let script = "refused 3 9001.*--upstream x source=hf://owner/open";
+    let script = "refused 3 9001.*--upstream x source=hf://owner/open
+        exits 1 grep 'node is stopping' dfnode.log";
     run(&hub, &node, script);
     hub.fail_with(503);
     let script = "publish later source=hf://owner/open; cmp later/a/model weights
-        if ask x source=hf://owner/gated; then false; fi
+        ask x source=hf://owner/gated/config || grep -E 'still downloading|status (401|503)' said; [ ! -e x/ ]
         unpublish gated private open later x; soon nothing_is_left";
     run(&hub, &node, script);
 }
@@ -141,10 +146,11 @@ fn a_folders_download_outlives_the_call() {
     let _driver = driver(&store, node, &format!("--upstream {}", lab.source().v4()));
     let script = r#"
         dfnode config set --cluster cache-size=10M
-        refused 14 'has 20.* at most 10.*cache-size' x source=$URL/set/ $(env | grep ^OSS_)
+        refused 14 'has 19.07 MiB.* at most 9.54 MiB.*cache-size' x source=$URL/set/ $(env | grep ^OSS_)
         dfnode config unset --cluster cache-size; dfnode config set --cluster total-limit=100K
-        exits 10 ask a source=$URL/set/ $(env | grep ^OSS_); grep 'still downloading: .* of 20.* of 2 files' said
+        exits 10 ask a source=$URL/set/ $(env | grep ^OSS_); grep 'still downloading: .* of 19.07 MiB.* of 2 files' said
         dfnode config unset --cluster total-limit; soon compgen -G 'data/volumes/*/users/*'
+        dfnode block $URL/set/; refused 7 blocked a source=$URL/set/ $(env | grep ^OSS_); dfnode unblock $URL/set/
         publish a source=$URL/set/ $(env | grep ^OSS_)
         refused 7 OSS_ACCESS_KEY_ID x source=$URL/set/large $(wrong_key env | grep ^OSS_)"#;
     run(&store, node, script);
@@ -157,9 +163,42 @@ fn a_folders_download_outlives_the_call() {
 }
 
 #[test]
+fn a_changing_web_folder_is_not_mixed() {
+    /// Replaces a file with one of the same length when the folder is listed for the second time.
+    const SERVER: &str = "
+import http.server, itertools, os, pathlib
+def write(name, text, date): pathlib.Path(name).write_text(text); os.utime(name, (date, date))
+os.mkdir('set'); write('set/a', 'one', 1e9); write('set/b', 'one', 1e9); write('set/empty', '', 1e9)
+listings = itertools.count(1)
+class Handler(http.server.SimpleHTTPRequestHandler):
+    def list_directory(self, path):
+        if next(listings) == 2: write('set/a', 'two', 1.1e9)
+        return super().list_directory(path)
+http.server.ThreadingHTTPServer(('', 80), Handler).serve_forever()";
+    let Some((lab, _turn)) = lab(1) else { return };
+    let (store, cluster) = (
+        Store::start(&lab, Kind::StandIn("s3")),
+        Cluster::start(&lab),
+    );
+    let (mut python, folder) = (lab.source().command("env"), lab.source().dir());
+    python.arg("-C").arg(folder).args(["python3", "-c", SERVER]);
+    let _server = Process::start(&mut python, &folder.join("web.log"));
+    let node = &cluster.nodes()[0];
+    let _driver = driver(&store, node, "--upstream source.test");
+    let script = r#"
+        soon curl -fs source.test/set/b; refused 14 'changed during' a source=http://source.test/set/
+        for pod in a b; do publish $pod source=http://source.test/set/; [ "$(cat $pod/{a,b,empty})" = twoone ]; done
+        [ $(ls data/volumes | wc -l) = 1 ]"#;
+    run(&store, node, script);
+}
+
+#[test]
 fn listed_shares_are_mounted_as_shared() {
     let Some((lab, _turn)) = lab(2) else { return };
-    let (store, cluster) = (Store::start(&lab, Kind::Nas), Cluster::start(&lab));
+    let (store, cluster) = (
+        Store::start(&lab, Kind::StandIn("s3")),
+        Cluster::start(&lab),
+    );
     let script =
         "mkdir -p ../set/{bin,none}; cd ../set; head -c 20M /dev/urandom > large; : > empty
         echo 'echo runs' > bin/run; chmod 700 bin/run; ln -s bin/run link
