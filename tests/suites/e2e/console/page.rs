@@ -147,8 +147,9 @@ fn steers(browser: &Browser<'_>, cluster: &Cluster<'_>, origin: &Origin) {
     browser.click("main", "Set");
     submit(browser, &[("key", "cache-ttl"), ("value", "7m")], "Set");
     browser.wait_for_text("dialog .problem", "config unset --cluster cache-ttl");
+    browser.wait_for_text("dialog .problem", "in effect on 3 of 3 hosts");
     submit(browser, &[("value", "7d")], "Set");
-    browser.wait_for_text("#toast", "in effect on 3 of 3 hosts");
+    browser.wait_for("!document.querySelector('dialog').open");
     browser.wait_for_text("tbody", "cache-ttl");
     browser.click("main", "Block");
     let rule = origin.url("leaked.tar");
@@ -200,7 +201,8 @@ fn marks_pins_and_blocks_images(browser: &Browser<'_>) {
     browser.wait_for_text("#page", "Only in registry.test/app:1");
     browser.click("main", "Block");
     submit(browser, &[], "Block");
-    browser.wait_for_text("#toast", "registry.test/app:1");
+    browser.wait_for("!document.querySelector('dialog').open");
+    visit(browser, "Settings", "app:1");
 }
 
 fn takes_keys(browser: &Browser<'_>) {
