@@ -1,4 +1,4 @@
-//! Volumes in a real Kubernetes of three hosts. The model has 8 MB, or 600 MB with `DFNODE_FULL=1`.
+//! Volumes in a real Kubernetes of three hosts. The model has 24 MB, or 600 MB with `DFNODE_FULL=1`.
 
 mod mounting;
 mod rendering;

@@ -15,9 +15,9 @@ use super::site::{MODEL, Site, plain_pod, pod, reader};
 /// The kubelet gives a call two minutes.
 const BEYOND_THE_KUBELETS_TIMEOUT: Duration = Duration::from_secs(130);
 
-/// The weights of the model's second version.
+/// The weights of the model's second version. A crawling hub needs minutes for them.
 pub(super) fn later_weights() -> Vec<u8> {
-    noise(2, 16_000_000)
+    noise(2, if full() { 100_000_000 } else { 16_000_000 })
 }
 
 /// The disk space that dfnode and the pods' volumes take. Hard links count once, and mounts not at all.

@@ -37,7 +37,7 @@ impl<'lab> Site<'lab> {
         let values = json!({
             "image": {"repository": "registry.test/dfnode", "tag": "latest"},
             "volumes": {"enabled": true, "upstreams": [SOURCE_NAME], "shares": ["team/*"]},
-            "config": {"hub-upstream": ENDPOINT},
+            "config": {"hub-upstream": ENDPOINT, "cache-size": "3G"},
             // The cache holds only volumes.
             "containerd": {"enabled": false, "root": ""},
             "cluster": {"enabled": false},
@@ -52,7 +52,7 @@ impl<'lab> Site<'lab> {
 
         cluster.image(storage, "test/app", 1000);
         let hub = Store::start(lab, Kind::StandIn("hf"));
-        let weights = noise(1, if full() { 600_000_000 } else { 8_000_000 });
+        let weights = noise(1, if full() { 600_000_000 } else { 24_000_000 });
         hub.put(&[
             ("README.md", b"The hub gives this file to anybody."),
             ("model.safetensors", &weights),
