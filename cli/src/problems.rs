@@ -4,15 +4,17 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_cluster::commands::WithKey;
 use dfnode_cluster::commands::view::ListProblems;
-use dfnode_cluster::problems::of_warning;
+use dfnode_cluster::problems::{of_warning, platform};
 use dfnode_node::Warning;
+use dfnode_node::control::Client;
 use dfnode_node::get::{Role, Status};
+use dfnode_node::ops::OpErrorKind;
 use dfnode_view::counted;
-use dfnode_view::problems::{Problem, ProblemKind, Severity};
+use dfnode_view::problems::{Finding, Problem, ProblemKind, Severity};
 use indicatif::HumanDuration;
 
-use crate::client::Steer;
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 use crate::print;
@@ -23,20 +25,41 @@ pub(crate) async fn of_host(
     status: &Status,
     warnings: &[Warning],
 ) -> Vec<Problem> {
-    let steer = Steer {
-        data_dir: data_dir.clone(),
-        key: None,
-        is_json: false,
-    };
-    if status.role == Role::Daemon
-        && let Ok(problems) = Box::pin(steer.call(ListProblems {})).await
-    {
-        return problems;
-    }
-    warnings
+    let mut found: Vec<_> = warnings
         .iter()
-        .map(|it| of_warning(it, status.peers > 0).into())
-        .collect()
+        .map(|it| of_warning(it, status.peers > 0))
+        .collect();
+    if status.role == Role::Daemon {
+        match Box::pin(ask(data_dir)).await {
+            Ok(Some(problems)) => return problems,
+            Ok(None) => {}
+            Err(error) => found.insert(
+                0,
+                Finding {
+                    severity: Some(Severity::Error),
+                    ..Finding::saying(
+                        ProblemKind::Warning,
+                        format!("the node cannot list its problems: {error:#}"),
+                        platform(),
+                    )
+                },
+            ),
+        }
+    }
+    found.into_iter().map(Problem::from).collect()
+}
+
+/// Returns `None` if the node is too old.
+async fn ask(data_dir: &DataDir) -> anyhow::Result<Option<Vec<Problem>>> {
+    let request = WithKey {
+        key: None,
+        command: ListProblems {},
+    };
+    let mut client = Client::connect(&data_dir.socket()).await?;
+    match client.call(&request).await? {
+        Err(error) if error.kind == OpErrorKind::TooOld => Ok(None),
+        reply => Ok(Some(reply??)),
+    }
 }
 
 /// The line `health`, and two lines for each problem.

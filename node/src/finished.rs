@@ -8,6 +8,7 @@ use dfnode_source::Redacted;
 use serde_json::json;
 use tracing::{info, warn};
 
+use crate::incidents::Incident;
 use crate::journal::Ticket;
 use crate::names::shorten;
 use crate::ops::Operations;
@@ -94,6 +95,9 @@ impl Begun {
             node.news
                 .incidents
                 .saw_source(&url, is_unconfirmed.then_some(""));
+        }
+        if !self.is_background && ending.outcome == Outcome::Failed(GetError::NoSpace) {
+            node.news.incidents.add(Incident::NoRoom, "", "");
         }
         let user = || node.news.names.user(self.caller.uid);
         let user = self.via.is_none().then(user);

@@ -19,6 +19,8 @@ pub enum Incident {
     Down,
     /// The proxy has answered a pull with an error.
     FailedPull,
+    /// The same for a name that does not resolve and has never answered, which may be a typing error.
+    UnknownRegistry,
     /// The layers that this engine pulls keep going past the cluster.
     UnsharedPulls(&'static str),
     /// A file has not fitted the cache.

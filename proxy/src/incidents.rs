@@ -61,7 +61,13 @@ fn failed(client: &Client, host: &Authority, status: StatusCode) {
         .cause(Incident::Down, &server)
         .filter(|it| !it.is_empty());
     let cause = known.unwrap_or_else(|| format!("requests end with status {}", status.as_u16()));
-    incidents.add(Incident::FailedPull, &server, &cause);
+    let may_be_typo = cause == UpstreamError::UNRESOLVED && !client.hosts.is_known(host);
+    let incident = if may_be_typo {
+        Incident::UnknownRegistry
+    } else {
+        Incident::FailedPull
+    };
+    incidents.add(incident, &server, &cause);
 }
 
 /// While the cluster stands in for a registry, the success of one image says nothing about the others.
@@ -72,5 +78,6 @@ fn succeeded(client: &Client, host: &Authority) {
     );
     if incidents.cause(Incident::Down, &server).is_none() {
         incidents.end(Incident::FailedPull, &server);
+        incidents.end(Incident::UnknownRegistry, &server);
     }
 }

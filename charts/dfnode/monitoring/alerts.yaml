@@ -19,7 +19,8 @@ groups:
           summary: "dfnode on {{ $labels.instance }} sees only a part of its cluster"
           description: The source sends each part its own copy. Run `dfnode doctor --all`.
 
-      # The others show the nodes' list of problems. A single failure stays in that for 15 minutes.
+      # The others show the nodes' list of problems. A single failure stays in that for 15 minutes, and a bypass for
+      # an hour, so a longer `for` means that it has happened again.
       - alert: DfnodeCannotJoin
         expr: max by (job, instance, kind) (dfnode_problems{kind="cannot-join"}) > 0
         for: 10m
@@ -37,11 +38,11 @@ groups:
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodePullsFailing
-        expr: max by (job, instance, kind) (dfnode_problems{kind="failed-pulls"}) > 0
-        for: 5m
+        expr: max by (job, instance, kind) (dfnode_problems{kind="failed-pulls", severity="error"}) > 0
+        for: 16m
         labels: {severity: warning}
         annotations:
-          summary: "Pulls through dfnode on {{ $labels.instance }} have failed"
+          summary: "Pulls through dfnode on {{ $labels.instance }} keep failing"
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeDownloadsFailing
@@ -69,11 +70,19 @@ groups:
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodePullsNotShared
-        expr: max by (job, instance, kind) (dfnode_problems{kind=~"unshared-pulls|bypass"}) > 0
-        for: 5m
+        expr: max by (job, instance, kind) (dfnode_problems{kind="unshared-pulls"}) > 0
+        for: 16m
         labels: {severity: warning}
         annotations:
-          summary: "Requests on {{ $labels.instance }} go past the cluster"
+          summary: "The pulls of an engine on {{ $labels.instance }} keep going past the cluster"
+          description: "`dfnode status --all` names the cause and the remedy."
+
+      - alert: DfnodeRequestsNotShared
+        expr: max by (job, kind) (dfnode_problems{kind="bypass"}) > 0
+        for: 65m
+        labels: {severity: info}
+        annotations:
+          summary: "Requests in {{ $labels.job }} keep going past the cluster"
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeSourceDown
@@ -109,9 +118,9 @@ groups:
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeMisconfigured
-        expr: max by (job, instance, kind) (dfnode_problems{kind=~"unsafe-key|parent-unused|setting-overridden|warning"}) > 0
+        expr: max by (job, kind) (dfnode_problems{kind=~"unsafe-key|parent-unused|setting-overridden|warning"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "dfnode on {{ $labels.instance }} has the problem {{ $labels.kind }}"
+          summary: "Hosts of {{ $labels.job }} have the problem {{ $labels.kind }}"
           description: "`dfnode status --all` names the cause and the remedy."

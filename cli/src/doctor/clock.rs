@@ -1,4 +1,4 @@
-//! Shows what the network test has found about the members' clocks. This host's own is in the list of problems.
+//! Shows what the network test has found about the members' clocks, unless the list of problems has this host's.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -27,6 +27,15 @@ pub(super) fn check(checkup: Option<&Checkup>) -> Check {
     }
     offsets.retain(|(ahead_ms, _)| size(*ahead_ms) > MAX_OFFSET);
     offsets.sort_unstable();
+    // A node cannot read the clocks of older members by itself.
+    if offsets.len() > (compared / 2).max(1) {
+        let own = describe(offsets[offsets.len() / 2].0.saturating_neg());
+        return Check::fail(
+            TOPIC,
+            format!("this host is {own}, compared with most members"),
+            ProblemKind::WrongClock.remedy(platform()),
+        );
+    }
     let wrong = offsets
         .iter()
         .map(|(ahead_ms, name)| format!("{name} is {}", describe(*ahead_ms)));

@@ -16,6 +16,7 @@ use crate::problems::platform;
 
 /// Is part of each warning about a job that this host lacks.
 pub(crate) const NOT_HERE: &str = "is not on this host, which";
+const AGAIN: &str = "pin it again";
 
 /// What `who` may call a pin or share.
 fn title(job: &Job, who: Principal) -> String {
@@ -33,9 +34,21 @@ fn finding(kind: ProblemKind, job: &Job, what: &str, remedy: &str) -> Finding {
         || format!("`dfnode jobs {id}` says more, and `dfnode unpin {id}` ends it"),
         |_| "`dfnode unshare` ends it".to_owned(),
     );
+    let detail = match (
+        job.spec.wish.is_some(),
+        kind == ProblemKind::PinLost || remedy == AGAIN,
+    ) {
+        (true, true) => format!(
+            "`dfnode apply`, which the chart runs, pins it again once its source works; `dfnode jobs {id}` says more"
+        ),
+        (true, false) => format!(
+            "{remedy}; the pin comes from the chart's values or `dfnode apply`, and `dfnode jobs {id}` says more"
+        ),
+        (false, _) => format!("{remedy}; {commands}"),
+    };
     Finding {
         job: Some(id),
-        detail: format!("{remedy}; {commands}").into(),
+        detail: detail.into(),
         ..Finding::saying(
             kind,
             format!("{} {what}", title(job, Principal::Viewer)),
@@ -92,7 +105,7 @@ impl Jobs {
                 Problem::Blocked(_) => short("`dfnode unblock` lifts the block"),
                 Problem::Other(_) => short(ProblemKind::Warning.remedy(platform())),
             };
-            let what = format!("is {state}, because this host {}", problem.without_names());
+            let what = format!("is {state} on this host, which {}", problem.without_names());
             // Its user loses such a share by changing the file.
             let has_no_replica = job.spec.share.as_ref().is_some_and(|it| it.replicas == 0);
             Some(finding(kind, job, &what, remedy).mild_if(has_no_replica))
@@ -114,7 +127,7 @@ impl Jobs {
                     });
                     let what = "has failed before its source was read to the end";
                     return (job.spec.share.is_none() && !is_retried)
-                        .then(|| finding(kind, job, what, "pin it again"));
+                        .then(|| finding(kind, job, what, AGAIN));
                 }
                 let placed = place(job.id, &job.spec, job.asking_host, &roster, now);
                 let what = match (placed.chosen.len(), placed.wanted) {

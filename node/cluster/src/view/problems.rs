@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::runs::{Runs, Sight};
 use super::{View, members};
+use crate::context::Config;
 use crate::jobs::findings::NOT_HERE;
 use crate::problems::{of_warning, platform};
 
@@ -37,9 +38,14 @@ const SILENCE_MEMORY: Duration = Duration::from_mins(1);
 
 /// What is wrong on this host, given the findings about its downloads. They name no private content.
 pub(super) async fn findings(view: &View, mut found: Vec<Finding>) -> Vec<Finding> {
+    found.extend(full_disk(view).await);
+    with_those_in_memory(view, found).await
+}
+
+/// Adds the findings that need no disk, and names this host in all.
+async fn with_those_in_memory(view: &View, mut found: Vec<Finding>) -> Vec<Finding> {
     let node = &view.cx.node;
     let saying = |kind, sentence: String| Finding::saying(kind, sentence, platform());
-    found.extend(full_disk(view).await);
     let incidents = node.hooks().incidents().current();
     found.extend(
         incidents
@@ -66,21 +72,40 @@ pub(super) async fn findings(view: &View, mut found: Vec<Finding>) -> Vec<Findin
             .verdict()
             .map(|it| saying(ProblemKind::WrongClock, it)),
     );
-    for followed in &view.cx.config.borrow().followed {
-        if let Some(obstacle) = &followed.obstacle {
-            let sentence = format!(
-                "the cluster's setting {} has no effect, because this host {obstacle}",
-                followed.setting.key
-            );
-            found.push(saying(ProblemKind::SettingOverridden, sentence));
-        }
-    }
+    found.extend(of_settings(&view.cx.config.borrow()));
     let mut merged = Vec::new();
     problems::merge(&mut merged, found);
     for finding in &mut merged {
         (finding.hosts, finding.platform) = (Names::of(members::own_name(&view.cx)), platform());
     }
     merged
+}
+
+/// The cluster's settings that have no effect here, or a harmful one.
+fn of_settings(config: &Config) -> Vec<Finding> {
+    let found = config.followed.iter().filter_map(|followed| {
+        let (key, value) = (&followed.setting.key, &followed.setting.value);
+        if let Some(obstacle) = &followed.obstacle {
+            let sentence =
+                format!("the cluster's setting {key} has no effect, because this host {obstacle}");
+            return Some(Finding::saying(
+                ProblemKind::SettingOverridden,
+                sentence,
+                platform(),
+            ));
+        }
+        let harm = (config.check_setting)(key, value).ok()??;
+        let chart = platform().choose("", ", or in the chart's values if they list it");
+        Some(Finding {
+            detail: format!("change it with `dfnode config set --cluster`{chart}").into(),
+            ..Finding::saying(
+                ProblemKind::Warning,
+                format!("the cluster's setting {key} is harmful: {harm}"),
+                platform(),
+            )
+        })
+    });
+    found.collect()
 }
 
 async fn full_disk(view: &View) -> Option<Finding> {
@@ -116,7 +141,7 @@ fn of_incident(incident: Incident, server: &str, seen: &Occurrences) -> Finding 
             ProblemKind::UpstreamDown,
             format!("{server} is down or failing"),
         ),
-        Incident::FailedPull => (
+        Incident::FailedPull | Incident::UnknownRegistry => (
             ProblemKind::FailedPulls,
             format!("pulls from {server} have failed"),
         ),
@@ -126,7 +151,7 @@ fn of_incident(incident: Incident, server: &str, seen: &Occurrences) -> Finding 
         ),
         Incident::NoRoom => (
             ProblemKind::NoRoom,
-            "files have not fitted the cache, and went past the cluster".to_owned(),
+            "files have not fitted the cache, so they went past the cluster or failed".to_owned(),
         ),
     };
     let colon = if seen.cause.is_empty() { "" } else { ": " };
@@ -134,6 +159,7 @@ fn of_incident(incident: Incident, server: &str, seen: &Occurrences) -> Finding 
         amount: seen.count,
         since_unix_ms: Some(seen.since_unix_ms),
         ..Finding::saying(kind, format!("{what}{colon}{}", seen.cause), platform())
+            .mild_if(incident == Incident::UnknownRegistry)
     }
 }
 
@@ -145,20 +171,27 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
         ..Finding::new(kind, Text::default(), hosts)
     };
     let down = members::down(&roster, &summary.down);
-    let times = || down.iter().filter_map(|host| host.down_since_unix_ms);
-    let are_removed = times().all(|it| unix_millis().saturating_sub(it) >= REMOVED_AFTER_MS);
+    let down = |are_removed: bool| {
+        let is_removed = |since: u64| unix_millis().saturating_sub(since) >= REMOVED_AFTER_MS;
+        let hosts: Vec<_> = down
+            .iter()
+            .filter(|it| it.down_since_unix_ms.is_some_and(is_removed) == are_removed)
+            .collect();
+        Finding {
+            since_unix_ms: hosts.iter().filter_map(|it| it.down_since_unix_ms).min(),
+            ..finding(
+                ProblemKind::HostDown,
+                hosts.iter().map(|it| it.name.clone()).collect(),
+            )
+            .mild_if(are_removed)
+        }
+    };
     let too_old = roster
         .live()
         .filter(|it| members::state(it) == HostState::TooOld);
     let mut common = vec![
-        Finding {
-            since_unix_ms: times().min(),
-            ..finding(
-                ProblemKind::HostDown,
-                down.iter().map(|it| it.name.clone()).collect(),
-            )
-            .mild_if(are_removed)
-        },
+        down(false),
+        down(true),
         finding(ProblemKind::HostSilent, summary.silent.clone()),
         finding(
             ProblemKind::TooOld,
@@ -198,7 +231,11 @@ pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
     };
     match timeout(TIME_LIMIT, Box::pin(own)).await {
         Ok(findings) => summary.findings = findings,
-        Err(_) => summary.silent = Names::of(members::own_name(&view.cx)),
+        // A disk that hangs must not hide the other problems.
+        Err(_) => {
+            summary.silent = Names::of(members::own_name(&view.cx));
+            summary.findings = with_those_in_memory(view, Vec::new()).await;
+        }
     }
     list(view, &summary, who)
 }

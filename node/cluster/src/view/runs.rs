@@ -280,7 +280,7 @@ impl Runs {
         let records = view.cx.node.hooks().journal().records();
         records.iter().any(|record| match &record.end {
             Some((end, _)) if *end < since => false,
-            Some((_, Outcome::Failed(error))) => !is_callers_own(error),
+            Some((_, Outcome::Failed(error))) => !is_left_out(error),
             Some(_) | None => source_rate(record, None).is_some_and(|rate| rate < SLOW_RATE),
         })
     }
@@ -314,9 +314,7 @@ impl Runs {
                 let (kind, amount) = match (outcome, source_rate(record, self.rate_limit(record))) {
                     _ if record.end.as_ref().is_some_and(|(end, _)| *end < since) => break,
                     (Some(Outcome::Failed(error)), _)
-                        if !has_succeeded
-                            && !is_callers_own(error)
-                            && !self.was_repeated(record) =>
+                        if !has_succeeded && !is_left_out(error) && !self.was_repeated(record) =>
                     {
                         (ProblemKind::FailedDownloads, 1)
                     }
@@ -339,11 +337,12 @@ impl Runs {
     }
 }
 
-/// Whether only the caller can mend a failure, as with a wrong URL or login. Status 407 is about the node's own proxy.
-const fn is_callers_own(error: &GetError) -> bool {
+/// Whether a failure is a lack of room, which is a problem of its own, or the caller's own matter, such as a wrong URL.
+/// Status 407 is about the node's own proxy.
+const fn is_left_out(error: &GetError) -> bool {
     matches!(
         error,
-        GetError::NotFound | GetError::SourceRefused { status: ..=406 | 408.. } | GetError::Usage { .. } | GetError::NoSource | GetError::Unproved | GetError::Cancelled
+        GetError::NotFound | GetError::SourceRefused { status: ..=406 | 408.. } | GetError::Usage { .. } | GetError::NoSource | GetError::NoSpace | GetError::Unproved | GetError::Cancelled
     )
 }
 

@@ -135,7 +135,7 @@ impl Severity {
     }
 }
 
-/// A problem as hosts report it. Those with equal kind, subject and platform are one.
+/// A problem as hosts report it. Those with equal kind, severity, platform, job and subject are one.
 ///
 /// A release reads a kind that it does not know as a warning. So every kind that 2059bc71 lacks has a warning's form:
 /// a sentence as its subject, and the remedy as its detail.
@@ -206,7 +206,6 @@ impl Finding {
     }
 
     fn merge(&mut self, other: Self) {
-        self.severity = Some(self.severity().max(other.severity()));
         if self.kind == ProblemKind::SlowSource {
             self.amount = self.amount.max(other.amount);
         } else {
@@ -223,9 +222,8 @@ impl Finding {
 
 /// Adds `more` to `findings`, and keeps the worst.
 pub fn merge(findings: &mut Vec<Finding>, more: Vec<Finding>) {
-    let order = |a: &Finding, b: &Finding| {
-        (a.kind, &a.subject, a.platform).cmp(&(b.kind, &b.subject, b.platform))
-    };
+    let key = |it: &Finding| (it.kind, it.severity(), it.platform, it.job);
+    let order = |a: &Finding, b: &Finding| (key(a), &a.subject).cmp(&(key(b), &b.subject));
     merge_rows(findings, more, order, Finding::merge);
     findings.sort_by_key(|it| (it.kind, Reverse((it.severity(), it.hosts.count, it.amount))));
     let kinds = findings.chunk_by(|one, next| one.kind == next.kind);

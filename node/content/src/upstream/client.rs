@@ -126,6 +126,9 @@ impl Client {
             self.node.hooks().incidents(),
             self.hosts.public_name(host).to_string(),
         );
+        if is_pull && outcome.is_ok() {
+            self.hosts.pulled_from.insert(host.clone(), ());
+        }
         let cause = match outcome {
             Ok(status) if is_unavailable(status) && status != StatusCode::NOT_IMPLEMENTED => {
                 Some(format!("it responds with status {}", status.as_u16()))

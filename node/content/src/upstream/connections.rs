@@ -50,6 +50,9 @@ pub enum UpstreamError {
 }
 
 impl UpstreamError {
+    /// The [cause](Self::outage_cause) if a lookup fails.
+    pub const UNRESOLVED: &str = "its name does not resolve";
+
     /// Whether the upstream was reached but TLS failed.
     pub const fn is_tls(&self) -> bool {
         matches!(self, Self::Http(HttpError::Tls(_)))
@@ -94,7 +97,7 @@ impl UpstreamError {
     pub fn outage_cause(&self) -> Option<&'static str> {
         self.is_outage().then_some(match self {
             Self::Dial(DialError::Unknown(..))
-            | Self::Http(HttpError::Dial(DialError::Unknown(..))) => "its name does not resolve",
+            | Self::Http(HttpError::Dial(DialError::Unknown(..))) => Self::UNRESOLVED,
             Self::Dial(DialError::Proxy(_)) | Self::Http(HttpError::Dial(DialError::Proxy(_))) => {
                 "the upstream proxy cannot be reached"
             }

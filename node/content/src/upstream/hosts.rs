@@ -65,6 +65,8 @@ pub struct Hosts {
     verdicts: Recent<Authority, (Instant, Verdict)>,
     certificate_requests: Recent<Authority>,
     handshakes: Recent<Authority>,
+    /// The hosts that have answered a request of a pull.
+    pub(super) pulled_from: Recent<Authority>,
 }
 
 impl Hosts {
@@ -76,6 +78,7 @@ impl Hosts {
             verdicts: Recent::new(Duration::MAX),
             certificate_requests: Recent::new(CERTIFICATE_AGE),
             handshakes: Recent::new(HANDSHAKE_AGE),
+            pulled_from: Recent::new(Duration::MAX),
         };
         hosts.list(further);
         hosts
@@ -107,6 +110,11 @@ impl Hosts {
         let domain = matching
             .find_map(|it| Authority::parse(it.to_string().strip_prefix('.')?, Some(host.port())));
         domain.unwrap_or_else(|| host.clone())
+    }
+
+    /// Whether anything besides a client's request says that the registry exists.
+    pub fn is_known(&self, host: &Authority) -> bool {
+        self.pulled_from.has(host) || self.verdict(host) == Some(Verdict::Registry)
     }
 
     /// Whether the host is a hub, a store or a package server.

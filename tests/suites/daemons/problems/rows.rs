@@ -41,7 +41,7 @@ pub(super) fn of(kind: ProblemKind) -> &'static [fn(Views)] {
         ProblemKind::SlowSource => &[slow_source],
         ProblemKind::Bypass => &[bypassing_client],
         ProblemKind::TooOld => &[member_without_card],
-        ProblemKind::Warning => &[shrunk_cache],
+        ProblemKind::Warning => &[shrunk_cache, harmful_setting],
     }
 }
 
@@ -65,7 +65,7 @@ fn lose_cache(node: &Node) {
 /// Pins a file of 1 MB on the first host, and returns its URL.
 fn pin(cluster: &Cluster, flags: &[&str]) -> String {
     let url = cluster.source.publish("hush", &noise(1, 1_000_000));
-    cluster.nodes[0].ok(&[&["pin", &url, "--wait"], flags].concat());
+    cluster.nodes[0].ok(&[&["pin", &url, "--hosts=1", "--wait"], flags].concat());
     url
 }
 
@@ -95,7 +95,7 @@ fn full_disk(views: Views) {
     let [node] = cluster.each();
     node.fill_disk(true);
     views.see(node, Error, "disk is full on host-0", || {
-        node.fill_disk(false)
+        node.fill_disk(false);
     });
 }
 
@@ -126,7 +126,7 @@ fn lost_pin(views: Views) {
     lose_cache(node);
     views.see(node, Error, "is lost", || {
         node.wait_for_line(&["status", "--all"], &["the pin of", &url, "is lost"]);
-        node.ok(&["pin", &url, "--wait"]);
+        node.ok(&["pin", &url, "--hosts=1", "--wait"]);
     });
 }
 
@@ -189,7 +189,7 @@ fn refusing_parent(views: Views) {
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
     let address = status["status"].as_str().unwrap();
     node.configure(&format!(
-        "parent = ['http://{address}']\nparent-token-file = '{file}'"
+        "upstream-direct = ['127.0.0.0/8']\nparent = ['http://{address}']\nparent-token-file = '{file}'"
     ));
     node.start();
     views.see(node, Error, "refuses this node's token", || {
@@ -241,7 +241,7 @@ fn registry_down(views: Views) {
     let cluster = Cluster::start(&[""]);
     let ([node], registry) = (cluster.each(), &cluster.source.registry);
     let image = registry.push("app:1", &[b"layer"]).by_tag;
-    node.ok(&["pin", &image, "--wait"]);
+    node.ok(&["pin", &image, "--hosts=1", "--wait"]);
     registry.switch_off();
     node.pull(&image, &[]).unwrap();
     views.see(node, Warning, "registry.test:443 is down", || {
@@ -267,7 +267,7 @@ fn store_down(views: Views) {
     cluster.source.store.fail_with(500);
     assert!(node.fetch("http://hush.store.test/key", &[]).is_err());
     views.see(node, Warning, "store.test:80 is down", || {
-        node.set_clock(MEMORY)
+        node.set_clock(MEMORY);
     });
 }
 
@@ -293,7 +293,7 @@ fn unmatched_selector(views: Views) {
     pin(&cluster, &["--label", "gpu=h100"]);
     reload(node, "");
     views.see(node, Warning, "no live host matches", || {
-        reload(node, labelled)
+        reload(node, labelled);
     });
 }
 
@@ -326,7 +326,7 @@ fn small_cache(views: Views) {
     )
     .unwrap();
     views.see(node, Warning, "not fitted the cache", || {
-        node.set_clock(MEMORY)
+        restart(node, "");
     });
 }
 
@@ -335,7 +335,7 @@ fn own_setting(views: Views) {
     let [node] = cluster.each();
     node.ok(&["config", "set", "--cluster", "cache-size=2G"]);
     views.see(node, Warning, "cache-size has no effect", || {
-        reload(node, "")
+        reload(node, "");
     });
 }
 
@@ -359,6 +359,15 @@ fn shrunk_cache(views: Views) {
     pin(&cluster, &[]);
     reload(node, "cache-size = '1500K'");
     views.see(node, Warning, "more than half of the cache", || {
-        reload(node, "")
+        reload(node, "");
+    });
+}
+
+fn harmful_setting(views: Views) {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    node.ok(&["config", "set", "--cluster", "total-limit=100"]);
+    views.see(node, Warning, "total-limit is harmful", || {
+        node.ok(&["config", "unset", "--cluster", "total-limit"]);
     });
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::fixture::Node;
 
-/// Far shorter than the time for which a node remembers a failure.
+/// Far shorter than the time for which a node remembers a failed pull or download.
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Each command, and whether its exit code follows the list alone. `doctor` also judges this machine.
 const COMMANDS: [(&[&str], bool); 5] = [

@@ -48,13 +48,13 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'dfnode_problems{job="p2p", instance="a", kind="failed-pulls", severity="error"}', values: 1x5 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="failed-pulls", severity="error"}', values: 1x16 0x5}
     promql_expr_test:
-      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
       - expr: *firing
-        eval_time: 5m
+        eval_time: 16m
         exp_samples: [{labels: '{alertname="DfnodePullsFailing", instance="a"}', value: 1}]
-      - {expr: *firing, eval_time: 7m, exp_samples: []}
+      - {expr: *firing, eval_time: 18m, exp_samples: []}
 
   - interval: 1m
     input_series:
@@ -89,14 +89,23 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'dfnode_problems{job="p2p", instance="a", kind="unshared-pulls", severity="error"}', values: 1x5 0x5}
-      - {series: 'dfnode_problems{job="p2p", instance="a", kind="bypass", severity="error"}', values: 1x5 0x5}
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="unshared-pulls", severity="error"}', values: 1x16 0x5}
     promql_expr_test:
-      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
       - expr: *firing
-        eval_time: 5m
-        exp_samples: [{labels: '{alertname="DfnodePullsNotShared", instance="a"}', value: 2}]
-      - {expr: *firing, eval_time: 7m, exp_samples: []}
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="DfnodePullsNotShared", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 18m, exp_samples: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'dfnode_problems{job="p2p", instance="a", kind="bypass", severity="error"}', values: 1x65 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 64m, exp_samples: []}
+      - expr: *firing
+        eval_time: 65m
+        exp_samples: [{labels: '{alertname="DfnodeRequestsNotShared"}', value: 1}]
+      - {expr: *firing, eval_time: 67m, exp_samples: []}
 
   - interval: 1m
     input_series:
@@ -150,5 +159,5 @@ tests:
       - {expr: *firing, eval_time: 14m, exp_samples: []}
       - expr: *firing
         eval_time: 15m
-        exp_samples: [{labels: '{alertname="DfnodeMisconfigured", instance="a"}', value: 4}]
+        exp_samples: [{labels: '{alertname="DfnodeMisconfigured"}', value: 4}]
       - {expr: *firing, eval_time: 17m, exp_samples: []}

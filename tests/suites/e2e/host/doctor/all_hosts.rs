@@ -94,6 +94,7 @@ fn each_host_is_judged_by_its_pulls() {
     expect(a, &[("ok", "pulls", "source.test:80")]);
 
     curl(b, &["-x", proxy, &url]);
+    curl(a, &[&format!("{proxy}/v2/app/manifests/1?ns=typo.test")]);
     let image = format!("{proxy}/v2/dfnode-doctor/{:.10}-1", c.peer_id());
     let ask = |path: &str| curl(c, &[&format!("{image}/{path}?ns=dfnode-doctor.invalid")]);
     let manifest: Value = serde_json::from_str(&ask("manifests/latest")).unwrap();
@@ -104,6 +105,7 @@ fn each_host_is_judged_by_its_pulls() {
     expect_all(
         a,
         &[
+            ("note", "pulls", "typo.test:443 have failed"),
             ("ok", &topic(b), "source.test"),
             ("ok", &topic(c), "the test image"),
         ],
