@@ -10,33 +10,19 @@ use hyper::{Method, Request, Response, StatusCode};
 use crate::error_response::is_left_to_the_client;
 use crate::origin::Authority;
 
-/// A request without which a pull fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PullStep {
-    /// Its success proves nothing, because a registry may answer it without its storage.
-    Ping,
-    Token,
-    Content,
+/// Whether a request reads a manifest or a blob. An engine goes on after an error for `/v2/` itself.
+pub(crate) fn reads_image<B>(request: &Request<B>) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD)
+        && ContentPath::of(request.uri().path()).is_some()
 }
 
-impl PullStep {
-    pub(crate) fn of<B>(request: &Request<B>, is_token: bool) -> Option<Self> {
-        match (request.method(), request.uri().path()) {
-            _ if is_token => Some(Self::Token),
-            (&Method::GET | &Method::HEAD, "/v2/") => Some(Self::Ping),
-            (&Method::GET | &Method::HEAD, path) => ContentPath::of(path).map(|_| Self::Content),
-            _ => None,
-        }
-    }
-
-    /// Records the response that the engine gets. A refusal or a 404 is the engine's own matter.
-    pub(crate) fn record(self, client: &Client, host: &Authority, answer: &Response<Body>) {
-        let status = answer.status();
-        if is_unavailable(status) && !is_left_to_the_client(answer) {
-            failed(client, host, status);
-        } else if self != Self::Ping && (status.is_success() || status.is_redirection()) {
-            succeeded(client, host);
-        }
+/// Records the response to such a request, or to one for a token. A refusal or a 404 is the engine's own matter.
+pub(crate) fn record_pull(client: &Client, host: &Authority, answer: &Response<Body>) {
+    let status = answer.status();
+    if is_unavailable(status) && !is_left_to_the_client(answer) {
+        failed(client, host, status);
+    } else if status.is_success() || status.is_redirection() {
+        succeeded(client, host);
     }
 }
 

@@ -13,7 +13,7 @@ use hyper::{Method, Request, Response, Version};
 
 use crate::accept::{blocks, package};
 use crate::bypass::Bypass;
-use crate::incidents::PullStep;
+use crate::incidents::{reads_image, record_pull};
 use crate::origin::Origin;
 use crate::serve::{blob, checked_blob, file, lookup, manifest, relay, test_image, token};
 use crate::shared::ProxyContext;
@@ -61,7 +61,7 @@ async fn serve_allowed(
     }
     let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
     let client = pulls::client_of_blob(&request);
-    let step = PullStep::of(&request, is_token);
+    let is_pull = is_token || reads_image(&request);
     let marks = request.extensions();
     let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
     let account = marks.get::<Account>().cloned().unwrap_or_default();
@@ -75,8 +75,8 @@ async fn serve_allowed(
             &answer,
         );
     }
-    if let Some(step) = step.filter(|_| is_last) {
-        step.record(&shared.client, &origin.authority, &answer);
+    if is_pull && is_last {
+        record_pull(&shared.client, &origin.authority, &answer);
     }
     let answer = account.count(&origin.authority, answer);
     answer.map(|content| body::holding(content, pull))

@@ -151,7 +151,10 @@ fn a_key_that_hides_the_systems_is_named() {
     );
     let own = late.data().join("cluster.key").display().to_string();
     let remedy = format!("mv {own} {own}.old");
-    expect(&late, &[("fail", "key", &remedy)]);
+    expect(
+        &late,
+        &[("fail", "key", &remedy), ("fail", "cluster", "cannot join")],
+    );
     let page = Job::new(without_engines(&late)).run().stdout;
     assert!(!page.contains("put that key into"), "{page}");
 
