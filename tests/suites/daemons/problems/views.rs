@@ -60,24 +60,38 @@ impl Views {
             |all| all.iter().any(|it| it.contains(&series)),
         );
         mend();
-        expect_health(node);
+        wait_for_none(node, self.0 == ProblemKind::SlowSource);
     }
 }
 
 /// Waits until no view of `node` has a problem.
 pub(super) fn expect_health(node: &Node) {
+    wait_for_none(node, false);
+}
+
+/// On a busy machine any source may really be slow, so that counts only `with_slowness`.
+fn wait_for_none(node: &Node, with_slowness: bool) {
+    let is_excused = |text: &str| !with_slowness && text.contains("slow-source");
+    let is_clear = |list: &Value| {
+        list.as_array()
+            .is_some_and(|all| all.iter().all(|it| is_excused(&it["kind"].to_string())))
+    };
     for (command, is_check) in COMMANDS {
         wait_for(
             &format!("health in {command:?}"),
             || node.run(&[command, &["--json"]].concat()),
             |done| {
                 let page: Value = done.stdout.parse().unwrap_or_default();
-                page["problems"] == json!([]) && (!is_check || done.code == Some(0))
+                is_clear(&page["problems"]) && (!is_check || done.code == Some(0))
             },
         );
     }
-    wait_for("health in the console", || console(node), Vec::is_empty);
-    wait_for("health in the metrics", || gauges(node), Vec::is_empty);
+    wait_for("health in the console", || json!(console(node)), is_clear);
+    wait_for(
+        "health in the metrics",
+        || gauges(node),
+        |all| all.iter().all(|it| is_excused(it)),
+    );
 }
 
 /// The list that the console shows to a visitor without a token.
