@@ -11,8 +11,12 @@ use dfnode_base::backoff::Backoff;
 use dfnode_cluster::commands::host::ListHosts;
 use dfnode_cluster::commands::wishes::{Applied, Apply, StartWishedPin};
 use dfnode_content::Target;
-use futures::{StreamExt as _, stream};
-use tokio::time::{Instant, sleep, timeout};
+use dfnode_daemon::check::cluster_setting;
+use futures::StreamExt as _;
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::{jobs, located, progress};
 use crate::args::{ApplyArgs, JobArgs};
@@ -26,6 +30,8 @@ const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs
 const NODE_PAUSE: Duration = Duration::from_secs(2);
 /// The pauses between two starts of one pin. Sources limit failed logins, and each start leaves an entry.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(15));
+/// A pin that has worked for this long has no pause before its next start.
+const RECOVERY: Duration = Duration::from_mins(5);
 /// How many pins are started at once, and how long each source may take to list its files.
 const MAX_STARTING: usize = 8;
 const START_TIMEOUT: Duration = Duration::from_mins(10);
@@ -35,30 +41,39 @@ const JOIN_TIME: Duration = Duration::from_secs(20);
 struct Applier<'a> {
     args: &'a ApplyArgs,
     request: Apply,
-    pins: Vec<JobArgs>,
+    pins: &'a [JobArgs],
     /// The last start of each pin, by its position.
     starts: BTreeMap<usize, Start>,
+    /// The starts under way. Each gives its position, and a line for the user.
+    running: FuturesUnordered<LocalBoxFuture<'a, (usize, Result<String, String>)>>,
+    turns: &'a Semaphore,
 }
 
+#[derive(Default)]
 struct Start {
-    earlier: u32,
-    ended: Instant,
+    count: u32,
+    /// `None` while it runs.
+    ended: Option<Instant>,
     fault: Option<String>,
 }
 
 pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
     let (mut request, pins) = file::read(&args.file).map_err(|it| Failure::new(Exit::Usage, it))?;
     if args.check {
+        print::warnings(request.check(cluster_setting).unwrap_or_default());
         return print::line("the pins, blocks and settings are valid");
     }
-    (request.is_dry_run, request.failing_pins) = (args.dry_run, args.watch.then_some(0));
+    request.is_dry_run = args.dry_run;
     for (rule, _) in &mut request.blocks {
         *rule = Box::pin(located(rule.clone())).await;
     }
+    let turns = Semaphore::new(MAX_STARTING);
     let mut applier = Applier {
         args,
         request,
-        pins,
+        pins: &pins,
+        running: FuturesUnordered::new(),
+        turns: &turns,
         starts: BTreeMap::new(),
     };
     if args.watch {
@@ -68,11 +83,15 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
         }
     }
     let steer = Steer::new(&args.data_dir, &args.key, false).await?;
-    let done = Box::pin(applier.apply(&steer)).await?;
+    let mut done = Box::pin(applier.apply(&steer)).await?;
+    while let Some((index, outcome)) = applier.running.next().await {
+        applier.note(index, outcome)?;
+    }
+    done.faults.extend(applier.faults());
     print::warnings(&done.warnings);
     if !done.faults.is_empty() {
         Err(anyhow!(done.faults.join("\n")).into())
-    } else if done.changes.is_empty() {
+    } else if done.changes.is_empty() && done.missing.is_empty() {
         print::line("nothing has to change")
     } else if args.dry_run {
         Ok(Exit::Other)
@@ -84,7 +103,7 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
 impl Applier<'_> {
     /// Applies the file again and again, and prints each complaint once while it lasts.
     async fn watch(&mut self) -> Result<Infallible, Failure> {
-        let (mut told, mut quiet_rounds) = (None::<BTreeSet<String>>, 0_u32);
+        let (mut told, mut was_applied, mut quiet_rounds) = (BTreeSet::new(), false, 0_u32);
         loop {
             let (outcome, mut pause) = match self.connect().await {
                 Ok(steer) => (
@@ -97,18 +116,25 @@ impl Applier<'_> {
                 faults: vec![format!("{:#}", failure.error)],
                 ..Applied::default()
             });
-            let faults = done.faults.iter().map(|it| format!("{it}; trying again"));
+            let faults = done.faults.into_iter().chain(self.faults());
+            let faults = faults.map(|it| format!("{it}; trying again"));
             let complaints: BTreeSet<_> = faults.chain(done.warnings).collect();
+            let is_applied = complaints.is_empty() && done.missing.is_empty();
             quiet_rounds = quiet_rounds.saturating_add(1);
-            if told.as_ref() != Some(&complaints) || !done.changes.is_empty() {
-                print::warnings(complaints.difference(&told.unwrap_or_default()));
-                if complaints.is_empty() {
+            if told != complaints || was_applied != is_applied || !done.changes.is_empty() {
+                print::warnings(complaints.difference(&told));
+                if is_applied {
                     print::line("all pins, blocks and settings are applied")?;
                 }
                 (quiet_rounds, pause) = (0, PAUSES.delay(0));
             }
-            told = Some(complaints);
-            sleep(pause).await;
+            (told, was_applied) = (complaints, is_applied);
+            let next_round = Instant::now() + pause;
+            while let Ok(Some((index, outcome))) = timeout_at(next_round, self.running.next()).await
+            {
+                self.note(index, outcome)?;
+            }
+            sleep_until(next_round).await;
         }
     }
 
@@ -129,82 +155,84 @@ impl Applier<'_> {
         Ok(steer)
     }
 
-    /// Applies the file once, and prints the changes.
+    /// Applies the file once, and prints the changes. It only queues the pins, so that a slow source holds up nothing else.
     async fn apply(&mut self, steer: &Steer) -> Result<Applied, Failure> {
         steer.check_trust()?;
-        let mut done = steer.call(self.request.clone()).await?;
-        done.missing.retain(|index| *index < self.pins.len());
-        if self.args.dry_run {
-            let names = done.missing.drain(..).map(|index| self.name(index));
-            done.changes
-                .extend(names.map(|name| format!("would pin {name}")));
-        }
+        self.request.failing_pins = self.args.watch.then(|| self.faults().count() as u64);
+        let done = steer.call(self.request.clone()).await?;
         for line in &done.changes {
             print::line(line)?;
         }
-        let is_due = |it: &Start| it.ended.elapsed() >= RETRIES.delay(it.earlier);
-        let due = done
-            .missing
-            .iter()
-            .filter(|it| self.starts.get(*it).is_none_or(is_due));
-        let starts = stream::iter(due).map(|index| Box::pin(self.start(steer, *index)));
-        let outcomes: Vec<_> = starts.buffer_unordered(MAX_STARTING).collect().await;
-        for (index, outcome) in outcomes {
-            if let Ok(line) = &outcome {
-                print::line(line)?;
-                done.changes.push(line.clone());
+        let (args, turns) = (self.args, self.turns);
+        for (index, (pin, (hash, job))) in self.pins.iter().zip(&self.request.pins).enumerate() {
+            let last = self.starts.entry(index).or_default();
+            let is_past = |pause| last.ended.is_some_and(|it| it.elapsed() >= pause);
+            if !done.missing.contains(&index) {
+                if is_past(RECOVERY) {
+                    last.count = 0;
+                }
+                last.fault = None;
+            } else if args.dry_run {
+                print::line(format!("would pin {}", name_of(pin)))?;
+            } else if last.count == 0 || is_past(RETRIES.delay(last.count - 1)) {
+                (last.count, last.ended) = (last.count.saturating_add(1), None);
+                let wish = StartWishedPin {
+                    owner: self.request.owner.clone(),
+                    hash: hash.clone(),
+                    job: job.clone(),
+                };
+                self.running.push(Box::pin(async move {
+                    let _turn = turns.acquire().await;
+                    (index, Box::pin(start(args, pin, wish)).await)
+                }));
             }
-            let start = Start {
-                earlier: self
-                    .starts
-                    .get(&index)
-                    .map_or(0, |it| it.earlier.saturating_add(1)),
-                ended: Instant::now(),
-                fault: outcome.err(),
-            };
-            self.starts.insert(index, start);
         }
-        let faults = done
-            .missing
-            .iter()
-            .filter_map(|it| self.starts.get(it)?.fault.clone());
-        let faults: Vec<_> = faults.collect();
-        self.request.failing_pins = self.args.watch.then_some(faults.len() as u64);
-        done.faults.extend(faults);
         Ok(done)
     }
 
-    /// Starts a pin. Returns its position, and the line for the user.
-    async fn start(&self, steer: &Steer, index: usize) -> (usize, Result<String, String>) {
-        let (hash, pin) = &self.request.pins[index];
-        let wrap = |job| StartWishedPin {
-            owner: self.request.owner.clone(),
-            hash: hash.clone(),
-            job,
-        };
-        let starting =
-            jobs::submit::<StartWishedPin>(steer, &self.pins[index], Some(pin.export), wrap);
-        let why = match timeout(START_TIMEOUT, starting).await {
-            Ok(Ok((job, _))) => return (index, Ok(format!("started {}", progress::heading(&job)))),
-            Ok(Err(failure)) => format!("{:#}", failure.error),
-            Err(_) => format!(
-                "it has not begun within {}",
-                humantime::format_duration(START_TIMEOUT)
-            ),
-        };
-        let name = format!("{}: ", self.name(index));
-        (
-            index,
-            Err(format!(
-                "cannot pin {name}{}",
-                why.trim_start_matches(&name)
-            )),
-        )
+    /// Takes the outcome of a start.
+    fn note(&mut self, index: usize, outcome: Result<String, String>) -> Result<(), Failure> {
+        if let Ok(line) = &outcome {
+            print::line(line)?;
+        }
+        let last = self.starts.entry(index).or_default();
+        (last.ended, last.fault) = (Some(Instant::now()), outcome.err());
+        Ok(())
     }
 
-    /// The name of a pin, without a login or a query.
-    fn name(&self, index: usize) -> String {
-        let target = self.pins[index].names.concat().parse::<Target>();
-        target.map(|it| it.to_string()).unwrap_or_default()
+    /// Why pins could not be started.
+    fn faults(&self) -> impl Iterator<Item = String> {
+        self.starts.values().filter_map(|it| it.fault.clone())
     }
+}
+
+/// Starts a pin, and returns the line for the user.
+async fn start(args: &ApplyArgs, pin: &JobArgs, wish: StartWishedPin) -> Result<String, String> {
+    let starting = async {
+        let steer = Steer::new(&args.data_dir, &args.key, false).await?;
+        let wrap = |job| StartWishedPin {
+            job,
+            ..wish.clone()
+        };
+        jobs::submit::<StartWishedPin>(&steer, pin, Some(wish.job.export), wrap).await
+    };
+    let why = match timeout(START_TIMEOUT, Box::pin(starting)).await {
+        Ok(Ok((job, _))) => return Ok(format!("started {}", progress::heading(&job))),
+        Ok(Err(failure)) => format!("{:#}", failure.error),
+        Err(_) => format!(
+            "it has not begun within {}",
+            humantime::format_duration(START_TIMEOUT)
+        ),
+    };
+    let name = format!("{}: ", name_of(pin));
+    Err(format!(
+        "cannot pin {name}{}",
+        why.trim_start_matches(&name)
+    ))
+}
+
+/// The name of a pin, without a login or a query.
+fn name_of(pin: &JobArgs) -> String {
+    let target = pin.names.concat().parse::<Target>();
+    target.map(|it| it.to_string()).unwrap_or_default()
 }

@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_base::ambient::seed;
+use dfnode_node::WarningKind;
+use dfnode_node::control::Service as _;
+use dfnode_node::ops::Principal;
 use dfnode_record::{Entry, Role};
 use dfnode_view::counted;
 use futures::future::join_all;
@@ -23,7 +26,7 @@ use crate::actor::Actor;
 use crate::entries::block::{self, Block};
 use crate::entries::{draft, job, owner, setting};
 use crate::error::{Error, printable};
-use crate::jobs::{JobView, Jobs, StartJob, start_job, views};
+use crate::jobs::{JobView, Jobs, StartJob, start_job, views, without_version};
 use crate::members::roster::is_word;
 use crate::record::{RecordStore, sync};
 
@@ -63,7 +66,7 @@ pub struct Applied {
 }
 
 /// Starts a pin that [`Applied`] calls missing.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StartWishedPin {
     /// As in [`Apply`].
     pub owner: String,
@@ -91,14 +94,14 @@ struct Plan {
 }
 
 impl Apply {
-    /// Finds a mistake that needs no cluster to be seen.
+    /// Finds a mistake that needs no cluster to be seen. Returns the warnings about harmful settings.
     ///
     /// # Errors
     /// With a message for the user.
     pub fn check(
         &self,
         check_setting: impl Fn(&str, &str) -> Result<Option<String>, String>,
-    ) -> Result<(), String> {
+    ) -> Result<Vec<String>, String> {
         check_owner(&self.owner)?;
         for (number, (_, pin)) in (1..).zip(&self.pins) {
             pin.spec().map_err(|why| format!("pin {number}: {why}"))?;
@@ -106,9 +109,14 @@ impl Apply {
         for (number, (rule, _)) in (1..).zip(&self.blocks) {
             Scope::of(rule).map_err(|why| format!("block {number}: {why}"))?;
         }
-        self.settings
-            .iter()
-            .try_for_each(|(key, value)| check_setting(key, value).map(drop))
+        let mut risks = Vec::new();
+        for (key, value) in &self.settings {
+            let risk = check_setting(key, value)?;
+            risks.extend(
+                risk.map(|it| format!("{key}: {it}; correct the file or the chart's values")),
+            );
+        }
+        Ok(risks)
     }
 
     fn owns(&self, entry: &Entry) -> bool {
@@ -140,7 +148,7 @@ pub(crate) async fn start_pin(
 
 pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Result<Applied, Error> {
     let (record, check) = (&jobs.record, jobs.cx.config.borrow().check_setting);
-    request.check(check).map_err(Error::Invalid)?;
+    let risks = request.check(check).map_err(Error::Invalid)?;
     let is_reported = request.failing_pins.is_some()
         && (actor.is_root() || actor.require(record, Role::Operator, "apply").is_ok());
     let report = |causes| {
@@ -161,14 +169,23 @@ pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Resu
         mut causes,
     } = plan;
     let actor = actor.for_owner(&request.owner);
+    reply.warnings.extend(risks);
+    let mut lacks_block = false;
     for (what, change) in changes {
         if request.is_dry_run {
             reply.changes.push(format!("would {what}"));
             continue;
         }
+        if lacks_block && matches!(change, Change::Unblock(_)) {
+            continue;
+        }
+        let is_block = matches!(change, Change::Block(_));
         match Box::pin(change.make(record, actor.clone())).await {
             Ok(lines) => reply.changes.extend(lines),
-            Err(error) => reply.faults.push(format!("cannot {what}: {error}")),
+            Err(error) => {
+                lacks_block |= is_block;
+                reply.faults.push(format!("cannot {what}: {error}"));
+            }
         }
     }
     jobs.refresh();
@@ -195,7 +212,9 @@ async fn catch_up(record: &Arc<RecordStore>) -> Result<(), Error> {
         .iter()
         .map(|peer| sync::pull_all(record, *peer))
         .collect();
-    if others.is_empty() || join_all(pulls).await.contains(&true) {
+    let warnings = record.cx.node.warnings_for(Principal::Viewer).await;
+    let is_only_host = others.is_empty() && warnings.iter().all(|it| it.kind != WarningKind::Join);
+    if is_only_host || join_all(pulls).await.contains(&true) {
         return Ok(());
     }
     Err(Error::Failed("no other host has sent the cluster's record, so nothing has changed; `dfnode doctor` tests the network".to_owned()))
@@ -216,7 +235,7 @@ impl Plan {
         own.retain(|job| job.spec.wish.is_some() && request.owns(&job.entries[0]));
         own.sort_by_key(|job| job.spec.created);
         let views = Box::pin(views(jobs, own.clone())).await;
-        let bare = |name: &String| name.trim_end_matches('/').to_owned();
+        let bare = |name: &String| without_version(name);
         let made = own.iter().zip(&views).map(|(job, view)| Made {
             id: job.id,
             hash: job.spec.wish.as_deref().unwrap_or_default(),

@@ -43,6 +43,7 @@ pub(crate) use self::here::{JobsHere, jobs_here};
 pub(crate) use self::keeping::{ReadClock, check_share, own_problem, read_clock};
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
+pub(crate) use self::names::without_version;
 pub(crate) use self::presence::has;
 pub use self::presence::{Has, HasReply};
 pub(crate) use self::progress::Here;

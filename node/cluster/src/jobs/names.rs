@@ -45,6 +45,14 @@ fn split(target: &Target) -> (String, Option<String>) {
     }
 }
 
+/// What all versions of a name have in common.
+pub(crate) fn without_version(name: &str) -> String {
+    let name = name
+        .parse()
+        .map_or_else(|_| name.to_owned(), |it| split(&it).0);
+    name.trim_end_matches('/').to_owned()
+}
+
 impl Wanted {
     /// The closest of the jobs that `takes` accepts, the newest first, unless they are further than `limit`.
     pub(super) fn closest(

@@ -5,6 +5,7 @@ use crate::jobs::JobState;
 /// A pin that the file lists.
 pub(super) struct Wished<'a> {
     pub(super) hash: &'a str,
+    /// Without tags and revisions.
     pub(super) names: Vec<String>,
 }
 
@@ -12,6 +13,7 @@ pub(super) struct Wished<'a> {
 pub(super) struct Made<'a> {
     pub(super) id: u32,
     pub(super) hash: &'a str,
+    /// Without tags and revisions.
     pub(super) names: Vec<String>,
     pub(super) state: JobState,
     /// The number of hosts that have it.
@@ -32,9 +34,9 @@ impl Made<'_> {
         !matches!(self.state, JobState::Failed | JobState::Lost)
     }
 
-    fn may_replace(&self, old: &Self) -> bool {
-        self.state == JobState::Ready
-            || self.state == JobState::Short && self.ready >= old.ready.max(1)
+    /// Whether all hosts that can have it do. A short pin may need the room of its predecessor.
+    const fn has_settled(&self) -> bool {
+        matches!(self.state, JobState::Ready | JobState::Short)
     }
 }
 
@@ -52,18 +54,24 @@ pub(super) fn plan(wished: &[Wished<'_>], made: &[Made<'_>]) -> Plan {
             plan.start.push(index);
         }
     }
-    for (index, pin) in made.iter().enumerate() {
-        // An older pin of the same name is no successor: both were listed together.
-        let is_awaited = |wish: &Wished<'_>| {
-            let is_older = |other: &Made<'_>| made[..index].iter().any(|it| it.id == other.id);
-            wish.names.iter().any(|name| pin.names.contains(name))
-                && best(wish.hash)
-                    .is_none_or(|it| !(it.works() && is_older(it) || it.may_replace(pin)))
+    for pin in made {
+        let has_to_wait = if wished.iter().any(|wish| wish.hash == pin.hash) {
+            let Some(other) = best(pin.hash).filter(|it| it.id != pin.id) else {
+                continue;
+            };
+            // The holders of a lost pin may come back.
+            let first_lost = made
+                .iter()
+                .find(|it| it.hash == pin.hash && it.state == JobState::Lost);
+            first_lost.is_some_and(|it| it.id == pin.id) && other.ready == 0
+        } else {
+            let mut successors = wished
+                .iter()
+                .filter(|wish| wish.names.iter().any(|it| pin.names.contains(it)));
+            pin.state != JobState::Failed
+                && !successors.all(|wish| best(wish.hash).is_some_and(Made::has_settled))
         };
-        if wished.iter().any(|wish| wish.hash == pin.hash) {
-            plan.end
-                .extend(best(pin.hash).filter(|it| it.id != pin.id).map(|_| pin.id));
-        } else if pin.state != JobState::Failed && wished.iter().any(is_awaited) {
+        if has_to_wait {
             plan.waiting.push(pin.id);
         } else {
             plan.end.push(pin.id);
@@ -87,12 +95,15 @@ mod tests {
             ("b1", &[("a1", Ready)], "[0] [0] []"),
             ("a2", &[("a1", Ready)], "[0] [] [0]"),
             ("a2", &[("a1", Ready), ("a2", Running)], "[] [] [0]"),
-            ("a2", &[("a1", Ready), ("a2", Short)], "[] [] [0]"),
+            ("a2", &[("a1", Ready), ("a2", Short)], "[] [0] []"),
             ("a2", &[("a1", Ready), ("a2", Ready)], "[] [0] []"),
             ("a1", &[("a1", Ready), ("a2", Running)], "[] [1] []"),
             ("a1", &[("a1", Short), ("a2", Ready)], "[] [1] []"),
             ("a1 a2", &[("a1", Ready), ("a2", Ready)], "[] [] []"),
             ("a1", &[("a1", Lost)], "[0] [] []"),
+            ("a1", &[("a1", Lost), ("a1", Running)], "[] [] [0]"),
+            ("a1", &[("a1", Lost), ("a1", Failed)], "[0] [] [0]"),
+            ("a1", &[("a1", Lost), ("a1", Ready)], "[] [0] []"),
             ("a1", &[("a1", Failed), ("a1", Failed)], "[0] [0] []"),
             ("a1", &[("a1", Ready), ("a1", Running)], "[] [1] []"),
         ] {
