@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use dfnode_testkit::sizes::full;
 use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::files::noise;
 use dfnode_tests::lab::{Lab, Process, Shape, Turn, share_turn};
@@ -130,7 +131,12 @@ fn only_a_pods_own_secret_counts() {
         exits 1 grep 'node is stopping' dfnode.log";
     run(&hub, &node, script);
     hub.fail_with(503);
-    let script = "publish later source=hf://owner/open; cmp later/a/model weights
+    // The node waits for a busy hub before it uses its notes.
+    if full() {
+        let script = "publish later source=hf://owner/open; cmp later/a/model weights";
+        run(&hub, &node, script);
+    }
+    let script = "
         ask x source=hf://owner/gated/config || grep -E 'still downloading|status (401|503)' said; [ ! -e x/ ]
         unpublish gated private open later x; soon nothing_is_left";
     run(&hub, &node, script);
