@@ -46,7 +46,7 @@ pub struct JobView {
     pub error: Option<String>,
     /// The number of files.
     pub files: usize,
-    /// Their length, as far as it is known.
+    /// Their length. It is an estimate until the source has named all lengths.
     pub bytes: u64,
     /// The bytes on all its hosts together.
     pub done_bytes: u64,
@@ -134,7 +134,7 @@ impl JobView {
             } else {
                 feed.files
             },
-            bytes: job.bytes,
+            bytes: expected_bytes(job),
             done_bytes: job.bytes.saturating_mul(end.ready as u64),
             wanted: end.wanted,
             ready: end.ready,
@@ -364,6 +364,15 @@ impl HostProgress {
     }
 }
 
+/// The length of all files. If their listing names no lengths, those that have begun stand for the rest.
+fn expected_bytes(job: &Job) -> u64 {
+    if job.is_listed || job.feed.bytes > 0 {
+        return job.bytes;
+    }
+    let mean = job.bytes.checked_div(job.files.len() as u64).unwrap_or(0);
+    job.bytes.max(mean.saturating_mul(job.feed.files as u64))
+}
+
 fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<Forecast> {
     let is_moving = |host: &&&Host| {
         survey
@@ -371,7 +380,7 @@ fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<For
             .get(&host.member.peer)
             .is_some_and(|it| !it.is_ready && it.problem.is_none())
     };
-    let left = |peer| survey.history.seconds_left(peer, job.bytes);
+    let left = |peer| survey.history.seconds_left(peer, expected_bytes(job));
     let times = placement
         .chosen
         .iter()
@@ -388,4 +397,20 @@ fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<For
             |_| "the source".to_owned(),
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_have_not_begun_count_for_the_progress() {
+        let mut job = Job::example(1, true, 1, 100);
+        (job.feed.bytes, job.feed.files) = (0, 50);
+        assert_eq!(expected_bytes(&job), 100);
+        job.is_listed = false;
+        assert_eq!(expected_bytes(&job), 5000);
+        (job.feed.bytes, job.bytes) = (700, 700);
+        assert_eq!(expected_bytes(&job), 700);
+    }
 }
