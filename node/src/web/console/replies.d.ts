@@ -38,7 +38,7 @@ declare namespace Api {
   type HostRemoval = { files: number; freed_bytes: number; in_use: number; name: string; needed: number; problem: string | null };
   type HostState = "down" | "too-old" | "silent" | "alive";
   type HostView = { address: string; labels: Record<string, string>; name: string; peer: string; state: string; zone: string };
-  type Item = { bytes: number; files: number; holders: Names; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names };
+  type Item = { bytes: number; files: number; holders: Names; is_pinned: boolean; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names };
   type Job = { created_at: string; id: number; result: unknown; state: string; updated_at: string };
   type JobState = "running" | "ready" | "short" | "lost" | "failed" | "cancelled";
   type JobView = { by: string; bytes: number; created_unix_ms: number; done_bytes: number; ended_unix_ms: number | null; error: string | null; export: boolean; files: number; forecast: Forecast | null; hosts: Array<HostProgress>; id: number; names: Array<string>; pin: boolean; place: string; ready: number; replaced?: Array<number>; skipped?: Array<string>; state: JobState; too_old: Array<string>; wanted: number };
@@ -50,13 +50,16 @@ declare namespace Api {
   type Other = { id: string; name: string; part: string | null; state: State };
   type Overview = { asked: Asked; cache: Cache; downloads: Array<Download>; health: Severity; hosts: HostCounts; private: number; problems: Array<Problem>; rates: Rates; running: number; savings: Savings; traffic: Traffic };
   type Problem = { download: string | null; hosts: Names; kind: ProblemKind; problem: string; remedy: string; severity: Severity; since_unix_ms: number | null; subject: string };
-  type ProblemKind = "host-down" | "disk-full" | "host-silent" | "failed-downloads" | "slow-source" | "bypass" | "too-old" | "warning";
+  type ProblemKind = "host-down" | "cannot-join" | "disk-full" | "failed-pulls" | "pin-lost" | "wrong-clock" | "unsafe-key" | "unshared-pulls" | "parent-unused" | "host-silent" | "upstream-down" | "pin-short" | "failed-downloads" | "no-room" | "setting-overridden" | "slow-source" | "bypass" | "too-old" | "warning";
   type Rates = { from_cache: number; from_peers: number; from_source: number; to_peers: number };
   type Resigned = { entries: Array<string> };
   type Run = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; ended_unix_ms: number | null; errors: Array<Trouble>; map: string; name: string; peers: number; rate_limit: number | null; rates: Origins; state: State; waited_seconds: Record<string, number>; waiting_for: Wait | null; wanted_bytes: number };
   type RunCounts = { done: number; failed: number; running: number };
   type Saving = { delivered: number; from_source: number; saved: number };
   type Savings = { since_unix_ms: number | null; today: Saving; total: Saving; week: Saving };
+  type SettingChange = { effect: SettingEffect | null; notes: Array<string>; too_old: Array<string>; warning: string | null; what: string };
+  type SettingEffect = { applied: number; exceptions: Array<SettingException>; hosts: number };
+  type SettingException = { hosts: Names; why: string };
   type SettingView = { key: string; value: string; zone: string | null };
   type Severity = "ok" | "warning" | "error";
   type ShareView = { address: string; expires_unix_ms: number; files: number; name: string | null; owner: string; pin: JobView; secret: boolean };
