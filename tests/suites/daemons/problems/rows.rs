@@ -56,16 +56,10 @@ fn restart(node: &Node, settings: &str) {
     node.start();
 }
 
-fn lose_cache(node: &Node) {
-    node.stop();
-    fs::remove_dir_all(node.data().join("cache")).unwrap();
-    node.start();
-}
-
 /// Pins a file of 1 MB on the first host, and returns its URL.
 fn pin(cluster: &Cluster, flags: &[&str]) -> String {
     let url = cluster.source.publish("hush", &noise(1, 1_000_000));
-    cluster.nodes[0].ok(&[&["pin", &url, "--hosts=1", "--wait"], flags].concat());
+    cluster.nodes[0].ok(&[&["pin", &url, "--hosts=host-0", "--wait"], flags].concat());
     url
 }
 
@@ -123,10 +117,12 @@ fn failing_registry(views: Views) {
 fn lost_pin(views: Views) {
     let cluster = Cluster::start(&[""]);
     let ([node], url) = (cluster.each(), pin(&cluster, &[]));
-    lose_cache(node);
+    node.stop();
+    fs::remove_dir_all(node.data().join("cache")).unwrap();
+    node.start();
     views.see(node, Error, "is lost", || {
         node.wait_for_line(&["status", "--all"], &["the pin of", &url, "is lost"]);
-        node.ok(&["pin", &url, "--hosts=1", "--wait"]);
+        node.ok(&["pin", &url, "--hosts=host-0", "--wait"]);
     });
 }
 
@@ -135,7 +131,9 @@ fn lost_share(views: Views) {
     let [node] = cluster.each();
     fs::write(node.path("file"), noise(1, 100_000)).unwrap();
     node.ok(&["share", "file", "--name", "model", "--copy"]);
-    lose_cache(node);
+    node.ok(&["block", "dfnode://model"]);
+    wait_until("the removal", || node.tasks() == 0);
+    node.ok(&["unblock", "dfnode://model"]);
     views.see(node, Warning, "the share dfnode://model is lost", || {
         node.ok(&["unshare", "model"]);
     });
@@ -241,7 +239,7 @@ fn registry_down(views: Views) {
     let cluster = Cluster::start(&[""]);
     let ([node], registry) = (cluster.each(), &cluster.source.registry);
     let image = registry.push("app:1", &[b"layer"]).by_tag;
-    node.ok(&["pin", &image, "--hosts=1", "--wait"]);
+    node.ok(&["pin", &image, "--hosts=host-0", "--wait"]);
     registry.switch_off();
     node.pull(&image, &[]).unwrap();
     views.see(node, Warning, "registry.test:443 is down", || {
