@@ -14,6 +14,10 @@ const ARGUMENTS: &[(&str, &[&str])] = &[
     ("access new-key", &["key"]),
     ("access revoke", &["bob"]),
     ("access show-key", &["key"]),
+    (
+        "apply",
+        &["--dry-run $(echo {} >wishes.json; echo wishes.json)"],
+    ),
     ("block", &["", "source.test"]),
     ("completions", &["bash"]),
     ("config set", &["--cluster max-age=1s"]),
