@@ -202,7 +202,7 @@ fn marks_pins_and_blocks_images(browser: &Browser<'_>) {
     browser.click("main", "Block");
     submit(browser, &[], "Block");
     browser.wait_for("!document.querySelector('dialog').open");
-    visit(browser, "Settings", "app:1");
+    visit(browser, "Settings", "registry.test/v2/app/manifests/1");
 }
 
 fn takes_keys(browser: &Browser<'_>) {
