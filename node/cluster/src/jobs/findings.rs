@@ -150,6 +150,25 @@ impl Jobs {
         found.collect()
     }
 
+    /// Gives one of this host's own findings its whole cause, if `who` may see the job's name.
+    pub(crate) fn add_cause(&self, finding: &mut Finding, who: Principal) {
+        let Some(job) = finding.job.and_then(|id| self.get(id)) else {
+            return;
+        };
+        let problem = self
+            .local
+            .lock()
+            .get(&job.id)
+            .and_then(|it| it.problem.clone());
+        if let Some(problem) = problem.filter(|_| job.name().show_to(who).is_some())
+            && let Some(start) = finding
+                .subject
+                .strip_suffix(problem.without_names().as_str())
+        {
+            finding.subject = format!("{start}{problem}").into();
+        }
+    }
+
     /// Gives a finding the name of its job, if `who` may see that.
     pub(crate) fn add_name(&self, finding: &mut Finding, who: Principal) {
         if let Some(job) = finding.job.and_then(|id| self.get(id))

@@ -237,6 +237,9 @@ pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
             summary.findings = with_those_in_memory(view, Vec::new()).await;
         }
     }
+    for finding in &mut summary.findings {
+        view.jobs.add_cause(finding, who);
+    }
     list(view, &summary, who)
 }
 

@@ -299,7 +299,7 @@ fn blocked_pin(views: Views) {
     let cluster = Cluster::start(&[""]);
     let ([node], url) = (cluster.each(), pin(&cluster, &[]));
     node.ok(&["block", &url]);
-    views.see(node, Warning, "has blocked it", || {
+    views.see(node, Warning, "which refuses it", || {
         node.ok(&["unpin", &url]);
     });
 }
