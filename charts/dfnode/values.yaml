@@ -33,6 +33,7 @@ cluster:
   # One pod applies all this. It runs even if the lists are empty, in order to remove their last entries.
   enabled: true
   # That pod also takes those of the nodes' `tolerations` that have a key. Tolerating all would keep it on a dead host.
+  # With a `nodeSelector` or an `affinity`, it takes them all while the lists are empty.
   tolerations:
     - {key: CriticalAddonsOnly, operator: Exists}
     - {key: node-role.kubernetes.io/control-plane, operator: Exists}

@@ -7,8 +7,10 @@ rollbacks and plain `kubectl apply`, and goes on after an outage. Downloads do n
 {{- $nodes := include "dfnode.selectorLabels" . | fromYaml }}
 {{- $selector := merge (dict "app.kubernetes.io/name" (print (include "dfnode.name" . | trunc 57) "-apply")) $nodes }}
 {{- $tolerations := $cluster.tolerations | default list }}
+{{- /* A pool may have a taint of its own, which must not fail the upgrade of somebody who lists nothing. */}}
+{{- $idleInPool := and (or .Values.nodeSelector .Values.affinity) (not (or $cluster.pins $cluster.blocks $cluster.settings)) }}
 {{- range .Values.tolerations }}
-{{- if .key }}
+{{- if or .key $idleInPool }}
 {{- $tolerations = append $tolerations . }}
 {{- end }}
 {{- end }}

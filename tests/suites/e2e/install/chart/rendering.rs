@@ -230,6 +230,22 @@ fn values_reach_the_objects_and_the_node() {
 }
 
 #[test]
+fn a_tainted_pool_without_wishes_needs_no_further_value() {
+    let Some(helm) = Helm::find() else { return };
+    let tolerates_all = |blocks| {
+        let values = json!({"existingSecret": "key", "nodeSelector": {"pool": "a"}, "cluster": {"blocks": blocks}});
+        let release = helm.render(&values).unwrap();
+        let pod = &release.object("Deployment")["spec"]["template"]["spec"];
+        pod["tolerations"]
+            .as_array()
+            .unwrap()
+            .contains(&json!({"operator": "Exists"}))
+    };
+    assert!(tolerates_all(json!([])));
+    assert!(!tolerates_all(json!([{"name": "r.example/a:0"}])));
+}
+
+#[test]
 fn wishes_need_no_hook_and_restart_no_node() {
     let Some(helm) = Helm::find() else { return };
     let mut values = json!({"existingSecret": "key"});
