@@ -41,7 +41,7 @@ pub(super) async fn read(
     let url = attribute("source").parse().ok();
     let url = url.filter(Url::has_authority).ok_or_else(|| {
         Status::invalid(
-            "volumeAttributes needs a `source` such as hf://OWNER/MODEL, s3://BUCKET/FOLDER/ or dfnode://NAME",
+            "volumeAttributes needs a `source` such as hf://OWNER/MODEL, s3://BUCKET/FOLDER/ or dfnode://NAME; an image cannot be mounted",
         )
     })?;
     let applied = Box::pin(apply_secret(&url, &call.secrets)).await;

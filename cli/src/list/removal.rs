@@ -18,7 +18,7 @@ use crate::exit::{Exit, Failure};
 use crate::get::opener::Opener;
 use crate::print;
 
-const PIN_ADVICE: &str = "`dfnode unpin` ends a pin, `dfnode unshare` ends a share, and `dfnode block` removes even those";
+const PIN_ADVICE: &str = "`dfnode unpin` ends a pin, `dfnode unshare` ends a share, and `dfnode block` removes even those; the files of a volume stay until its pods are deleted";
 
 /// What a removal did.
 pub(super) struct Removal {

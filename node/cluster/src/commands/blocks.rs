@@ -130,11 +130,19 @@ pub(crate) async fn add(
         notes: [
             report::lines(&report),
             Vec::from_iter(hint),
+            Vec::from_iter(volume_hint(&report)),
             scope.notes(&block.also),
         ]
         .concat(),
         report,
     })
+}
+
+/// What to do about files that have outlasted a block.
+fn volume_hint(report: &[HostRemoval]) -> Option<String> {
+    let hint = "a pod that has mounted such files as a volume can read them until you delete it";
+    let is_kept = report.iter().any(|host| host.in_use > 0);
+    is_kept.then(|| hint.to_owned())
 }
 
 /// Adds as many `rules` as fit the entry. Returns whether any was new.
