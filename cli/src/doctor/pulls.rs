@@ -8,7 +8,7 @@ use dfnode_node::checkup::DownMember;
 use dfnode_node::ops::{HostReply, OpErrorKind};
 use dfnode_proxy::{HostPulls, PullRecord, SurveyPulls};
 use dfnode_view::hosts::Host;
-use dfnode_view::problems::Problem;
+use dfnode_view::problems::{Problem, ProblemKind};
 use indicatif::HumanDuration;
 
 use super::page::{Check, list};
@@ -31,12 +31,13 @@ pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<(Vec<Check>, Vec<P
         Box::pin(view::all_hosts(&steer))
     );
     let survey = survey??;
+    let problems = cluster?.problems;
     let hosts: BTreeMap<&str, _> = hosts.iter().map(|host| (&*host.peer, host)).collect();
     let host = |peer: PeerId| hosts.get(&*peer.to_string()).copied();
     let live = survey
         .hosts
         .iter()
-        .map(|member| (member.peer, of_member(member, host(member.peer))));
+        .map(|member| (member.peer, of_member(member, host(member.peer), &problems)));
     let down = survey
         .down
         .iter()
@@ -44,7 +45,7 @@ pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<(Vec<Check>, Vec<P
     let lines = live
         .chain(down)
         .map(|(peer, check)| check.with_details(host(peer).and_then(details)));
-    Ok((lines.collect(), cluster?.problems))
+    Ok((lines.collect(), problems))
 }
 
 /// The address, and the name if the host has one.
@@ -73,15 +74,22 @@ pub(super) fn of_this_host(host: &HostPulls) -> Option<Check> {
     Some(Check::ok("pulls", proof(&host.pulls)?))
 }
 
-fn of_member(member: &HostReply<HostPulls>, known: Option<&Host>) -> Check {
+fn of_member(member: &HostReply<HostPulls>, known: Option<&Host>, problems: &[Problem]) -> Check {
+    let mut failures = problems
+        .iter()
+        .filter(|it| it.kind == ProblemKind::FailedPulls);
+    let has_failed =
+        known.is_some_and(|host| failures.any(|it| it.hosts.names.contains(&host.name)));
     let addr = member.addr;
     let addr = addr.map_or_else(|| member.peer.short(), |addr| addr.to_string());
     let addr = topic(addr, known);
     match &member.reply {
-        Ok(host) if known.is_some_and(|known| known.name != known.address) => describe(&addr, host),
+        Ok(host) if known.is_some_and(|known| known.name != known.address) => {
+            describe(&addr, host, has_failed)
+        }
         Ok(host) => {
             let name: String = host.name.chars().take(MAX_NAME_CHARS).collect();
-            describe(&format!("{addr} {name}"), host)
+            describe(&format!("{addr} {name}"), host, has_failed)
         }
         Err(error) if error.kind == OpErrorKind::TooOld => {
             Check::note(&addr, "its node is too old to tell")
@@ -98,7 +106,7 @@ fn of_down(member: &DownMember, host: Option<&Host>) -> Check {
     Check::note(&topic(member.addr.to_string(), host), what)
 }
 
-fn describe(topic: &str, host: &HostPulls) -> Check {
+fn describe(topic: &str, host: &HostPulls, has_failed: bool) -> Check {
     let Some(uptime) = host.uptime.map(HumanDuration) else {
         return Check::note(topic, "its node has no proxy, so no pull can use it");
     };
@@ -106,6 +114,7 @@ fn describe(topic: &str, host: &HostPulls) -> Check {
         (Some(proof), None) => Check::ok(topic, proof),
         (Some(proof), Some(losses)) => Check::note(topic, format!("{proof}; not shared: {losses}")),
         (None, Some(losses)) => Check::note(topic, format!("not shared: {losses}")),
+        (None, None) if has_failed => Check::note(topic, "a pull through its node has failed"),
         (None, None) => Check::ok(
             topic,
             format!("no pull has come through its node yet, which has run for {uptime}"),

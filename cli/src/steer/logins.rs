@@ -130,9 +130,15 @@ pub(super) fn with_advice(failure: Failure, stored: &StoredLogin) -> Failure {
     if !is_relevant || stored.advice.is_empty() {
         return failure;
     }
+    let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let for_pods = if is_in_pod && stored.login == RegistryLogin::Anonymous {
+        "; with the Helm chart, set cluster.pullSecret instead, which gives the login to commands in the pod of its `apply` Deployment"
+    } else {
+        ""
+    };
     Failure::new(
         failure.exit,
-        anyhow!("{:#}; {}", failure.error, stored.advice),
+        anyhow!("{:#}; {}{for_pods}", failure.error, stored.advice),
     )
 }
 

@@ -67,6 +67,7 @@ pub(super) fn explanation(explained: &Explained) -> String {
             .is_empty()
             .then(|| download.state.as_str().to_owned()),
     );
+    states.extend(other_holders(explained));
     line(
         &mut text,
         "state",
@@ -128,6 +129,16 @@ pub(super) fn explanation(explained: &Explained) -> String {
         line(&mut text, "also", what.trim_end());
     }
     text + &missing_text(&explained.asked)
+}
+
+/// Counts the hosts that have the file without a download of their own, as after a preheat.
+fn other_holders(explained: &Explained) -> Option<String> {
+    let runs = &explained.hosts;
+    let count = runs.iter().filter(|it| it.state == State::Holds).count();
+    let is_cut = explained.host_count > runs.len() as u64;
+    let bound = if is_cut { "at least " } else { "" };
+    let hosts = counted(count as u64, "other host");
+    (count > 0 && count < runs.len()).then(|| format!("cached on {bound}{hosts}"))
 }
 
 /// A row for each host, with its blocks.

@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::record::{RecordStore, Written};
 
 const MAX_VALUE_BYTES: usize = 4096;
+const ONLY_LATER_PULLS: &str = "it covers no private image that was pinned or pulled without this setting; pin or pull those again while their registry is up";
 
 /// Sets a live setting on every host that does not set it itself.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -86,9 +87,13 @@ pub(crate) async fn set(
         format!("that much is not free on {hosts} even without the cache, which is emptied there and takes nothing new")
     });
     let undo = way_back(&request.key, zone, earlier);
+    let mut notes = effect.lines();
+    if request.key == "outage-pulls" && request.value == "all" {
+        notes.push(ONLY_LATER_PULLS.to_owned());
+    }
     Ok(SettingChange {
         written: Written::of(&record, &entries),
-        notes: effect.lines(),
+        notes,
         effect: Some(effect),
         warning: on_disks
             .or(risk)

@@ -82,6 +82,8 @@ enum Change {
     Set(SetSetting),
     /// Deletes the entry with this key.
     Delete(String),
+    /// Ends the pin with this id and description.
+    Unpin(u32, String),
 }
 
 /// The changes, each after its words, and the reply so far.
@@ -265,7 +267,7 @@ impl Plan {
             let pin = format!("pin {} of {} on {}", job.id, job.spec.name(), view.place);
             if plan.end.contains(&job.id) {
                 self.changes
-                    .push((format!("end {pin}"), Change::Delete(job::key_of(job.id))));
+                    .push((format!("end {pin}"), Change::Unpin(job.id, pin)));
             } else if plan.waiting.contains(&job.id) {
                 self.reply.warnings.push(format!(
                     "{pin} stays until `dfnode apply` finds its successor ready"
@@ -370,6 +372,11 @@ impl Change {
                     also: Vec::new(),
                 };
                 vec![blocks::write(record, &actor, &ended).await?.0]
+            }
+            Self::Unpin(id, pin) => {
+                let end = draft(job::key_of(id), None::<&()>)?;
+                actor.write(record, vec![end]).await?;
+                return Ok(vec![format!("ended {pin}")]);
             }
             Self::Delete(key) => actor.write(record, vec![draft(key, None::<&()>)?]).await?,
         };

@@ -15,6 +15,8 @@ use crate::error::printable;
 pub(crate) const PREFIX: &str = "block/";
 /// The limit on the further rules of a block.
 pub(crate) const MAX_ALSO: usize = 64;
+/// Entries that are further apart than this count as those of two commands.
+const ONE_COMMAND_MS: u64 = 60_000;
 
 /// An entry's value. An ended block keeps its rule, for the audit log.
 #[derive(Serialize, Deserialize)]
@@ -77,6 +79,21 @@ pub(crate) fn at_source(mut url: Url, source: &str) -> Url {
             .append_pair("endpoint", source);
     }
     url
+}
+
+/// Whether `later` only adds further rules to `first`, as one command does once the hosts have named an image's digests.
+pub(crate) fn completes(first: &Entry, later: &Entry) -> bool {
+    let (Some(old), Some(new)) = (first.value::<Block>(), later.value::<Block>()) else {
+        return false;
+    };
+    first.author == later.author
+        && first.body.key == later.body.key
+        && first.body.via == later.body.via
+        && first.body.number.abs_diff(later.body.number) < ONE_COMMAND_MS
+        && old.rule == new.rule
+        && old.reason == new.reason
+        && new.also.len() > old.also.len()
+        && new.also.starts_with(&old.also)
 }
 
 pub(super) fn describe(entry: &Entry) -> Option<String> {

@@ -14,5 +14,6 @@ pub(crate) struct Removal {
 }
 
 pub(super) fn describe(entry: &Entry) -> Option<String> {
-    Some(format!("removed {}", entry.value::<Removal>()?.name))
+    let name = entry.value::<Removal>()?.name;
+    Some(format!("asked all hosts to remove {name}"))
 }

@@ -5,6 +5,7 @@ use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::private_file;
@@ -16,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use crate::entries::{describe, share};
+use crate::entries::{block, describe, share};
 use crate::error::printable;
 
 const FILE: &str = "audit.log";
@@ -60,6 +61,8 @@ pub(crate) struct Audit {
     added: Notify,
     /// A minute, and the refusals in it. A member offers a refused entry again at each exchange, which counts once.
     refusals: Mutex<(u64, BTreeSet<[String; 4]>)>,
+    /// The last block that was logged. Its command may write it a second time, which needs no line.
+    last_block: Mutex<Option<Arc<Entry>>>,
 }
 
 /// The name under which a key appears.
@@ -80,6 +83,7 @@ impl Audit {
             waiting: Mutex::default(),
             added: Notify::new(),
             refusals: Mutex::default(),
+            last_block: Mutex::default(),
         }
     }
 
@@ -92,6 +96,13 @@ impl Audit {
             body.parent().is_none() && !is_implied
         };
         for entry in applied.accepted.iter().filter(|entry| is_own(entry)) {
+            if entry.body.key.starts_with(block::PREFIX) {
+                let mut last = self.last_block.lock();
+                if last.take().is_some_and(|it| block::completes(&it, entry)) {
+                    continue;
+                }
+                *last = Some(Arc::clone(entry));
+            }
             self.add(
                 name_of(record, &entry.author),
                 &entry.body.via,

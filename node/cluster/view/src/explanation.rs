@@ -88,7 +88,7 @@ impl Download {
             None if self.state == State::Abandoned => "its caller left before the end".to_owned(),
             None if is_running => "nothing has held it up so far".to_owned(),
             None if progress.bytes.total() == progress.bytes.from_cache => {
-                "it came from the cache".to_owned()
+                "the last request found it in the cache".to_owned()
             }
             None => "nothing held it up for a second".to_owned(),
             Some(Wait::Source) if progress.rates.from_source == 0 => {
