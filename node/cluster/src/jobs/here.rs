@@ -55,7 +55,9 @@ pub(crate) async fn jobs_here(
             .spawn(learn_or_decline(Arc::clone(&jobs), asker, unknown));
     }
     // A host that is ready knows the job's files by name.
-    super::catalogue::enter_jobs(&jobs).await;
+    if replies.values().any(|it| it.is_ready) {
+        super::catalogue::enter_jobs(&jobs).await;
+    }
     Ok(replies)
 }
 
@@ -75,7 +77,8 @@ async fn learn_or_decline(jobs: Arc<Jobs>, member: PeerId, ids: Vec<u32>) {
 }
 
 fn reply(jobs: &Jobs, job: &Job) -> Here {
-    let mut here = here(jobs, job);
+    // Securing a pin compares its versions, and nothing else makes it ready.
+    let mut here = count(jobs, job, !job.spec.is_pin);
     let all = jobs.local.lock();
     let local = all.get(&job.id);
     here.is_ready &= !job.spec.is_pin || local.is_some_and(|it| it.is_secured);
@@ -85,6 +88,11 @@ fn reply(jobs: &Jobs, job: &Job) -> Here {
 
 /// What the cache has of a job, whether or not this host keeps it.
 pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
+    count(jobs, job, true)
+}
+
+/// Without `needs_versions`, any whole file of a long list counts.
+fn count(jobs: &Jobs, job: &Job, needs_versions: bool) -> Here {
     let Some(store) = jobs.cx.node.hooks().store() else {
         return Here::default();
     };
@@ -100,7 +108,8 @@ pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
         ..Here::default()
     };
     let began_ms = jobs.began_ms(job);
-    let is_estimate = (!job.is_listed || is_secured) && job.files.len() > MAX_EXACT_FILES;
+    let is_estimate =
+        (!needs_versions || !job.is_listed || is_secured) && job.files.len() > MAX_EXACT_FILES;
     for file in &job.files {
         let held = if is_estimate && store.has_all(file.task) {
             Held::All
