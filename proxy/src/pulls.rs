@@ -135,7 +135,7 @@ impl Pulls {
         match why {
             None => incidents.end(incident, &host.to_string()),
             Some(why) if is_lasting && why != FAILED && client.engine != OTHER_CLIENT => {
-                incidents.add(incident, &host.to_string(), why)
+                incidents.add(incident, &host.to_string(), why);
             }
             Some(_) => {}
         }

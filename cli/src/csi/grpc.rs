@@ -97,8 +97,8 @@ fn frames(reply: Reply) -> Vec<Frame<Bytes>> {
     let code = match reply {
         Ok(message) => {
             let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-            let framed = [&[0][..], &length.to_be_bytes(), &message].concat();
-            frames.push(Frame::data(framed.into()));
+            let body = [&[0][..], &length.to_be_bytes(), &message].concat();
+            frames.push(Frame::data(body.into()));
             0
         }
         Err(Status(code, text)) => {

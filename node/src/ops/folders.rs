@@ -42,7 +42,7 @@ pub(super) async fn list(
         Ok(page) => saw(page.is_unconfirmed().then_some("")),
         // A web server may work, and merely have no index page.
         Err(GetError::SourceFailed { .. }) if !is_web(&request.url) => {
-            saw(Some("a folder cannot be listed"))
+            saw(Some("a folder cannot be listed"));
         }
         Err(_) => {}
     }

@@ -110,10 +110,10 @@ impl Pin {
                 Value::Null | Value::Bool(false) => {}
                 Value::Bool(true) => words.push(format!("--{flag}")),
                 Value::Number(_) | Value::String(_) => {
-                    words.push(format!("--{flag}={}", text(value)))
+                    words.push(format!("--{flag}={}", text(value)));
                 }
                 Value::Array(all) => {
-                    words.extend(all.iter().map(|it| format!("--{flag}={}", text(it))))
+                    words.extend(all.iter().map(|it| format!("--{flag}={}", text(it))));
                 }
                 Value::Object(all) => words.extend(
                     all.iter()

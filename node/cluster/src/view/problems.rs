@@ -229,13 +229,12 @@ pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
         silent: silent.map(|(_, hosts)| hosts).unwrap_or_default(),
         ..Summary::default()
     };
-    match timeout(TIME_LIMIT, Box::pin(own)).await {
-        Ok(findings) => summary.findings = findings,
+    if let Ok(findings) = timeout(TIME_LIMIT, Box::pin(own)).await {
+        summary.findings = findings;
+    } else {
         // A disk that hangs must not hide the other problems.
-        Err(_) => {
-            summary.silent = Names::of(members::own_name(&view.cx));
-            summary.findings = with_those_in_memory(view, Vec::new()).await;
-        }
+        summary.silent = Names::of(members::own_name(&view.cx));
+        summary.findings = with_those_in_memory(view, Vec::new()).await;
     }
     for finding in &mut summary.findings {
         view.jobs.add_cause(finding, who);

@@ -144,7 +144,7 @@ impl Config<'_> {
             let found = process::run(self.env, command).await.map(Some);
             return found.map_err(|why| format!("`credential_process` of {about}: {why}"));
         }
-        of_section(&about, self.config_file.get(name))
+        of_section(&about, self.profiles.get(name))
     }
 
     /// The files of EC2's first tools, and those of boto 2.

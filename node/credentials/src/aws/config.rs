@@ -23,7 +23,7 @@ pub(crate) struct Config<'a> {
     /// Its settings from both files.
     pub(super) chosen: Section,
     /// The profiles of `~/.aws/config`.
-    pub(super) config_file: Sections,
+    pub(super) profiles: Sections,
     /// The profiles of `~/.aws/credentials`.
     pub(super) credentials_file: Sections,
     pub(super) services: Sections,
@@ -57,7 +57,7 @@ impl<'a> Config<'a> {
             options,
             name: env.get(&variables).unwrap_or_else(|| "default".to_owned()),
             chosen: Section::new(),
-            config_file: of_kind(&sections, "profile"),
+            profiles: of_kind(&sections, "profile"),
             credentials_file: read_sections(env, second)?.into_iter().collect(),
             services: of_kind(&sections, "services"),
             sso_sessions: of_kind(&sections, "sso-session"),
@@ -87,7 +87,7 @@ impl<'a> Config<'a> {
 
     /// The settings of a profile. Those in `~/.aws/credentials` take precedence.
     pub(super) fn profile(&self, name: &str) -> Option<Section> {
-        let parts = [&self.config_file, &self.credentials_file].map(|it| it.get(name));
+        let parts = [&self.profiles, &self.credentials_file].map(|it| it.get(name));
         let parts = parts.into_iter().flatten().cloned();
         parts.reduce(|first, second| first.into_iter().chain(second).collect())
     }

@@ -154,7 +154,7 @@ fn writable_key(views: Views) {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
     let chmod = |mode| {
-        fs::set_permissions(node.path("../cluster.key"), Permissions::from_mode(mode)).unwrap()
+        fs::set_permissions(node.path("../cluster.key"), Permissions::from_mode(mode)).unwrap();
     };
     chmod(0o620);
     views.see(node, Error, "can write the key", || chmod(0o600));

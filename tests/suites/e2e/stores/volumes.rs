@@ -105,7 +105,7 @@ fn only_a_pods_own_secret_counts() {
     let Some((lab, _turn)) = lab(1) else { return };
     let (hub, node) = hub_and_node(&lab);
     let first = driver(&hub, &node, "--upstream source.test");
-    let script = r#"
+    let script = r"
         HF_TOKEN= dfnode get hf://owner/gated/config; echo $HF_TOKEN > token
         for model in gated private; do
             publish $model source=hf://owner/$model HF_TOKEN=$HF_TOKEN$'\n'; cmp $model/a/model weights
@@ -121,7 +121,7 @@ fn only_a_pods_own_secret_counts() {
         refused 3 kubelet-dir ../x source=hf://owner/open
         exits 12 call csi.v1.Node/NodeStageVolume < /dev/null; exits 3 call csi.v1.Node/NodePublishVolume <<< garbage
         exits 1 grep -r $HF_TOKEN data ./*.log
-        curl -fsS 127.0.0.1:65002/api/v1/cluster/{content,downloads} > seen; exits 1 grep owner/private seen"#;
+        curl -fsS 127.0.0.1:65002/api/v1/cluster/{content,downloads} > seen; exits 1 grep owner/private seen";
     run(&hub, &node, script);
 
     // The hub redirects to port 9001 for the weights.
@@ -150,7 +150,7 @@ fn a_folders_download_outlives_the_call() {
     let cluster = Cluster::start(&lab);
     let node = &cluster.nodes()[0];
     let _driver = driver(&store, node, &format!("--upstream {}", lab.source().v4()));
-    let script = r#"
+    let script = r"
         dfnode config set --cluster cache-size=10M
         refused 14 'has 19.07 MiB.* at most 9.54 MiB.*cache-size' x source=$URL/set/ $(env | grep ^OSS_)
         dfnode config unset --cluster cache-size; dfnode config set --cluster total-limit=100K
@@ -158,7 +158,7 @@ fn a_folders_download_outlives_the_call() {
         dfnode config unset --cluster total-limit; soon compgen -G 'data/volumes/*/users/*'
         dfnode block $URL/set/; refused 7 blocked a source=$URL/set/ $(env | grep ^OSS_); dfnode unblock $URL/set/
         publish a source=$URL/set/ $(env | grep ^OSS_)
-        refused 7 OSS_ACCESS_KEY_ID x source=$URL/set/large $(wrong_key env | grep ^OSS_)"#;
+        refused 7 OSS_ACCESS_KEY_ID x source=$URL/set/large $(wrong_key env | grep ^OSS_)";
     run(&store, node, script);
     store.put(&[("set/small", b"two")]);
     let script = r#"

@@ -170,7 +170,7 @@ impl Reader {
             CallbackEvent::CloseStartTag { .. }
                 if naive_next_state(&self.tag).is_some() && self.is_in_name(&text(&self.tag)) =>
             {
-                self.tag.clear()
+                self.tag.clear();
             }
             CallbackEvent::CloseStartTag { .. } => self.take_tag(),
             CallbackEvent::Comment { value } if self.is_in_name("!--") => {
