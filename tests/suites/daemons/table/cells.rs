@@ -28,6 +28,7 @@ pub(super) const COLUMNS: &[(&str, Source, Cell)] = &[
     ("shares", Source::On, shares),
     ("block", Source::On, block),
     ("unblock", Source::On, unblock),
+    ("apply", Source::On, apply),
     ("get", Source::On, get),
     ("rm", Source::On, rm),
     ("pin", Source::On, pin),
@@ -134,6 +135,10 @@ fn shares(row: &Row<'_>) {
 
 fn block(row: &Row<'_>) {
     row.operator.ok(&["block", row.name()]);
+    expect_blocked(row);
+}
+
+fn expect_blocked(row: &Row<'_>) {
     expect_on_disk(row, row.holder, false);
     for (client, outcome) in row.read(row.holder, &row.typed) {
         assert_eq!(outcome, Err(Miss::Blocked), "{client:?}");
@@ -142,11 +147,28 @@ fn block(row: &Row<'_>) {
 
 fn unblock(row: &Row<'_>) {
     row.operator.ok(&["unblock", row.name()]);
+    expect_unblocked(row);
+}
+
+fn expect_unblocked(row: &Row<'_>) {
     for node in [row.holder, row.third] {
         eventually(|| node.ok(&["block"]), |it| !it.contains(&row.word));
     }
     row.arrive();
     expect_on_disk(row, row.holder, true);
+}
+
+fn apply(row: &Row<'_>) {
+    let file = row.operator.path(&format!("wishes-{}", row.word));
+    let apply = |blocks: Value| {
+        let wishes = json!({"owner": row.word, "blocks": blocks});
+        std::fs::write(&file, wishes.to_string()).unwrap();
+        row.operator.ok(&["apply", &file]);
+    };
+    apply(json!([{"name": row.name()}]));
+    expect_blocked(row);
+    apply(json!([]));
+    expect_unblocked(row);
 }
 
 fn get(row: &Row<'_>) {
