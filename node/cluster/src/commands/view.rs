@@ -325,7 +325,7 @@ pub(crate) async fn explain(
     let (asker, name) = (Asker::new(view, actor)?, searchable(&request.name));
     let unknown = || {
         Error::NotFound(format!(
-            "no host remembers a download of {name} that you may see; `dfnode top` lists the last ones, and `dfnode ls --all` what is cached; the private downloads of other hosts need a viewer's --access-key"
+            "no host remembers a download of {name} that you may see; `dfnode top` lists the last ones, and `dfnode ls --all` what is cached; the private downloads of other hosts need a viewer's --access-key, and a busy host may not have answered in time"
         ))
     };
     let (mut id, mut matches, mut time) = (name.clone(), Vec::new(), TIME_LIMIT);
