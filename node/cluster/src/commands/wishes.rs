@@ -1,4 +1,4 @@
-//! The node's part of `dfnode apply`: makes one [owner]'s pins, blocks and settings those that a file lists.
+//! The node's part of `dfnode apply`: makes one owner's pins, blocks and settings those that a file lists.
 //!
 //! All state is in the record, so any host can do it, any number of times. The command starts the missing pins itself,
 //! because it has the credentials.
