@@ -6,6 +6,7 @@ mod questions;
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
+use std::time::Duration;
 use std::{fs, thread};
 
 use dfnode_tests::binary::dfnode_path;
@@ -46,7 +47,10 @@ fn shell(node: &Node<'_>, uid: u32, script: &str) -> Command {
 }
 
 fn run(node: &Node<'_>, uid: u32, script: &str) -> String {
-    let done = Job::new(shell(node, uid, script)).run();
+    // One script starts hundreds of commands.
+    let done = Job::new(shell(node, uid, script))
+        .within(Duration::from_mins(5))
+        .run();
     done.expect_success(script).stdout.clone()
 }
 
