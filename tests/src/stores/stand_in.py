@@ -9,12 +9,14 @@ Between `PUT /crawl/true` and `PUT /crawl/false`, each response has 20 kB a seco
 On Hugging Face a repository whose name begins with `gated` lists for anybody and gives files but `README.md` only for
 the token; `private` answers only the token; `liar` lists true digests and sends zeros. One with `xet` in its name
 offers Xet, but does not serve it. On ModelScope the files of all but `public` need the token.
+A commit is the number of uploads, or with the variable `HASHED_COMMITS` a hash of it, which looks like a real one.
 """
 
 import base64
 import hashlib
 import hmac
 import json
+import os
 import sys
 import threading
 import time
@@ -67,6 +69,8 @@ lock = threading.Lock()
 def head_commit() -> str:
     with lock:
         commit = f"{uploads[0]:040x}"
+        if "HASHED_COMMITS" in os.environ:
+            commit = hashlib.sha1(commit.encode()).hexdigest()
         if commit not in commits:
             commits[commit] = dict(objects)
         return commit

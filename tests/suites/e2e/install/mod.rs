@@ -1,5 +1,4 @@
-//! The packages, the chart and the quick start.
+//! The packages and the chart.
 
 mod chart;
 mod packages;
-mod quick_start;
