@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 /// In a shown output this stands for any lines, or within a line for any text.
-const GAP: &str = "...";
+pub(crate) const GAP: &str = "...";
 
 /// The text that differs from run to run, and what replaces it. An earlier row is applied first.
 #[rustfmt::skip]

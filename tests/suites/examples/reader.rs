@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use regex::Regex;
 
-use crate::output::Comparison;
+use crate::output::{Comparison, GAP};
 use crate::page::{Command, Page, Shown, Step, Trait};
 use crate::site::Site;
 
@@ -87,15 +87,17 @@ fn run(
     mode: Mode,
 ) -> Result<Option<String>, String> {
     let shell = site.shell(&command.prompt);
-    let shown = command.shown.as_ref().map_or("...", |shown| &shown.text);
-    let (script, shown) = if command.has(Trait::Background) {
-        (format!("({}\n) &", command.script), format!("{shown}\n..."))
-    } else if command.ends_with_ampersand() {
-        (command.script.clone(), format!("{shown}\n..."))
-    } else {
-        (command.script.clone(), shown.to_owned())
-    };
     let is_watched = command.has(Trait::Background) || command.ends_with_ampersand();
+    let shown = match &command.shown {
+        None => GAP.to_owned(),
+        Some(shown) if is_watched => format!("{}\n{GAP}", shown.text),
+        Some(shown) => shown.text.clone(),
+    };
+    let script = if command.has(Trait::Background) {
+        format!("({}\n) &", command.script)
+    } else {
+        command.script.clone()
+    };
     let give_up = Instant::now() + mode.patience();
     let mut code = shell.run(&script)?;
     loop {

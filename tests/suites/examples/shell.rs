@@ -41,21 +41,14 @@ impl Shell {
 
     /// Runs `script` and returns its exit code. The script sees that of the one before as `$?`.
     pub(crate) fn run(&mut self, script: &str) -> Result<u8, String> {
-        self.commands += 1;
-        let files = ["sh", "out", "code"].map(|kind| self.file(kind));
-        fs::write(&files[0], format!("{script}\n")).unwrap();
-        let [script, output, code] = files.each_ref().map(|file| file.display());
-        let last = self.last_code;
-        self.send(&format!(
-            "(exit {last}); . '{script}' >'{output}' 2>&1 </dev/null; echo $? >'{code}'"
-        ));
+        self.begin(script);
         let give_up = Instant::now() + TIME_LIMIT;
         loop {
-            if let Ok(code) = read(&files[2]).trim().parse() {
+            if let Ok(code) = read(&self.file("code")).trim().parse() {
                 self.last_code = code;
                 return Ok(code);
             }
-            if self.bash.try_wait().unwrap().is_some() {
+            if !matches!(self.bash.try_wait(), Ok(None)) {
                 return Err(format!(
                     "It ended the shell, and printed:\n{}",
                     self.printed()
@@ -74,6 +67,17 @@ impl Shell {
     /// What the last command has printed so far, on both streams.
     pub(crate) fn printed(&self) -> String {
         read(&self.file("out"))
+    }
+
+    fn begin(&mut self, script: &str) {
+        self.commands += 1;
+        let files = ["sh", "out", "code"].map(|kind| self.file(kind));
+        fs::write(&files[0], format!("{script}\n")).unwrap();
+        let [script, output, code] = files.each_ref().map(|file| file.display());
+        let last = self.last_code;
+        self.send(&format!(
+            "(exit {last}); . '{script}' >'{output}' 2>&1 </dev/null; echo $? >'{code}'"
+        ));
     }
 
     fn send(&mut self, line: &str) {
