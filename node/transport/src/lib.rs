@@ -210,11 +210,12 @@ impl Transport {
         } else {
             tls::WITHOUT_AEGIS
         };
-        Self::speaking(&protocols, config)
+        Self::speaking(&protocols, lane::Spread::of_host(), config)
     }
 
     fn speaking(
         protocols: &tls::Protocols,
+        spread: lane::Spread,
         config: TransportConfig,
     ) -> Result<(Self, Incoming), BindError> {
         let TransportConfig {
@@ -247,7 +248,7 @@ impl Transport {
         let demux = Demux::new(socket, packets, Arc::clone(&packet_receiver) as _, is_open);
         let demux = Arc::new(demux.map_err(listen_error)?);
         let tls = TlsConfigs::speaking(protocols, &identity, allow.map(Arc::new))?;
-        let lanes = lane::Opener::new(tls.lanes.clone());
+        let lanes = lane::Opener::new(tls.lanes.clone(), spread);
         let twins = Twins::new(tls.certificate.clone());
         let requests = requests::Requests::new(endpoint::client_config(&tls.requests));
         let ended = CancellationToken::new();

@@ -50,7 +50,11 @@ impl Node {
     }
 
     fn speaking(protocols: &tls::Protocols, keys: &ClusterKeys) -> Self {
-        let (transport, incoming) = Transport::speaking(protocols, config(keys)).unwrap();
+        Self::spreading(protocols, lane::Spread::of_host(), keys)
+    }
+
+    fn spreading(protocols: &tls::Protocols, spread: lane::Spread, keys: &ClusterKeys) -> Self {
+        let (transport, incoming) = Transport::speaking(protocols, spread, config(keys)).unwrap();
         Self {
             transport,
             incoming,

@@ -25,12 +25,20 @@ use crate::identity::Identity;
 pub(super) const SUPPORTED: Protocols = Protocols {
     links: &["dfnode/1"],
     exchanges: &[PROBE_PROTOCOL, REQUEST_PROTOCOL],
-    lanes: &[LANE_4_AEGIS, LANE_4_GCM, LANE_3_AEGIS, LANE_3_GCM, LANE_1],
+    lanes: &[
+        LANE_5_AEGIS,
+        LANE_5_GCM,
+        LANE_4_AEGIS,
+        LANE_4_GCM,
+        LANE_3_AEGIS,
+        LANE_3_GCM,
+        LANE_1,
+    ],
 };
 
 /// The protocols for a processor on which AEGIS is slow.
 pub(super) const WITHOUT_AEGIS: Protocols = Protocols {
-    lanes: &[LANE_4_GCM, LANE_3_GCM, LANE_1],
+    lanes: &[LANE_5_GCM, LANE_4_GCM, LANE_3_GCM, LANE_1],
     ..SUPPORTED
 };
 
@@ -56,11 +64,27 @@ pub(super) const SECOND_RELEASE: Protocols = Protocols {
     lanes: &["dfnode-lane/3-aegis", "dfnode-lane/3-gcm", "dfnode-lane/1"],
 };
 
+/// The protocols of the third release.
+#[cfg(test)]
+pub(super) const THIRD_RELEASE: Protocols = Protocols {
+    links: &["dfnode/1"],
+    exchanges: &["dfnode-probe/1", "dfnode-request/1"],
+    lanes: &[
+        "dfnode-lane/4-aegis",
+        "dfnode-lane/4-gcm",
+        "dfnode-lane/3-aegis",
+        "dfnode-lane/3-gcm",
+        "dfnode-lane/1",
+    ],
+};
+
 /// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
 pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
 /// The protocol of [requests](crate::requests).
 pub(crate) const REQUEST_PROTOCOL: &str = "dfnode-request/1";
 /// The lane protocols with records of their own, by version and cipher.
+pub(super) const LANE_5_AEGIS: &str = "dfnode-lane/5-aegis";
+pub(super) const LANE_5_GCM: &str = "dfnode-lane/5-gcm";
 pub(super) const LANE_4_AEGIS: &str = "dfnode-lane/4-aegis";
 pub(super) const LANE_4_GCM: &str = "dfnode-lane/4-gcm";
 pub(super) const LANE_3_AEGIS: &str = "dfnode-lane/3-aegis";
@@ -398,8 +422,9 @@ mod tests {
     #[tokio::test]
     async fn lanes_use_the_best_common_cipher() {
         for (other, best) in [
-            (&SUPPORTED, "dfnode-lane/4-aegis"),
-            (&WITHOUT_AEGIS, "dfnode-lane/4-gcm"),
+            (&SUPPORTED, "dfnode-lane/5-aegis"),
+            (&WITHOUT_AEGIS, "dfnode-lane/5-gcm"),
+            (&THIRD_RELEASE, "dfnode-lane/4-aegis"),
             (&SECOND_RELEASE, "dfnode-lane/3-aegis"),
             (&STANDARD_TLS, "dfnode-lane/1"),
             (&RELEASED, "dfnode-lane/1"),

@@ -9,7 +9,7 @@ use std::io;
 use aegis::aegis128x2::Aegis128X2;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-use crate::tls::{LANE_3_AEGIS, LANE_3_GCM, LANE_4_AEGIS, LANE_4_GCM};
+use crate::tls::{LANE_3_AEGIS, LANE_3_GCM, LANE_4_AEGIS, LANE_4_GCM, LANE_5_AEGIS, LANE_5_GCM};
 
 pub(super) const TAG_BYTES: usize = 16;
 pub(super) type Tag = [u8; TAG_BYTES];
@@ -46,7 +46,7 @@ pub(super) struct Suite {
 }
 
 impl Suite {
-    /// The suites of all protocols that have records.
+    /// All suites, each with the first protocol that has it.
     pub(super) const ALL: [(&str, Self); 4] = [
         (LANE_4_AEGIS, Self::new(Algorithm::Aegis, true)),
         (LANE_4_GCM, Self::new(Algorithm::Gcm, true)),
@@ -63,6 +63,11 @@ impl Suite {
 
     /// The suite of a lane protocol, if that protocol has records.
     pub(super) fn of_protocol(name: &str) -> Option<Self> {
+        let name = match name {
+            LANE_5_AEGIS => LANE_4_AEGIS,
+            LANE_5_GCM => LANE_4_GCM,
+            other => other,
+        };
         let mut all = Self::ALL.into_iter();
         all.find_map(|(known, suite)| (known == name).then_some(suite))
     }

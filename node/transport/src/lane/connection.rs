@@ -15,7 +15,8 @@ use super::cipher::Suite;
 use super::framed;
 use super::protocol::Stream;
 use super::records::{RecordReader, RecordWriter};
-use crate::tls::{self, LaneTls};
+use super::spread::Spread;
+use crate::tls::{self, LANE_5_AEGIS, LANE_5_GCM, LaneTls};
 
 /// The read buffer of an incoming lane. Without it, rustls reads the socket 4 KiB at a time.
 const READ_BYTES: usize = 64 * 1024;
@@ -32,12 +33,15 @@ const USER_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(crate) struct Opener {
     pub(crate) tls: LaneTls,
+    pub(super) spread: Spread,
     permits: Arc<Semaphore>,
 }
 
 /// An authenticated TCP connection.
 pub(crate) struct Lane {
     pub(super) wire: Wire,
+    /// Whether the acceptor reads several lanes of a link at once.
+    pub(super) allows_more: bool,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -52,6 +56,7 @@ impl Lane {
         let protocol = stream.get_ref().1.alpn_protocol();
         let protocol = protocol.and_then(|name| str::from_utf8(name).ok());
         tracing::debug!(protocol, "a lane is open");
+        let allows_more = matches!(protocol, Some(LANE_5_AEGIS | LANE_5_GCM));
         let wire = if let Some(suite) = protocol.and_then(Suite::of_protocol) {
             let (read, write) = Box::pin(framed::start(stream, suite)).await?;
             Wire::Framed(Box::new(read), Box::new(write))
@@ -60,15 +65,17 @@ impl Lane {
         };
         Ok(Self {
             wire,
+            allows_more,
             _permit: permit,
         })
     }
 }
 
 impl Opener {
-    pub(crate) fn new(tls: LaneTls) -> Self {
+    pub(crate) fn new(tls: LaneTls, spread: Spread) -> Self {
         Self {
             tls,
+            spread,
             permits: Arc::new(Semaphore::new(MAX_LANES)),
         }
     }
@@ -98,6 +105,12 @@ impl Opener {
         // Take the permit last, so that unfinished handshakes cannot exhaust the lanes.
         let permit = self.permit()?;
         Ok((peer, Lane::start(stream, permit).await?))
+    }
+
+    /// The number of this node's lanes, in both directions.
+    #[cfg(test)]
+    pub(crate) fn count(&self) -> usize {
+        MAX_LANES - self.permits.available_permits()
     }
 
     fn permit(&self) -> io::Result<OwnedSemaphorePermit> {

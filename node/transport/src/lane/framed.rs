@@ -1,4 +1,4 @@
-//! Versions 3 and 4 of the lane protocol: blocks in [records](super::records), optionally compressed.
+//! Versions 3 to 5 of the lane protocol: blocks in [records](super::records), optionally compressed.
 //!
 //! ```text
 //! sender   → a record with the header ‖ records with the payload; an empty record cancels the block
@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The header of a compressed block is followed, in the same record, by the payload's length (u32, little endian).
-//! The versions differ only in whether a record's tag covers its [`Kind`].
+//! From version 4 on, a record's tag covers its [`Kind`]. Version 5 allows [several lanes](super::spread).
 
 use std::io;
 
@@ -54,8 +54,6 @@ pub(super) async fn start(
 }
 
 impl BlockWriter for RecordWriter {
-    const CARRIES_COMPRESSED: bool = true;
-
     async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()> {
         let header = encode_header(outgoing.block);
         let mut rest = &outgoing.payload[..];

@@ -2,8 +2,8 @@
 //!
 //! TCP needs at most half of QUIC's CPU time per byte, because the kernel or network card segments and reassembles the
 //! data. Blocks therefore use lanes, and fall back to QUIC streams where TCP is blocked. Each end opens a lane for the
-//! blocks that it sends. The certificate must name a linked peer, so a lane needs no admission of its own. A lane ends
-//! with its link.
+//! blocks that it sends, and [further ones](spread) on a fast path. The certificate must name a linked peer, so a lane
+//! needs no admission of its own. A lane ends with its link.
 //!
 //! The TLS handshake selects the protocol: [`framed`], or [`v1`] with the first release and for standard TLS.
 
@@ -18,6 +18,7 @@ mod queue;
 mod receive;
 mod records;
 mod send;
+mod spread;
 mod v1;
 
 pub(super) use self::cipher::has_fast_aegis;
@@ -28,3 +29,4 @@ pub(super) use self::protocol::Stream;
 pub(super) use self::queue::Lanes;
 pub(super) use self::receive::accept;
 pub(super) use self::send::open;
+pub(super) use self::spread::Spread;

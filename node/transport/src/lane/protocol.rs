@@ -26,8 +26,6 @@ pub(super) struct OutgoingBlock {
 
 /// The sending end of a lane protocol.
 pub(super) trait BlockWriter {
-    const CARRIES_COMPRESSED: bool;
-
     /// Writes a block, or its beginning if it becomes unwanted.
     async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()>;
 }

@@ -99,7 +99,7 @@ impl Lanes {
     }
 }
 
-/// The queue of an open lane.
+/// The queue of an open lane, which any further lanes share.
 #[derive(Clone, Debug)]
 pub(super) struct Jobs {
     pub(super) queue: mpsc::Sender<Job>,

@@ -6,6 +6,7 @@ use tokio::time::timeout;
 
 use super::connection::{Lane, Wire};
 use super::protocol::{BlockReader, NOT_TAKEN, TAKEN};
+use super::spread::MAX_LANES_PER_LINK;
 use super::{framed, v1};
 use crate::arrival::Arrivals;
 use crate::block_body::BodyError;
@@ -13,8 +14,8 @@ use crate::close::Close;
 use crate::link::Link;
 use crate::receiving::{STREAM_TIMEOUT, receive};
 
-/// The limit on lanes from one peer: the newest, and one whose failure is not yet detected.
-const MAX_LANES: usize = 2;
+/// The limit on lanes from one peer: the newest, and as many whose failure is not yet detected.
+const MAX_LANES: usize = 2 * MAX_LANES_PER_LINK;
 /// A lane yields its thread after this many bytes. The event loop may share the thread, and must request more blocks
 /// before the socket runs empty. Yielding after every block would send each request in a packet of its own.
 const YIELD_BYTES: usize = 2 * 1024 * 1024;

@@ -1,14 +1,18 @@
-//! Sends blocks over the outgoing lane.
+//! Sends blocks over the outgoing lanes.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::try_join;
 
-use super::connection::{Opener, Wire};
+use super::connection::{Lane, Opener, Wire};
 use super::protocol::{AnswerReader, BlockWriter, NOT_TAKEN, TAKEN};
 use super::queue::{Answer, Job, Jobs, Outgoing};
+use super::spread::{Pace, Spread};
 use crate::admission::ADMISSION_TIMEOUT;
 use crate::block_stream::SendBlockError;
 use crate::close::Close;
@@ -48,7 +52,7 @@ pub(crate) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
     Ok(())
 }
 
-/// Opens one lane and sends blocks until it fails.
+/// Opens the first lane and sends blocks until it fails. Any further lanes end with it.
 async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
     let outgoing = &link.lanes().outgoing;
     let mut connecting = Box::pin(opener.connect(link.remote(), link.peer()));
@@ -58,40 +62,104 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
         outgoing.send_replace(Outgoing::Closed);
         timeout(ADMISSION_TIMEOUT, connecting).await??
     };
-    match lane.wire {
-        Wire::V1(stream) => {
-            let (mut read, mut write) = tokio::io::split(*stream);
-            send_blocks(link, &mut read, &mut write).await
+    let (queue, jobs) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
+    outgoing.send_replace(Outgoing::Open(Jobs {
+        queue,
+        carries_compressed: matches!(lane.wire, Wire::Framed(..)),
+    }));
+    let (jobs, mut further) = (Arc::new(Mutex::new(jobs)), JoinSet::new());
+    let Spread { most, fast, .. } = opener.spread;
+    let most = if lane.allows_more { most } else { 1 };
+    let on_sample = |took| {
+        while further.try_join_next().is_some() {}
+        if took <= fast && further.len() + 1 < most {
+            // A task of its own lets the lane use another processor.
+            further.spawn(serve_further(
+                link.clone(),
+                opener.clone(),
+                Arc::clone(&jobs),
+            ));
         }
-        Wire::Framed(mut read, mut write) => send_blocks(link, &mut *read, &mut *write).await,
+    };
+    send_blocks(lane, Feed::new(&jobs, None, on_sample)).await
+}
+
+/// Opens a lane beside the first, and sends blocks until it is slow or fails.
+async fn serve_further(link: Link, opener: Opener, jobs: Arc<JobQueue>) {
+    let serving = async {
+        let connecting = Box::pin(opener.connect(link.remote(), link.peer()));
+        let lane = timeout(ADMISSION_TIMEOUT, connecting).await??;
+        send_blocks(lane, Feed::new(&jobs, Some(opener.spread.slow), drop)).await
+    };
+    if let Err(error) = serving.await {
+        tracing::debug!(peer = %link.peer().short(), %error, "a further lane failed");
+        // A running task counts as a lane, so this delays the next attempt.
+        sleep(RETRY_DELAY).await;
     }
 }
 
-async fn send_blocks<W: BlockWriter>(
-    link: &Link,
-    read: &mut impl AnswerReader,
-    write: &mut W,
-) -> io::Result<()> {
+/// The jobs of a link. The lane that has been free the longest takes the next one.
+type JobQueue = Mutex<mpsc::Receiver<Job>>;
+
+/// Gives one lane its jobs, and measures its speed.
+struct Feed<'a, F> {
+    jobs: &'a JobQueue,
+    pace: Pace,
+    /// The lane gets no more jobs when a sample takes this long.
+    slow: Option<Duration>,
+    on_sample: F,
+}
+
+impl<'a, F: FnMut(Duration)> Feed<'a, F> {
+    fn new(jobs: &'a JobQueue, slow: Option<Duration>, on_sample: F) -> Self {
+        let pace = Pace::new(Instant::now());
+        Self {
+            jobs,
+            pace,
+            slow,
+            on_sample,
+        }
+    }
+
+    async fn next(&mut self) -> Option<Job> {
+        let jobs = self.jobs;
+        let next = async { jobs.lock().await.recv().await };
+        let job = match self.slow.map(|slow| self.pace.since + slow) {
+            None => next.await?,
+            Some(end) if Instant::now() < end => timeout_at(end, next).await.ok()??,
+            Some(_) => return None,
+        };
+        if let Some(took) = self.pace.add(Instant::now(), job.outgoing.payload.len()) {
+            (self.on_sample)(took);
+        }
+        Some(job)
+    }
+}
+
+/// Returns when `feed` has ended and all of its blocks are answered.
+async fn send_blocks(lane: Lane, feed: Feed<'_, impl FnMut(Duration)>) -> io::Result<()> {
     let (asked, awaited) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
-    let (queue, jobs) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
-    link.lanes().outgoing.send_replace(Outgoing::Open(Jobs {
-        queue,
-        carries_compressed: W::CARRIES_COMPRESSED,
-    }));
-    tokio::try_join!(
-        write_blocks(write, jobs, asked),
-        read_answers(read, awaited)
-    )?;
+    match lane.wire {
+        Wire::V1(stream) => {
+            let (mut read, mut write) = tokio::io::split(*stream);
+            let writing = write_blocks(&mut write, feed, asked);
+            try_join!(writing, read_answers(&mut read, awaited))?;
+        }
+        Wire::Framed(mut read, mut write) => {
+            let writing = write_blocks(&mut *write, feed, asked);
+            try_join!(writing, read_answers(&mut *read, awaited))?;
+        }
+    }
     Ok(())
 }
 
 /// Writes blocks in sequence. Interleaved blocks would all complete only at the end.
 async fn write_blocks(
     writer: &mut impl BlockWriter,
-    mut jobs: mpsc::Receiver<Job>,
+    mut feed: Feed<'_, impl FnMut(Duration)>,
     asked: mpsc::Sender<Answer>,
 ) -> io::Result<()> {
-    while let Some(Job { outgoing, answer }) = jobs.recv().await {
+    while let Some(Job { outgoing, answer }) = feed.next().await {
         if outgoing.unwanted.is_cancelled() {
             continue;
         }

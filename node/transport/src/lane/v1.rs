@@ -22,8 +22,6 @@ const PART_FOLLOWS: u8 = 1;
 const CANCELLED: u8 = 0;
 
 impl BlockWriter for WriteHalf<Stream> {
-    const CARRIES_COMPRESSED: bool = false;
-
     async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()> {
         let mut start = Bytes::copy_from_slice(&outgoing.block.header.encode());
         for part in outgoing.payload.chunks(PART_BYTES) {

@@ -247,3 +247,67 @@ async fn forged_records_close_only_the_lane() {
     pair.link.try_send(Bytes::from_static(b"alive")).unwrap();
     assert_eq!(pair.bob.message().await, "alive");
 }
+
+/// A pair in which Alice takes any lane for fast, and Bob speaks `protocols`.
+async fn spreading_pair(protocols: &tls::Protocols, slow: Duration) -> Pair {
+    let (keys, fast) = (keys(), Duration::from_hours(1));
+    let alice = Node::spreading(
+        &tls::SUPPORTED,
+        lane::Spread {
+            most: 4,
+            fast,
+            slow,
+        },
+        &keys,
+    );
+    linked(alice, Node::speaking(protocols, &keys)).await
+}
+
+impl Pair {
+    /// Sends 16 MiB in four blocks at once, all of which must arrive over lanes. Returns the number of Bob's lanes.
+    async fn send_sample(&mut self, body: &Bytes) -> usize {
+        let link = self.link.clone();
+        let headers = [0, 1, 2, 3].map(|number| BlockHeader {
+            length: body.len() as u32,
+            ..block(number, 1).0
+        });
+        let [a, b, c, d] = headers.map(|it| link.lanes().send(BlockAnnouncement::plain(it), body));
+        let receiving = async {
+            for _ in headers {
+                assert!(self.block().await.1 == *body);
+            }
+        };
+        let (a, b, c, d, ()) = tokio::join!(a, b, c, d, receiving);
+        assert_eq!([a, b, c, d], [const { Some(Ok(())) }; 4]);
+        self.bob.transport.0.lanes.count()
+    }
+}
+
+#[tokio::test]
+async fn only_new_peers_get_several_lanes() {
+    let body = block(0, 4 * 1024 * 1024).1;
+    for (protocols, lanes) in [(&tls::SUPPORTED, 4), (&tls::THIRD_RELEASE, 1)] {
+        let mut pair = spreading_pair(protocols, Duration::from_hours(1)).await;
+        let mut most = 0;
+        for _ in 0..16 {
+            most = most.max(pair.send_sample(&body).await);
+        }
+        assert_eq!(most, lanes);
+    }
+}
+
+#[tokio::test]
+async fn further_lanes_close_when_they_are_slow() {
+    let mut pair = spreading_pair(&tls::SUPPORTED, Duration::from_secs(2)).await;
+    let body = block(0, 4 * 1024 * 1024).1;
+    let growing_and_shrinking = async {
+        while pair.send_sample(&body).await == 1 {}
+        while pair.bob.transport.0.lanes.count() > 1 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(3 * TIMEOUT, growing_and_shrinking)
+        .await
+        .unwrap();
+    assert!(pair.send_sample(&body).await > 0);
+}

@@ -96,7 +96,7 @@ fn one_end_keeps_its_lanes_on_standard_tls() {
     wait_until("a lane in each direction", || lanes() >= 2);
     let log = nodes[1].log();
     assert!(
-        log.contains("dfnode-lane/1") && !log.contains("dfnode-lane/4"),
+        log.contains("dfnode-lane/1") && !log.contains("dfnode-lane/5"),
         "{log}"
     );
 }

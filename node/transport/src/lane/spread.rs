@@ -1,0 +1,78 @@
+//! Decides when a link's blocks are spread over several lanes.
+//!
+//! One lane keeps one processor busy at each end, which carries about 1.3 GB/s. On a slower path further lanes would only
+//! delay each other's blocks, so they exist only while the first one is fast.
+
+use std::thread::available_parallelism;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The most lanes that one end of a link sends on. Version 5 of the lane protocol promises to read so many.
+pub(super) const MAX_LANES_PER_LINK: usize = 4;
+/// A host sends on one lane for so many of its processors, because the disk and the program need some too.
+const PROCESSORS_PER_LANE: usize = 4;
+/// A lane's speed is the time that it takes for so many bytes. That is more than a socket's buffers hold.
+const SAMPLE_BYTES: usize = 16 * 1024 * 1024;
+
+/// The limits for a link's further lanes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Spread {
+    /// The limit on the lanes, including the first.
+    pub(crate) most: usize,
+    /// A first lane that carries a sample within this time gets another beside it.
+    pub(crate) fast: Duration,
+    /// A further lane that does not carry a sample within this time is closed.
+    pub(crate) slow: Duration,
+}
+
+impl Spread {
+    /// Lanes are added above 500 MB/s each, and closed below 70 MB/s.
+    pub(crate) fn of_host() -> Self {
+        let processors = available_parallelism().map_or(1, usize::from);
+        Self {
+            most: (processors / PROCESSORS_PER_LANE).clamp(1, MAX_LANES_PER_LINK),
+            fast: Duration::from_millis(32),
+            slow: Duration::from_millis(250),
+        }
+    }
+}
+
+/// Measures one lane's speed.
+#[derive(Debug)]
+pub(super) struct Pace {
+    /// When the current sample began.
+    pub(super) since: Instant,
+    bytes: usize,
+}
+
+impl Pace {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self {
+            since: now,
+            bytes: 0,
+        }
+    }
+
+    /// Counts a block. Returns the time of the sample that it completes.
+    pub(super) fn add(&mut self, now: Instant, bytes: usize) -> Option<Duration> {
+        self.bytes += bytes;
+        (self.bytes >= SAMPLE_BYTES).then(|| now - std::mem::replace(self, Self::new(now)).since)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_slows_only_one_sample() {
+        let start = Instant::now();
+        let mut pace = Pace::new(start);
+        let took = [1000, 1010, 1020, 1030].map(|millis| {
+            let took = pace.add(start + Duration::from_millis(millis), SAMPLE_BYTES / 2);
+            took.map(|it| it.as_millis())
+        });
+        assert_eq!(took, [None, Some(1010), None, Some(20)]);
+    }
+}
