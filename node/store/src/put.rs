@@ -1,6 +1,7 @@
 //! The methods of [`Store`] that change a task's blocks, digests and metadata.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, SignedBatch, TaskId, VersionId};
@@ -45,11 +46,16 @@ impl Store {
         let taken = entry.put(block, bytes, digest)?;
         inner.queue.count_waiting(taken.added, taken.freed);
         if taken.ready {
-            inner.queue.push([Job {
-                entry,
+            let is_hashed_apart = taken.has_subtrees && inner.queue.is_behind(&entry);
+            let parts = is_hashed_apart
+                .then_some(Part::Subtrees)
+                .into_iter()
+                .chain([Part::Whole]);
+            inner.queue.push(parts.map(|part| Job {
+                entry: Arc::clone(&entry),
                 block,
-                part: Part::Whole,
-            }]);
+                part,
+            }));
         }
         Ok(())
     }

@@ -23,10 +23,19 @@ pub(super) struct Job {
     pub(super) part: Part,
 }
 
+impl Job {
+    /// The generation of the file that it writes.
+    fn file(&self) -> Option<u64> {
+        (!matches!(self.part, Part::Subtrees)).then_some(self.entry.generation)
+    }
+}
+
 /// The part of a block to write.
 pub(super) enum Part {
     /// All of it; the entry has the bytes.
     Whole,
+    /// Nothing; the block is only hashed for the file's digest, which any number of threads can do at once.
+    Subtrees,
     /// A partial block, which readers do not see.
     Beginning {
         bytes: Bytes,
@@ -56,14 +65,21 @@ struct State {
 }
 
 impl State {
-    /// Takes the first job whose file is not being written.
+    /// Takes the first job whose file is not being written, or that does not need its file.
     fn take(&mut self) -> Option<(u64, Job)> {
-        let is_free = |(_, job): &(u64, Job)| !self.busy.contains(&job.entry.generation);
+        let is_free = |(_, job): &(u64, Job)| job.file().is_none_or(|it| !self.busy.contains(&it));
         let place = self.jobs.iter().position(is_free)?;
         let (ticket, job) = self.jobs.remove(place)?;
         self.in_flight.insert(ticket);
-        self.busy.insert(job.entry.generation);
+        self.busy.extend(job.file());
         Some((ticket, job))
+    }
+
+    /// Whether the last job that waits is one for `file`.
+    fn ends_with(&self, file: u64) -> bool {
+        self.jobs
+            .back()
+            .is_some_and(|(_, last)| last.file() == Some(file))
     }
 }
 
@@ -96,18 +112,21 @@ impl WriteQueue {
             let ticket = state.next;
             state.next += 1;
             // A file's writer takes its further jobs without being woken.
-            let file = job.entry.generation;
-            let follows = state
-                .jobs
-                .back()
-                .is_some_and(|(_, last)| last.entry.generation == file);
-            needs_writer |= !follows && !state.busy.contains(&file);
+            needs_writer |= job
+                .file()
+                .is_none_or(|it| !state.ends_with(it) && !state.busy.contains(&it));
             state.jobs.push_back((ticket, job));
         }
         drop(state);
         if needs_writer {
             self.wake.notify_one();
         }
+    }
+
+    /// Whether blocks of this file wait for its writer, so that another thread has time to hash a new one.
+    pub(super) fn is_behind(&self, entry: &Entry) -> bool {
+        let state = self.lock();
+        state.busy.contains(&entry.generation) && state.ends_with(entry.generation)
     }
 
     /// The next job's ticket. When the low-water mark reaches it, all jobs pushed so far are done.
@@ -150,10 +169,12 @@ impl WriteQueue {
         }
     }
 
-    fn done(&self, ticket: u64, generation: u64) {
+    fn done(&self, ticket: u64, file: Option<u64>) {
         let mut state = self.lock();
         state.in_flight.remove(&ticket);
-        state.busy.remove(&generation);
+        if let Some(file) = file {
+            state.busy.remove(&file);
+        }
         // This thread takes the file's next job itself, so the others need waking only at shutdown.
         if state.stop {
             self.wake.notify_all();
@@ -172,8 +193,9 @@ impl WriteQueue {
 pub(super) fn run(inner: &Inner) {
     while let Some((ticket, job)) = inner.queue.take() {
         // Check first, because our write would mask an external modification. The write reports any I/O error.
-        let _ = job.entry.check(Clock::now());
+        let _ = job.file().map(|_| job.entry.check(Clock::now()));
         match job.part {
+            Part::Subtrees => job.entry.hash_subtrees(job.block),
             Part::Whole => write(inner, &job),
             Part::Beginning { ref bytes, .. } => {
                 if job.entry.write_begun(job.block, bytes) {
@@ -181,7 +203,7 @@ pub(super) fn run(inner: &Inner) {
                 }
             }
         }
-        inner.queue.done(ticket, job.entry.generation);
+        inner.queue.done(ticket, job.file());
     }
 }
 

@@ -127,6 +127,8 @@ impl State {
 pub(super) struct PutOutcome {
     /// The file is open: hand the block to a writer.
     pub(super) ready: bool,
+    /// The block must be hashed for the file's digest.
+    pub(super) has_subtrees: bool,
     /// Bytes added to the pending total. `freed` counts those of a replaced block.
     pub(super) added: u64,
     pub(super) freed: u64,
@@ -381,6 +383,7 @@ impl Entry {
         }
         Ok(PutOutcome {
             ready: state.stage == Stage::Ready,
+            has_subtrees: state.subtrees.is_some(),
             added: given,
             freed: replaced.map_or(0, |old| old.len() as u64),
         })
