@@ -6,7 +6,7 @@ use dfnode_api::get::{Caller, Ending, Fetch, GetError, Outcome, SourcePolicy, Tr
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_source::Redacted;
 use serde_json::json;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use crate::incidents::Incident;
 use crate::journal::Ticket;
@@ -101,7 +101,7 @@ impl Begun {
         }
         let user = || node.news.names.user(self.caller.uid);
         let user = self.via.is_none().then(user);
-        self.log(ending, user.as_deref());
+        self.log(&node, ending, user.as_deref());
         self.trace(&node, ending, user.as_deref());
     }
 
@@ -136,7 +136,7 @@ impl Begun {
         }
     }
 
-    fn log(&self, ending: &Ending, user: Option<&str>) {
+    fn log(&self, node: &Operations, ending: &Ending, user: Option<&str>) {
         let summary = &ending.summary;
         macro_rules! log {
             ($level:ident, $error:expr, $message:literal) => {
@@ -163,6 +163,9 @@ impl Begun {
                     no_error,
                     "download done, but the source did not confirm the version"
                 );
+            }
+            Outcome::Done if node.news.bursts.count(&self.url, (user, self.via), summary) => {
+                log!(debug, no_error, "download done");
             }
             Outcome::Done => log!(info, no_error, "download done"),
             Outcome::Abandoned => log!(info, no_error, "download left by its caller"),

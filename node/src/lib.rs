@@ -19,6 +19,7 @@ mod incidents;
 mod journal;
 pub mod json;
 mod listeners;
+mod log_bursts;
 mod names;
 mod news;
 mod node;

@@ -6,6 +6,7 @@ use tokio::sync::{Mutex, Notify, mpsc};
 
 use crate::incidents::Incidents;
 use crate::journal::Journal;
+use crate::log_bursts::Bursts;
 use crate::names::Names;
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
@@ -18,6 +19,7 @@ pub(crate) struct News {
     pub(crate) names: Names,
     pub(crate) journal: Journal,
     pub(crate) incidents: Incidents,
+    pub(crate) bursts: Bursts,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
     pub(crate) waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
@@ -30,6 +32,7 @@ impl Default for News {
             names: Names::default(),
             journal: Journal::default(),
             incidents: Incidents::default(),
+            bursts: Bursts::default(),
             hints,
             waiting_hints: Mutex::new(waiting),
         }
