@@ -103,11 +103,19 @@ impl Steer {
     where
         WithKey<C>: Operation<Reply = Result<R, Error>>,
     {
-        let reply = self.call(command).await?;
+        self.print(&self.call(command).await?, text)
+    }
+
+    /// Prints a reply, as JSON or as its `text`.
+    pub(crate) fn print<R: serde::Serialize>(
+        &self,
+        reply: &R,
+        text: impl FnOnce(&R) -> String,
+    ) -> Result<Exit, Failure> {
         if self.is_json {
-            print::json(&reply)
+            print::json(reply)
         } else {
-            print::text(&text(&reply))
+            print::text(&text(reply))
         }
     }
 

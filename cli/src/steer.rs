@@ -10,6 +10,7 @@ mod progress;
 pub(crate) mod settings;
 mod share;
 
+use anyhow::anyhow;
 use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, RemoveBlock};
 use dfnode_cluster::commands::host::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
@@ -55,10 +56,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
             common,
         } => {
             let (rule, reason) = (Box::pin(located(rule)).await, reason.unwrap_or_default());
-            Steer::of(&common)
-                .await?
-                .show(AddBlock { rule, reason }, block_text)
-                .await
+            block(&Steer::of(&common).await?, AddBlock { rule, reason }).await
         }
         SteerCommand::Block {
             rule: None, common, ..
@@ -81,6 +79,20 @@ async fn located(rule: String) -> String {
     let Ok(url) = rule.parse() else { return rule };
     let located = Opener::default().locate(&url).await.ok();
     located.filter(|it| *it != url).map_or(rule, String::from)
+}
+
+/// Fails if a host refuses the block. A host that is down or silent obeys it when it is back.
+async fn block(steer: &Steer, request: AddBlock) -> Result<Exit, Failure> {
+    let change = steer.call(request).await?;
+    let exit = steer.print(&change, block_text)?;
+    match change.report.iter().filter(|it| it.has_refused()).count() {
+        0 => Ok(exit),
+        refusing => Err(anyhow!(
+            "{refusing} of {} hosts refuse the block and go on serving the content; `dfnode audit` on such a host says why",
+            change.report.len()
+        )
+        .into()),
+    }
 }
 
 fn block_text(change: &BlockChange) -> String {

@@ -46,9 +46,14 @@ fn a_member_without_a_role_changes_nothing() {
         &["access", "grant", "me", "--role", "operator"],
         &["block", &cached],
     ];
-    for attempt in attempts {
+    for attempt in &attempts[..5] {
         rogue.ok(attempt);
     }
+    let block = rogue.run(attempts[5]);
+    assert!(
+        block.code == Some(1) && block.stderr.contains("1 of 2 hosts refuse the block"),
+        "{block:#?}"
+    );
     guarded.wait_for_line(
         &["audit"],
         &[&format!("REFUSED blocked {cached}: the key lacks the role")],

@@ -138,6 +138,13 @@ impl HostRemoval {
         all
     }
 
+    /// Whether it has rejected the entry, so that it will not obey it later either.
+    pub fn has_refused(&self) -> bool {
+        self.problem
+            .as_ref()
+            .is_some_and(|it| it.starts_with(REFUSES))
+    }
+
     /// What it did, as the end of a sentence. That is empty if it had nothing.
     pub fn text(&self) -> String {
         let files = |count: u32| counted(count.into(), "file");
