@@ -19,6 +19,7 @@ mod delta;
 mod figures;
 mod files;
 mod flash_crowd;
+mod folder;
 mod idle;
 mod many;
 mod memory;
@@ -62,6 +63,8 @@ enum Benchmark {
     Files(files::Plan),
     /// A file of one block that a neighbour holds, compared with curl from nginx.
     Small(small::Plan),
+    /// A folder of small files that a neighbour holds, compared with curl or `hf` from a distant source.
+    Folder(folder::Plan),
     /// A shared file or folder goes from one host to all others, against the bound.
     Share(share::Plan),
     /// One big file between two nodes over an unshaped link, compared with nginx and curl.
@@ -120,6 +123,7 @@ fn main() {
         Benchmark::FlashCrowd(plan) => plan.programs(),
         Benchmark::Store(_) => vec!["python3"],
         Benchmark::Model(_) => vec!["python3", "nginx"],
+        Benchmark::Folder(_) => vec!["python3", "nginx", "curl"],
         Benchmark::Files(_)
         | Benchmark::Delta(_)
         | Benchmark::Small(_)
@@ -141,6 +145,7 @@ fn main() {
         Benchmark::FlashCrowd(plan) => flash_crowd::measure(&plan),
         Benchmark::Files(plan) => files::measure(&plan),
         Benchmark::Small(plan) => small::measure(&plan),
+        Benchmark::Folder(plan) => folder::measure(&plan),
         Benchmark::Share(plan) => share::measure(&plan),
         Benchmark::Pair(plan) => pair::measure(&plan),
         Benchmark::Pull(plan) => pull::measure(&plan),
