@@ -44,6 +44,7 @@ pub fn usual(nodes: usize, faults: Vec<Fault>) -> Scenario {
 /// Every case, the small ones first.
 pub fn catalogue() -> Vec<Case> {
     let mut cases = small_crowds();
+    cases.extend(far_apart());
     cases.extend(deaths());
     cases.extend(sources());
     cases.extend(zones());
@@ -109,6 +110,23 @@ fn small_crowds() -> Vec<Case> {
         // All hosts register while the coordinator is still querying its ranks, so it must push the version to them.
         Case::new("one-piece-at-once", ONE_COPY, at_once).in_seconds(0.3),
         Case::new("empty", 0.0, crowd(5, 0, Vec::new())).in_seconds(0.5),
+    ]
+}
+
+/// Eight hosts with round trips of 40 ms. About 0.7 s pass in handshakes and slow start before the source's link is full.
+fn far_apart() -> Vec<Case> {
+    let of = |file_bytes, mbit: u64| Scenario {
+        latency: millis(20),
+        tcp: true,
+        host_bits_per_sec: mbit * 1_000_000,
+        source_bits_per_sec: mbit * 1_000_000,
+        ..crowd(8, file_bytes, Vec::new())
+    };
+    vec![
+        Case::new("far-apart", ONE_COPY, of(100_000_000, 100)).within(1.17),
+        Case::new("far-apart-1gbit", ONE_COPY, of(1_000_000_000, 1000)).within(1.25),
+        // Hosts without a lease start so late that their links look weak.
+        Case::new("far-apart-20mb", ONE_COPY, of(SMALL, 100)).within(2.0),
     ]
 }
 

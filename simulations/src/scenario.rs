@@ -168,6 +168,8 @@ pub struct Scenario {
     pub spread: Duration,
     /// One-way latency.
     pub latency: Duration,
+    /// Whether blocks pay for TCP's handshakes and slow start, and for the latency. Otherwise only messages are delayed.
+    pub tcp: bool,
     /// The source's time to first byte.
     pub first_byte: Duration,
     /// The random seed.
@@ -201,6 +203,7 @@ impl Default for Scenario {
             zones: None,
             spread: Duration::from_millis(10),
             latency: Duration::from_micros(250),
+            tcp: false,
             first_byte: Duration::from_millis(20),
             seed: 1,
             slots: None,

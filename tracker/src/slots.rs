@@ -4,15 +4,19 @@ mod direction;
 mod share;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use dfnode_gossip::Now;
 
 pub(crate) use self::direction::Direction;
 use crate::ids::TaskId;
+use crate::priority::Class;
 
 /// A task without transfers gets one even if all slots are taken, until the total reaches this multiple of the slot
-/// count.
-const OVERCOMMIT: usize = 4;
+/// count. Slots for distant neighbours are added up to the same total.
+pub(crate) const OVERCOMMIT: usize = 4;
+/// Added slots stay for this long after the last task has asked for them.
+const ADDED_FOR: Duration = Duration::from_millis(500);
 /// The rate is measured in this many windows per second.
 const WINDOWS_PER_SECOND: u64 = 5;
 
@@ -20,7 +24,10 @@ const WINDOWS_PER_SECOND: u64 = 5;
 /// each slot that it frees and starve small tasks.
 #[derive(Debug)]
 pub(crate) struct SlotPool {
-    max: usize,
+    /// The configured number of slots.
+    base: usize,
+    /// The slots that are added for distant neighbours, and until when.
+    added: (usize, Now),
     taken: usize,
     by_task: BTreeMap<TaskId, usize>,
     /// The number of the window in which a block last passed.
@@ -34,9 +41,10 @@ const fn window_at(now: Now) -> u64 {
 }
 
 impl SlotPool {
-    pub(crate) const fn new(max: usize) -> Self {
+    pub(crate) const fn new(base: usize) -> Self {
         Self {
-            max,
+            base,
+            added: (0, Now::from_micros(0)),
             taken: 0,
             by_task: BTreeMap::new(),
             window: 0,
@@ -71,7 +79,20 @@ impl SlotPool {
 
     /// The most slots that one task can use.
     pub(crate) const fn max(&self) -> usize {
-        self.max
+        self.base + self.added.0
+    }
+
+    /// The most slots that can be added.
+    pub(crate) const fn max_added(&self) -> usize {
+        self.base * (OVERCOMMIT - 1)
+    }
+
+    /// Adds as many slots as any task has lately asked for. All tasks share them, so none is crowded out.
+    fn widen(&mut self, now: Now, slots: usize) {
+        let slots = slots.min(self.max_added());
+        if slots >= self.added.0 || now >= self.added.1 {
+            self.added = (slots, now + ADDED_FOR);
+        }
     }
 
     /// The number of slots that `task` uses.
@@ -82,14 +103,14 @@ impl SlotPool {
     /// How many more transfers `task` may start, limited by its equal share and by the free slots.
     pub(crate) fn free(&self, task: &TaskId) -> usize {
         let own = self.of(task);
-        if own == 0 && self.taken >= self.max {
-            return usize::from(self.taken < self.max * OVERCOMMIT);
+        if own == 0 && self.taken >= self.max() {
+            return usize::from(self.taken < self.base * OVERCOMMIT);
         }
         let tasks = self.by_task.len() + usize::from(own == 0);
-        let share = self.max.div_ceil(tasks);
+        let share = self.max().div_ceil(tasks);
         share
             .saturating_sub(own)
-            .min(self.max.saturating_sub(self.taken))
+            .min(self.max().saturating_sub(self.taken))
     }
 
     pub(crate) fn take(&mut self, task: TaskId) {
@@ -123,6 +144,25 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
+    /// The pool that has the highest rate.
+    pub(crate) fn busiest(&self, now: Now) -> &SlotPool {
+        let others = [
+            self.uploads.pool(Class::Background),
+            self.downloads.pool(Class::Foreground),
+            self.downloads.pool(Class::Background),
+        ];
+        let first = self.uploads.pool(Class::Foreground);
+        others.into_iter().fold(first, |one, other| {
+            std::cmp::max_by_key(one, other, |pool| pool.rate(now))
+        })
+    }
+
+    /// Asks for so many slots beyond the configured ones, in every pool.
+    pub(crate) fn widen(&mut self, now: Now, slots: usize) {
+        self.uploads.widen(now, slots);
+        self.downloads.widen(now, slots);
+    }
+
     /// Releases all slots of `task`.
     pub(crate) fn forget(&mut self, task: &TaskId) {
         self.uploads.forget(task);
@@ -172,6 +212,25 @@ mod tests {
         }
         assert_eq!(started, 48);
         assert_eq!(pool.taken(), 48);
+    }
+
+    #[test]
+    fn added_slots_are_shared_bounded_and_temporary() {
+        let at = |millis: u64| Now::from_micros(millis * 1000);
+        let mut pool = SlotPool::new(12);
+        pool.widen(at(0), 8);
+        pool.take(task(1));
+        assert_eq!((pool.free(&task(1)), pool.free(&task(2))), (19, 10));
+        pool.widen(at(400), 0);
+        assert_eq!(
+            pool.max(),
+            20,
+            "a task with near neighbours takes none away"
+        );
+        pool.widen(at(500), 0);
+        assert_eq!(pool.max(), 12);
+        pool.widen(at(600), usize::MAX);
+        assert_eq!(pool.max(), 48);
     }
 
     #[test]

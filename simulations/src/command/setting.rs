@@ -34,6 +34,9 @@ pub(super) struct Setting {
     /// Delay between any two hosts, one way.
     #[arg(long, default_value = "250us", value_parser = humantime::parse_duration)]
     latency: Duration,
+    /// Delay blocks too, and model TCP's handshakes and slow start. It matters from a few milliseconds of latency on.
+    #[arg(long)]
+    tcp: bool,
     /// The source's time to first byte.
     #[arg(long, default_value = "20ms", value_parser = humantime::parse_duration)]
     first_byte: Duration,
@@ -85,6 +88,7 @@ impl Setting {
             machine_bits_per_sec: self.machine_mbit.map(|mbit| mbit * 1_000_000),
             spread: Duration::ZERO,
             latency: self.latency,
+            tcp: self.tcp,
             first_byte: self.first_byte,
             seed,
             slots: self.slots,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dfnode_tracker::{BlockIndex, MemberChange, SourceFailure};
 
+use super::transfers::Transfer;
 use super::{Event, Payload, World, micros};
 use crate::links::FlowId;
 use crate::scenario::{Fault, When};
@@ -108,7 +109,7 @@ impl World {
             .payload
             .iter()
             .filter(|(_, payload)| match payload {
-                Payload::Block { from, to, .. } => *from == node || *to == node,
+                Payload::Block(Transfer { from, to, .. }) => *from == node || *to == node,
                 Payload::Source { node: reader, .. } => *reader == node,
             })
             .map(|(flow, _)| *flow)
@@ -153,7 +154,7 @@ impl World {
             .iter()
             .filter_map(|(flow, payload)| match payload {
                 Payload::Source { node, lease } => Some((*flow, *node, *lease)),
-                Payload::Block { .. } => None,
+                Payload::Block(_) => None,
             })
             .collect();
         for (flow, node, lease) in reads {

@@ -57,11 +57,7 @@ impl World {
             Output::SendBlock {
                 to, version, block, ..
             } => self.send_block(index, to, version, block),
-            Output::StopSend { to, block, .. } => {
-                if let Some(flow) = self.nodes[index].sending.remove(&(to, block)) {
-                    self.stop_flow(flow);
-                }
-            }
+            Output::StopSend { to, block, .. } => self.stop_block(index, to, block),
             Output::StopReceive { .. } | Output::KeepBatch { .. } => {}
             Output::Sign { request, bytes } => {
                 let signature = self.nodes[index].key.sign(&bytes).to_bytes();

@@ -2,6 +2,7 @@
 
 mod faults;
 mod invariants;
+mod lanes;
 mod log;
 mod machines;
 mod network;
@@ -21,11 +22,13 @@ use bytes::Bytes as Packet;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, Layout, Message, Meta, Rng, TaskId, VersionId};
 
+use self::lanes::Lane;
 pub use self::progress::Progress;
 use self::sampling::Sampler;
+use self::transfers::Transfer;
 use crate::event_queue::EventQueue;
 use crate::links::{self, FlowId, Links};
-use crate::node::{Bytes, SimNode};
+use crate::node::SimNode;
 use crate::report::{Report, Traffic};
 use crate::scenario::{Scenario, When};
 
@@ -78,6 +81,9 @@ enum Event {
     FlowEnds {
         flow: FlowId,
     },
+    WindowOpen(Box<Transfer>),
+    BlockArrives(Box<Transfer>),
+    BlockAnswered(Box<Transfer>),
     Starts {
         node: usize,
     },
@@ -100,17 +106,8 @@ enum Event {
 
 #[derive(Debug, Clone, Copy)]
 enum Payload {
-    Block {
-        from: usize,
-        to: usize,
-        block: BlockIndex,
-        version: VersionId,
-        bytes: Bytes,
-    },
-    Source {
-        node: usize,
-        lease: u64,
-    },
+    Block(Transfer),
+    Source { node: usize, lease: u64 },
 }
 
 struct World {
@@ -122,6 +119,8 @@ struct World {
     index: HashMap<PeerId, usize>,
     links: Links,
     payload: BTreeMap<FlowId, Payload>,
+    /// The TCP connections, by sender and receiver. Empty unless the scenario models them.
+    lanes: BTreeMap<(usize, usize), Lane>,
     source_host: usize,
     /// Bytes that crossed the border into each zone.
     into_zone: Vec<f64>,
@@ -199,6 +198,7 @@ impl World {
             index: HashMap::new(),
             links: Links::default(),
             payload: BTreeMap::new(),
+            lanes: BTreeMap::new(),
             source_host: 0,
             into_zone: Vec::new(),
             source_alive: true,
@@ -317,6 +317,9 @@ impl World {
                 links::Due::Later(end) => self.at(end, Event::FlowEnds { flow }),
                 links::Due::Stale => {}
             },
+            Event::WindowOpen(transfer) => self.start_block(*transfer),
+            Event::BlockArrives(transfer) => self.block_arrives(*transfer),
+            Event::BlockAnswered(transfer) => self.block_answered(*transfer),
             Event::Starts { node } => self.starts(node),
             Event::Dies { node } => self.dies(node),
             Event::Told { node } => self.detect_death(node),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dfnode_tracker::MemberChange;
 
 use super::faults::LINK_IDLE;
+use super::transfers::Transfer;
 use super::{Envelope, Event, Payload, World};
 use crate::links::FlowId;
 
@@ -21,7 +22,7 @@ impl World {
             .payload
             .iter()
             .filter(|(_, payload)| match payload {
-                Payload::Block { from, to, .. } => !self.reaches(*from, *to),
+                Payload::Block(Transfer { from, to, .. }) => !self.reaches(*from, *to),
                 Payload::Source { .. } => false,
             })
             .map(|(flow, _)| *flow)

@@ -33,7 +33,10 @@ impl World {
         let Lease { id, extent } = lease;
         self.log(format_args!("node {index} reads {}", log::extent(&extent)));
         self.nodes[index].source_requests += 1;
-        let wait = self.scenario.first_byte + self.scenario.latency * 2;
+        let mut wait = self.scenario.first_byte + self.scenario.latency * 2;
+        if self.scenario.tcp {
+            wait += self.source_stall(index);
+        }
         self.nodes[index].reads.insert(
             id,
             SourceRead {

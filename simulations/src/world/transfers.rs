@@ -7,6 +7,16 @@ use super::{Event, Payload, World};
 use crate::links::FlowId;
 use crate::node::{Bytes, SimNode};
 
+/// A block on its way between two nodes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Transfer {
+    pub(super) from: usize,
+    pub(super) to: usize,
+    pub(super) block: BlockIndex,
+    version: VersionId,
+    bytes: Bytes,
+}
+
 impl World {
     pub(super) fn start_flow(
         &mut self,
@@ -29,9 +39,9 @@ impl World {
         if let Some(payload) = payload {
             self.note_crossing(payload, carried);
         }
-        if let Some(Payload::Block {
+        if let Some(Payload::Block(Transfer {
             from, to, block, ..
-        }) = payload
+        })) = payload
         {
             self.nodes[to].receiving.remove(&flow);
             let sent = (self.nodes[to].member.peer, block);
@@ -39,6 +49,7 @@ impl World {
             if sending.get(&sent) == Some(&flow) {
                 sending.remove(&sent);
             }
+            self.lane_moves_on(from, to);
         }
         self.reschedule(changed);
     }
@@ -83,21 +94,48 @@ impl World {
             ));
         }
         bytes.genuine &= !self.nodes[from].liar;
-        if self.nodes[receiver].alive && self.reaches(from, receiver) {
-            let payload = Payload::Block {
-                from,
-                to: receiver,
-                block,
-                version,
-                bytes,
-            };
-            let on_wire =
-                (self.block_bytes(block) * self.scenario.compressed_percent).div_ceil(100);
-            let flow = self.start_flow(from, receiver, on_wire, payload);
-            self.nodes[from].sending.insert((to, block), flow);
-            let sender = self.nodes[from].member.peer;
-            self.nodes[receiver].receiving.insert(flow, (sender, block));
+        let transfer = Transfer {
+            from,
+            to: receiver,
+            block,
+            version,
+            bytes,
+        };
+        if self.scenario.tcp {
+            self.enqueue(transfer);
+        } else {
+            self.start_block(transfer);
         }
+    }
+
+    /// Stops the upload of a block.
+    pub(super) fn stop_block(&mut self, from: usize, to: PeerId, block: BlockIndex) {
+        if !self.scenario.tcp {
+            if let Some(flow) = self.nodes[from].sending.remove(&(to, block)) {
+                self.stop_flow(flow);
+            }
+        } else if let Some(to) = self.index.get(&to).copied() {
+            self.dequeue(from, to, block);
+        }
+    }
+
+    /// The bytes of a block between two nodes.
+    pub(super) fn on_wire(&self, block: BlockIndex) -> u64 {
+        (self.block_bytes(block) * self.scenario.compressed_percent).div_ceil(100)
+    }
+
+    /// Lets the bytes of a block flow, unless they would be lost.
+    pub(super) fn start_block(&mut self, transfer: Transfer) {
+        let Transfer {
+            from, to, block, ..
+        } = transfer;
+        if !self.nodes[from].alive || !self.nodes[to].alive || !self.reaches(from, to) {
+            return self.lane_moves_on(from, to);
+        }
+        let flow = self.start_flow(from, to, self.on_wire(block), Payload::Block(transfer));
+        let (sender, receiver) = (self.nodes[from].member.peer, self.nodes[to].member.peer);
+        self.nodes[from].sending.insert((receiver, block), flow);
+        self.nodes[to].receiving.insert(flow, (sender, block));
     }
 
     pub(super) fn flow_ends(&mut self, flow: FlowId) {
@@ -106,27 +144,34 @@ impl World {
         };
         self.stop_flow(flow);
         match payload {
-            Payload::Block {
-                from,
-                to,
-                block,
-                version,
-                bytes,
-            } => self.block_arrives(from, to, block, version, bytes),
-            Payload::Source { node, lease } => self.source_block(node, lease),
+            Payload::Block(transfer) if self.scenario.tcp => {
+                let one_way = self.latency(transfer.from, transfer.to);
+                self.later(one_way, Event::BlockArrives(Box::new(transfer)));
+                self.later(one_way * 2, Event::BlockAnswered(Box::new(transfer)));
+            }
+            Payload::Block(transfer) => {
+                self.block_arrives(transfer);
+                self.block_answered(transfer);
+            }
+            Payload::Source { node, lease } => {
+                self.lane_moves_on(self.source_host, node);
+                self.source_block(node, lease);
+            }
         }
     }
 
-    fn block_arrives(
-        &mut self,
-        from: usize,
-        to: usize,
-        block: BlockIndex,
-        version: VersionId,
-        bytes: Bytes,
-    ) {
-        let (now, task) = (self.clock(), self.task);
-        let (sender, receiver) = (self.nodes[from].member.peer, self.nodes[to].member.peer);
+    pub(super) fn block_arrives(&mut self, transfer: Transfer) {
+        let Transfer {
+            from,
+            to,
+            block,
+            version,
+            bytes,
+        } = transfer;
+        if !self.nodes[to].alive {
+            return;
+        }
+        let (now, task, sender) = (self.clock(), self.task, self.nodes[from].member.peer);
         self.note("block", to, u64::from(block.0));
         let node = &mut self.nodes[to];
         let verdict = node.tracker.report_piece(
@@ -141,16 +186,30 @@ impl World {
         );
         self.apply_verdict(to, verdict, block, bytes);
         self.drain(to);
-        if let Some(node) = self.alive(from) {
+    }
+
+    pub(super) fn block_answered(&mut self, transfer: Transfer) {
+        let (now, task) = (self.clock(), self.task);
+        let receiver = self.nodes[transfer.to].member.peer;
+        if let Some(node) = self.alive(transfer.from) {
             node.tracker
-                .handle_block_sent(now, receiver, &task, block, true);
-            self.drain(from);
+                .handle_block_sent(now, receiver, &task, transfer.block, true);
+            self.drain(transfer.from);
         }
     }
 
     /// Reports progress on all active transfers, which shows the tracker that those peers are alive.
     pub(super) fn show_flows(&mut self, node: usize) {
         let (now, task) = (self.clock(), self.task);
+        for one in self.on_lanes(node) {
+            let [from, to] = [one.from, one.to].map(|end| self.nodes[end].member.peer);
+            let tracker = &mut self.nodes[node].tracker;
+            if one.to == node {
+                tracker.handle_flow(now, &from, &task, one.block);
+            } else {
+                tracker.handle_taken(now, &to);
+            }
+        }
         let SimNode {
             receiving,
             sending,

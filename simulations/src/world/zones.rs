@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::transfers::Transfer;
 use super::{Payload, World};
 use crate::links::ZoneIndex;
 
@@ -33,7 +34,7 @@ impl World {
     /// Counts the bytes that a transfer carried into a zone, even if it was aborted.
     pub(super) fn note_crossing(&mut self, payload: Payload, carried: f64) {
         let (from, to) = match payload {
-            Payload::Block { from, to, .. } => (from, to),
+            Payload::Block(Transfer { from, to, .. }) => (from, to),
             Payload::Source { node, .. } => (self.source_host, node),
         };
         let into = self.links.zone_of(to);

@@ -10,7 +10,8 @@ pub struct Config {
     /// Maximum number of concurrent source readers per task. Default: 16. More help only if the source has high
     /// latency.
     pub source_readers: usize,
-    /// Maximum number of concurrent block uploads, over all tasks. Default: 12.
+    /// Maximum number of concurrent block uploads, over all tasks. Default: 12. With distant peers a node uses up to
+    /// four times as many, in both directions.
     ///
     /// On busy hosts an offer takes 5 to 20 ms to be answered, and other uploads must fill the link meanwhile. 4 slots
     /// leave a quarter of a 100 Mbit/s link idle, 8 a few percent; more than 12 only lengthen the queues.

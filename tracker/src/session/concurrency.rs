@@ -51,6 +51,8 @@ pub(super) struct Concurrency {
     pub(super) answer: Duration,
     /// The shortest such time.
     least_answer: Duration,
+    /// The transfers that are added for the [distance](super::distance) to the neighbours.
+    pub(super) for_distance: usize,
 }
 
 impl Concurrency {
@@ -63,6 +65,7 @@ impl Concurrency {
             block_bytes: 0,
             answer: FIRST_ANSWER,
             least_answer: Duration::MAX,
+            for_distance: 0,
         }
     }
 
@@ -95,16 +98,18 @@ impl Concurrency {
     ///
     /// A host with a weak link uses few. A dozen parallel blocks would each take seconds, and the blocks that only
     /// this host has would not spread.
+    ///
+    /// Distance raises each of these limits. It adds little on a weak link, because it depends on the rate.
     pub(super) fn max_transfers(&self, wants: bool, caught_up: bool) -> usize {
         if wants && self.weak {
-            return FEW_TRANSFERS;
+            return FEW_TRANSFERS + self.for_distance;
         }
         let is_behind = wants && self.rate < BEHIND * self.fastest;
         if is_behind && self.partners >= MANY_PARTNERS {
             return usize::MAX;
         }
         let most = if caught_up && self.partners < LARGE_SWARM {
-            SOURCE_BOUND_TRANSFERS
+            SOURCE_BOUND_TRANSFERS + self.for_distance
         } else {
             usize::MAX
         };
@@ -113,7 +118,8 @@ impl Concurrency {
         }
         let waiting = self.answer.as_micros() / ANSWER_STEP.as_micros();
         let few = FEW_TRANSFERS.saturating_add(usize::try_from(waiting).unwrap_or(usize::MAX));
-        few.max(self.partners * 2 / 3).min(most)
+        let near = few.max(self.partners * 2 / 3);
+        near.saturating_add(self.for_distance).min(most)
     }
 }
 
@@ -223,6 +229,16 @@ mod tests {
             [false, true].map(|wants| weak.max_transfers(wants, false)),
             [20, FEW_TRANSFERS]
         );
+    }
+
+    #[test]
+    fn distance_raises_every_limit() {
+        let mut far = among(7, 100.0, 100.0);
+        far.for_distance = 8;
+        let limits = [false, true].map(|caught_up| far.max_transfers(true, caught_up));
+        assert_eq!(limits, [16, 16]);
+        far.weak = true;
+        assert_eq!(far.max_transfers(true, false), 12);
     }
 
     #[test]

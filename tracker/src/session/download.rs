@@ -170,6 +170,7 @@ impl Session {
         }
         if let Some(asked) = asked {
             let took = cx.now.saturating_since(asked.since);
+            self.distance.note_block(took);
             if self.is_far(&from) {
                 self.gateway.note_crossing(took);
             } else {

@@ -99,7 +99,7 @@ impl Session {
             return;
         };
         if known.state == HandshakeState::Dialling {
-            known.state = HandshakeState::Greeted;
+            known.state = HandshakeState::Greeted(cx.now);
         }
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
         // Blocks are advertised only once their digests are signed.
@@ -150,6 +150,9 @@ impl Session {
             .peers
             .entry(from)
             .or_insert_with(|| Neighbour::new(cx, &from));
+        if let HandshakeState::Greeted(at) = known.state {
+            self.distance.note_greeting(now.saturating_since(at));
+        }
         let greeted = known.state != HandshakeState::Dialling;
         // The id says nothing if it is this node's with another length.
         let both = self.meta.as_ref().zip(hello.meta.as_ref());

@@ -9,6 +9,7 @@ mod concurrency;
 mod counts;
 mod cross_zone;
 mod digests;
+mod distance;
 mod download;
 mod handshake;
 mod nearby;
@@ -27,6 +28,7 @@ use dfnode_gossip::{Now, PeerId};
 use self::concurrency::Concurrency;
 use self::counts::{Counts, Tally};
 use self::cross_zone::ZoneGateway;
+use self::distance::Distance;
 use self::neighbour::{HandshakeState, Neighbour};
 use crate::blocks::BlockSet;
 use crate::context::Context;
@@ -93,6 +95,7 @@ pub(crate) struct Session {
     pub(crate) last_gain: Now,
     peers: BTreeMap<PeerId, Neighbour>,
     concurrency: Concurrency,
+    distance: Distance,
     /// The peers for which the last dial failed.
     unreached: BTreeSet<PeerId>,
     wanted: BTreeMap<BlockIndex, Vec<download::BlockRequest>>,
@@ -142,6 +145,7 @@ impl Session {
             last_gain: now,
             peers: BTreeMap::new(),
             concurrency: Concurrency::new(),
+            distance: Distance::new(),
             unreached: BTreeSet::new(),
             wanted: BTreeMap::new(),
             out: BlockSet::new(),
@@ -386,9 +390,9 @@ impl Session {
     /// A host that reads much of the source uploads much. That fills a deep outgoing queue, where its own requests and
     /// acknowledgements then wait. It recovers by uploading few blocks at once and requesting many.
     fn straggles(&self) -> bool {
-        let ahead = self.have.len() + STRAGGLING_BLOCKS;
+        let ahead = (self.have.len() + STRAGGLING_BLOCKS) as usize + self.concurrency.for_distance;
         let is_ahead =
-            |peer: &Neighbour| peer.wants && peer.is_partner() && peer.have.len() > ahead;
+            |peer: &Neighbour| peer.wants && peer.is_partner() && peer.have.len() as usize > ahead;
         self.wants
             && self.concurrency.is_queued()
             && !self.concurrency.weak
@@ -423,6 +427,7 @@ impl Session {
                 self.update_priority(cx);
             }
             self.update_rates(cx.now);
+            self.allow_for_distance(cx);
             self.end_silent_uploads(cx);
             self.end_silent_wants(cx);
             self.scan_other_zones(cx.now);

@@ -19,8 +19,8 @@ use crate::priority::Class;
 pub(super) enum HandshakeState {
     /// A link is being made.
     Dialling,
-    /// The link is up and our `Hello` was sent.
-    Greeted,
+    /// The link is up and our `Hello` was sent at this time.
+    Greeted(Now),
     /// The neighbour's `Hello` was received.
     Known,
 }

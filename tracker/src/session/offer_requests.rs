@@ -44,6 +44,7 @@ impl Session {
             return 0;
         }
         let beside = (self.readers as usize).saturating_sub(1).max(1);
+        let beside = beside + self.concurrency.for_distance;
         free.min(beside.saturating_sub(out))
     }
 

@@ -52,7 +52,8 @@ impl Session {
             return;
         };
         let max_transfers = if self.straggles() {
-            FEW_TRANSFERS
+            // So many uploads wait for a `Want` or an answer, and not in the queue.
+            FEW_TRANSFERS + self.concurrency.for_distance / 2
         } else {
             self.max_transfers()
         };
@@ -252,8 +253,9 @@ impl Session {
         match upload {
             Upload::Offered { suggested, since } => {
                 let suggested = suggested.clone();
-                self.concurrency
-                    .note_answer(cx.now.saturating_since(*since));
+                let took = cx.now.saturating_since(*since);
+                self.concurrency.note_answer(took);
+                self.distance.note_answer(took);
                 *upload = Upload::Sending {
                     blocks: vec![want.block],
                     more: runs::allowed_by(want.grant) - 1,

@@ -79,6 +79,11 @@ impl Direction {
         }
     }
 
+    pub(super) fn widen(&mut self, now: Now, slots: usize) {
+        self.foreground.widen(now, slots);
+        self.background.widen(now, slots);
+    }
+
     pub(super) fn forget(&mut self, task: &TaskId) {
         self.foreground.forget(task);
         self.background.forget(task);
