@@ -15,6 +15,8 @@ pub struct Case {
     pub scenario: Scenario,
     /// Maximum copies sent by the source.
     pub copies: f64,
+    /// Maximum part of the file that dies with its holders. The source may send what did in addition to `copies`.
+    pub lost: Option<f64>,
     /// Maximum requests to the source.
     pub requests: Option<u64>,
     /// Maximum copies entering any one zone.
@@ -33,6 +35,7 @@ impl Case {
             name,
             scenario,
             copies,
+            lost: None,
             requests: None,
             into_zone: None,
             p99: None,
@@ -44,6 +47,13 @@ impl Case {
     pub(crate) fn within(self, p99: f64) -> Self {
         Self {
             p99: Some(p99),
+            ..self
+        }
+    }
+
+    pub(crate) fn losing(self, lost: f64) -> Self {
+        Self {
+            lost: Some(lost),
             ..self
         }
     }
@@ -95,10 +105,17 @@ impl Case {
             report.finished == report.survivors,
             format!("{} of {} finish", report.finished, report.survivors),
         );
+        let copies = self.copies + self.lost.map_or(0.0, |_| report.lost);
         check(
-            report.copies <= self.copies,
-            format!("{:.4} copies, at most {}", report.copies, self.copies),
+            report.copies <= copies,
+            format!("{:.4} copies, at most {copies:.4}", report.copies),
         );
+        if let Some(most) = self.lost {
+            check(
+                report.lost <= most,
+                format!("{:.4} of the file is lost, at most {most}", report.lost),
+            );
+        }
         if let Some(most) = self.requests {
             let requests = report.source_requests;
             check(

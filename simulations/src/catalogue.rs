@@ -141,8 +141,10 @@ fn deaths() -> Vec<Case> {
     };
     let mut cases = vec![
         Case::new("tenth-dies", 1.03, fast(vec![crash(800, 0.1)])).within(1.9),
-        // With so few hosts, the dead half may include every holder of a block.
-        Case::new("half-dies", 1.15, fast(vec![crash(800, 0.5)])).within(2.7),
+        // With so few hosts, the dead half may include every holder of a block, and in one run of ten all three ranks.
+        // The bound of 1.6 s then grows by 0.5 s to notice the stall, 0.4 s for each silent rank, 0.9 s of search for
+        // holders, and 0.3 s to read and spread the lost blocks.
+        Case::new("half-dies", 1.15, fast(vec![crash(800, 0.5)])).within(4.5 / 1.6),
         Case::new(
             "tenth-dies-with-gossip",
             1.03,
@@ -225,14 +227,19 @@ fn sources() -> Vec<Case> {
         spread: Duration::from_secs(seconds),
         ..crowd(nodes, 200_000_000, faults)
     };
+    // A host that came within the first half piece, 0.4 s, would make a crowd, which reads each of 48 pieces by itself.
+    let one_ahead = Scenario {
+        head_start: millis(500),
+        ..from_far(6, 5, Vec::new())
+    };
     let cut_off = vec![Fault::ReaderCutOff { at: millis(3000) }];
     vec![
         // One request for the first piece and one for the rest, which is under way before the first ends.
         Case::new("far-source", ONE_COPY, from_far(1, 0, Vec::new()))
             .with_requests(2)
             .within(1.02),
-        // The first node has a lease on everything when the others start.
-        Case::new("far-source-of-6", 1.01, from_far(6, 6, Vec::new())).with_requests(12),
+        // The first node has a lease on everything when the others start. Each takes over once or twice.
+        Case::new("far-source-of-6", 1.01, one_ahead).with_requests(12),
         // The source stalls for one reader. Its range must soon be leased to another.
         Case::new("reader-cut-off", 1.05, from_far(4, 0, cut_off)).in_seconds(40.0),
         Case::new(
@@ -296,13 +303,12 @@ fn zones() -> Vec<Case> {
         )
         .into_zone(1.01),
         // Large files do better over equally slow trunks; see docs/internals/simulation.md.
-        Case::new(
-            "zones-thin",
-            ONE_COPY,
-            with_zones(4, 10, few(40, Vec::new())),
-        )
-        .into_zone(1.25)
-        .within(1.75),
+        //
+        // A reader that shares its trunk is slow, so a second host reads the same blocks until a report shows who is
+        // ahead. In those 250 ms a third of a trunk carries 0.5 % of the file, and there are four such leases.
+        Case::new("zones-thin", 1.02, with_zones(4, 10, few(40, Vec::new())))
+            .into_zone(1.25)
+            .within(1.75),
         Case::new(
             "zones-readers-die",
             1.1,
@@ -336,6 +342,11 @@ fn large() -> Vec<Case> {
     let crash = |at, share| Fault::Crash {
         at: millis(at),
         share,
+    };
+    // After 0.3 s each of the 16 readers is the only holder of about one piece, 2.1 % of the file. Of a tenth of the
+    // hosts, more than six are readers in one run of 2,000. Beyond what dies with them, little may be read twice.
+    let while_read = |name, nodes| {
+        Case::new(name, 1.01, usual(nodes, vec![crash(300, 0.1)])).losing(6.0 * 0.021)
     };
     let from = |nodes, mbit: u64| Scenario {
         source_bits_per_sec: mbit * 1_000_000,
@@ -393,12 +404,7 @@ fn large() -> Vec<Case> {
         Case::new("source-400-of-100", ONE_COPY, from(100, 400)).within(1.08),
         Case::new("crash-10-of-100", 1.02, usual(100, vec![crash(4000, 0.1)])).within(1.1),
         Case::new("crash-50-of-100", 1.02, usual(100, vec![crash(4000, 0.5)])).within(1.18),
-        Case::new(
-            "crash-while-read-of-100",
-            1.05,
-            usual(100, vec![crash(300, 0.1)]),
-        )
-        .within(1.15),
+        while_read("crash-while-read-of-100", 100).within(1.15),
         Case::new("slow-of-100", ONE_COPY, slow(100)).within(1.15),
         Case::new("gossip-loses-a-fifth", ONE_COPY, lossy(100)).within(1.06),
         Case::new("source-gone-of-100", ONE_COPY, gone(100)).within(1.05),
@@ -418,7 +424,7 @@ fn large() -> Vec<Case> {
         Case::new("spread-100s-of-1000", ONE_COPY, spread(100)).within(1.08),
         Case::new("crash-10", 1.02, usual(1000, vec![crash(4000, 0.1)])).within(1.1),
         Case::new("crash-50", 1.02, usual(1000, vec![crash(4000, 0.5)])).within(1.18),
-        Case::new("crash-while-read", 1.05, usual(1000, vec![crash(300, 0.1)])),
+        while_read("crash-while-read", 1000),
         Case::new("slow", ONE_COPY, slow(1000)).within(1.15),
         Case::new("source-gone", ONE_COPY, gone(1000)).within(1.08),
         Case::new("gossip-loss", ONE_COPY, lossy(1000)).within(1.08),

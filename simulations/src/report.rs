@@ -52,6 +52,8 @@ pub struct Report {
     pub max: f64,
     /// Body bytes that left the source for honest nodes, as a multiple of the file size.
     pub copies: f64,
+    /// The part of the file that died with its only holders, and which the source thus had to send again.
+    pub lost: f64,
     /// Requests to the source, over all nodes.
     pub source_requests: u64,
     /// Copies of the file that entered each zone from the source or other zones, including wasted bytes.

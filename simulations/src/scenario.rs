@@ -166,6 +166,8 @@ pub struct Scenario {
     pub zones: Option<Zones>,
     /// Starts are spread evenly at random over this time.
     pub spread: Duration,
+    /// If not zero, one host starts alone, and the others' starts are spread after this time.
+    pub head_start: Duration,
     /// One-way latency.
     pub latency: Duration,
     /// Whether blocks pay for TCP's handshakes and slow start, and for the latency. Otherwise only messages are delayed.
@@ -202,6 +204,7 @@ impl Default for Scenario {
             source: SourceKind::default(),
             zones: None,
             spread: Duration::from_millis(10),
+            head_start: Duration::ZERO,
             latency: Duration::from_micros(250),
             tcp: false,
             first_byte: Duration::from_millis(20),

@@ -12,6 +12,9 @@ pub(super) fn print(report: &Report) {
         report.p50, report.p99, report.max
     );
     println!("source copies    {:>10.4}", report.copies);
+    if report.lost > 0.0 {
+        println!("lost with hosts  {:>10.4}", report.lost);
+    }
     if !report.copies_into_zone.is_empty() {
         let into = report.copies_into_zone.iter();
         let into: Vec<String> = into.map(|copies| format!("{copies:.4}")).collect();

@@ -103,7 +103,9 @@ impl World {
 
     pub(super) fn dies(&mut self, node: usize) {
         self.note("die", node, 0);
-        self.nodes[node].alive = false;
+        if std::mem::replace(&mut self.nodes[node].alive, false) {
+            self.count_losses(node);
+        }
         self.may_be_over = true;
         let flows: Vec<FlowId> = self
             .payload
@@ -132,6 +134,16 @@ impl World {
                 );
             }
         }
+    }
+
+    /// Counts the blocks that only `dead` had.
+    fn count_losses(&mut self, dead: usize) {
+        let is_lost = |block: &&BlockIndex| {
+            let mut live = self.nodes.iter().filter(|node| node.alive);
+            !live.any(|node| node.kept.contains_key(block))
+        };
+        let lost = self.nodes[dead].kept.keys().filter(is_lost);
+        self.lost_bytes += lost.map(|block| self.block_bytes(*block)).sum::<u64>();
     }
 
     pub(super) fn detect_death(&mut self, node: usize) {

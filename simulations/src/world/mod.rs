@@ -153,6 +153,8 @@ struct World {
     events: u64,
     isolations: u64,
     wrong_blocks: u64,
+    /// The bytes of the blocks whose last holder has died.
+    lost_bytes: u64,
     first_start: u64,
     /// Whether a node finished or died since the last completion check.
     may_be_over: bool,
@@ -224,6 +226,7 @@ impl World {
             events: 0,
             isolations: 0,
             wrong_blocks: 0,
+            lost_bytes: 0,
             first_start: 0,
             may_be_over: false,
             scenario,

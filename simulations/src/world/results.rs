@@ -38,7 +38,8 @@ impl World {
         self.note("end", 0, source_bytes);
         let copies_into_zone = self.copies_into_zones();
         #[expect(clippy::cast_precision_loss, reason = "bytes far below 2^53")]
-        let copies = source_bytes as f64 / self.scenario.file_bytes.max(1) as f64;
+        let [copies, lost] = [source_bytes, self.lost_bytes]
+            .map(|bytes| bytes as f64 / self.scenario.file_bytes.max(1) as f64);
         let nodes = self.nodes.len().max(1) as u64;
         let per_node = |of: fn(&SimNode) -> u64| self.nodes.iter().map(of).sum::<u64>() / nodes;
         let mut report = Report {
@@ -47,6 +48,7 @@ impl World {
             p99: 0.0,
             max: 0.0,
             copies,
+            lost,
             source_requests: self.nodes.iter().map(|node| node.source_requests).sum(),
             copies_into_zone,
             control_bytes_per_node: per_node(|node| node.control_bytes),

@@ -123,7 +123,11 @@ impl World {
         self.first_start = micros(settle);
         for node in 0..self.nodes.len() {
             let spread = self.draw() % micros(self.scenario.spread).max(1);
-            self.at(self.first_start + spread, Event::Starts { node });
+            let after = match micros(self.scenario.head_start) {
+                1.. if node == 0 => 0,
+                head_start => head_start + spread,
+            };
+            self.at(self.first_start + after, Event::Starts { node });
         }
         self.prepare_faults();
         for node in 0..self.nodes.len() {
