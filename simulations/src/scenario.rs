@@ -147,6 +147,10 @@ pub struct Zones {
 
 /// A flash crowd: every host wants one file from one source.
 #[derive(Debug, Clone)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is an option of its own"
+)]
 pub struct Scenario {
     /// Number of hosts.
     pub nodes: usize,

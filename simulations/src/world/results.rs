@@ -32,7 +32,7 @@ impl World {
             Some(End::Complete { at } | End::Failed { at, .. }) => Some(at),
             None => None,
         });
-        let last = ended.max().unwrap_or(self.now);
+        let last_end = ended.max().unwrap_or(self.now);
         let of_honest = self.nodes.iter().filter(|node| !node.liar);
         let source_bytes: u64 = of_honest.map(|node| node.source_bytes).sum();
         self.note("end", 0, source_bytes);
@@ -69,7 +69,8 @@ impl World {
             violations: self.violations,
             log: self.log,
             samples: self.sampler.map(Sampler::into_samples).unwrap_or_default(),
-            virtual_s: Duration::from_micros(last.saturating_sub(self.first_start)).as_secs_f64(),
+            virtual_s: Duration::from_micros(last_end.saturating_sub(self.first_start))
+                .as_secs_f64(),
             events: self.events,
             trace_hash: self.trace.finalize().to_hex()[..16].to_owned(),
             outcomes,
