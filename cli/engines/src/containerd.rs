@@ -230,8 +230,11 @@ impl Planner<'_> {
             .filter(|first| host.locate(first) != host.locate(folder))
         {
             let why = format!("its config_path starts with {}", first.display());
-            self.plan
-                .lacks(Scope::All, unread(&why), "give that folder as --hosts-dir");
+            self.plan.lacks(
+                Scope::All,
+                unread(&why),
+                "give that folder as --hosts-dir, or as containerd.hostsDir in the Helm chart",
+            );
         }
         self.check_details();
     }

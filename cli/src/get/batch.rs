@@ -310,7 +310,8 @@ impl Tally {
             );
             return Err(Failure::new(first.exit, what));
         }
-        let mut text = "some files are missing; the same command goes on with them".to_owned();
+        let mut text =
+            "some files are missing; run the same command again to retry them".to_owned();
         for (path, failure) in self.missing.iter().take(MAX_NAMED) {
             let path = path.to_string_lossy().replace(char::is_control, "?");
             let _ = write!(text, "\n  {path}: {}", line(failure));

@@ -181,7 +181,7 @@ pub(super) async fn remove_all(
         return print::json(&counts);
     }
     let left = match client.status().await?.cache_bytes {
-        0 => "the cache is empty".to_owned(),
+        0 => "the cache is empty (files shared by reference take no space in it)".to_owned(),
         bytes => format!(
             "{} remain, in use, pinned or private to other users",
             view::size(bytes)

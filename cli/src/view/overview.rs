@@ -39,7 +39,7 @@ pub(super) fn summary(cluster: &Overview) -> String {
     line(
         &mut text,
         "",
-        format!("callers got {delivered}, for which sources sent {read}"),
+        format!("{delivered} delivered to clients, {read} downloaded from sources"),
     );
     if let missing @ 1.. = hosts.down + hosts.silent + hosts.too_old {
         let missing = counted(missing, "host");

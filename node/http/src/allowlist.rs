@@ -31,7 +31,9 @@ pub struct Allowlist {
 /// Why an allowlist refuses a host.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Forbidden {
-    #[error("{0} may reach only the hosts that the node's {1} names")]
+    #[error(
+        "dfnode refused to connect, because {0} may reach only the hosts that the node's {1} names"
+    )]
     Unnamed(&'static str, &'static str),
     #[error("{0} may not reach loopback or link-local addresses")]
     Local(&'static str),

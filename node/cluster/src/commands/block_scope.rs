@@ -125,7 +125,7 @@ impl Scope {
             notes.push(format!("if you meant the image, block {image}"));
         }
         if also.is_empty() && (is_tag || self.around_revision().is_some()) {
-            notes.push("no host has said which digest or commit this name stands for, so a request for that still works; block it too".to_owned());
+            notes.push("dfnode does not know this name's digest or commit, so clients can still download the content by digest or commit; block the digest or commit too".to_owned());
         }
         if let Some(place) = self.target.as_ref().and_then(Target::place) {
             if !place.has_owner() {
@@ -141,10 +141,10 @@ impl Scope {
             notes.push("its web URL is refused only at the vendor, at the proxy's stores and at any server that is named above".to_owned());
         }
         notes.push(match &self.target {
-            Some(Target::Image(_)) => "dfnode cannot prevent that an engine starts the copy that it has, or falls back to the registry; delete the image there too. Layers are not refused, because other images may have them",
+            Some(Target::Image(_)) => "a container engine can still run the image if it already has a copy or falls back to the registry; delete the image from the engines and the registry too. Its layers are not blocked, because other images may use them",
             Some(Target::Share(_)) => "dfnode cannot remove the shared original, or the copies that users have downloaded",
-            None if !is_host => "dfnode cannot prevent a download that does not show this digest, or an engine's fall-back to the registry; users' and engines' own copies stay",
-            Some(_) | None => "dfnode cannot prevent that a client or an engine reaches the source directly, in a tunnel or by another name; users' and engines' own copies stay",
+            None if !is_host => "the content can still be downloaded if the download does not show this digest, or if a container engine falls back to the registry. dfnode does not delete the copies that users and engines already have",
+            Some(_) | None => "clients and container engines can still reach the source directly, through a tunnel or by another name. dfnode does not delete the copies that they already have",
         }.to_owned());
         notes
     }

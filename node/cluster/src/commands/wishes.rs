@@ -270,7 +270,7 @@ impl Plan {
                     .push((format!("end {pin}"), Change::Unpin(job.id, pin)));
             } else if plan.waiting.contains(&job.id) {
                 self.reply.warnings.push(format!(
-                    "{pin} stays until `dfnode apply` finds its successor ready"
+                    "{pin} is kept until its replacement is ready; `dfnode apply` removes it the next time it runs after that"
                 ));
             } else if let Some(error) = &view.error {
                 self.reply.warnings.push(format!("{pin}: {error}"));

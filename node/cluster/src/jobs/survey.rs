@@ -47,7 +47,7 @@ async fn ask(jobs: &Jobs, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u
         let reply = replies
             .as_mut()
             .map_err(|why| *why)
-            .and_then(|all| all.remove(&id).ok_or("has not accepted the job yet"));
+            .and_then(|all| all.remove(&id).ok_or("has not started the job yet"));
         (
             id,
             reply.unwrap_or_else(|why| Here {

@@ -31,7 +31,7 @@ impl Unapplied {
         let warnings = fresh.map(|(owner, (_, causes))| Warning {
             kind: WarningKind::Other,
             problem: format!("`dfnode apply` for {owner} {}", causes.join(", and ")),
-            remedy: "its log says why and what to do; in Kubernetes that is the log of the chart's Deployment".to_owned(),
+            remedy: "read that command's log for the cause and the fix; in Kubernetes, run `kubectl -n NAMESPACE logs deployment/dfnode-apply` (the name depends on your Helm release)".to_owned(),
         });
         warnings.collect()
     }

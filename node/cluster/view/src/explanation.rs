@@ -90,7 +90,7 @@ impl Download {
             None if progress.bytes.total() == progress.bytes.from_cache => {
                 "the last request found it in the cache".to_owned()
             }
-            None => "nothing held it up for a second".to_owned(),
+            None => "no delay lasted a second or longer".to_owned(),
             Some(Wait::Source) if progress.rates.from_source == 0 => {
                 format!("the source {is} the limit: {server} {sends} next to nothing{error}")
             }

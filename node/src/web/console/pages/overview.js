@@ -94,7 +94,7 @@ function unlessForgotten(error) {
  */
 function saving(title, period, { delivered, from_source, saved }) {
   const [amount, unit] = sizeParts(saved);
-  const label = `callers got ${size(delivered)}, for which sources sent ${size(from_source)}`;
+  const label = `${size(delivered)} delivered to clients, ${size(from_source)} downloaded from sources`;
   const bar = originBar({ from_source, from_peers: saved, from_cache: 0 }, label);
   return h(
     "div",
