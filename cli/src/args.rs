@@ -293,11 +293,11 @@ pub(crate) struct SetupArgs {
     #[arg(long, value_name = "DIR")]
     pub(crate) hosts_dir: Option<PathBuf>,
 
-    /// Keep running, and take the changes back while the node does not answer and on SIGTERM
+    /// Keep running; undo the changes while the node does not answer, and on SIGTERM
     #[arg(long, requires_all = ["write", "hosts_dir"], conflicts_with = "undo")]
     pub(crate) watch: bool,
 
-    /// With --watch, also take the changes back while this name does not resolve
+    /// With --watch, also undo the changes while this name does not resolve
     #[arg(long, value_name = "NAME", requires = "watch")]
     pub(crate) watch_dns: Option<String>,
 }

@@ -101,11 +101,11 @@ pub(crate) struct FolderArgs {
     #[arg(short, long, value_name = "FILE", alias = "input-file")]
     pub(crate) input: Option<PathBuf>,
 
-    /// Only the files and folders whose path matches, such as `*.json`; can be repeated
+    /// Download only files and folders whose path matches, such as `*.json`; can be repeated
     #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
     pub(crate) include: Vec<Pattern>,
 
-    /// No files and folders whose path matches; can be repeated
+    /// Skip files and folders whose path matches; can be repeated
     #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
     pub(crate) exclude: Vec<Pattern>,
 
@@ -155,7 +155,7 @@ pub(crate) struct StoreArgs {
     #[arg(long, value_name = "NAME", alias = "version-id")]
     pub(crate) revision: Option<String>,
 
-    /// Look for no credential, as for a public bucket
+    /// Do not look for credentials, for example for a public bucket
     #[arg(long, alias = "no-sign-request")]
     pub(crate) anonymous: bool,
 

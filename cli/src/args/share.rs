@@ -32,7 +32,7 @@ pub(crate) struct ShareArgs {
     #[arg(long, value_name = "DURATION", default_value = "7d")]
     pub(crate) ttl: Span,
 
-    /// End when the replicas are on their disks
+    /// Wait until the other hosts have written the replicas to disk
     #[arg(long)]
     pub(crate) wait: bool,
 

@@ -60,13 +60,13 @@ pub(crate) enum SteerCommand {
     },
     /// List the cluster's pins, preheats and shares, or show or cancel one
     Jobs(JobsArgs),
-    /// Say by the exit code whether this host has all of an image, model, folder, file or job: 0 if so, 4 if not
+    /// Check that this host has all of an image, model, folder, file or job; exit with 0 if so, 4 if not
     Has {
         /// What to look for; a pin or preheat of that name says which digest a tag means
         #[arg(value_name = "IMAGE|URL|ID")]
         name: String,
 
-        /// Wait until it has, also while the daemon or the source is down
+        /// Wait until this host has all of it, even while the node or the source is down
         #[arg(long)]
         wait: bool,
 
@@ -95,7 +95,7 @@ pub(crate) enum SteerCommand {
         #[command(flatten)]
         common: SteerArgs,
     },
-    /// Make the cluster's pins, blocks and settings those of a file; what was made by hand stays
+    /// Apply the pins, blocks and settings in a file to the cluster; those made by hand are kept
     Apply(ApplyArgs),
     /// List the cluster's hosts with their names, zones and labels
     Hosts(SteerArgs),
@@ -143,7 +143,7 @@ pub(crate) struct JobArgs {
     #[arg(value_name = "IMAGE|URL", required = true)]
     pub(crate) names: Vec<String>,
 
-    /// Show the progress until all hosts are ready; the job goes on if you leave
+    /// Show the progress until all hosts are ready; the job continues if you interrupt the command
     #[arg(long)]
     pub(crate) wait: bool,
 
@@ -174,7 +174,7 @@ pub(crate) struct JobArgs {
     #[command(flatten)]
     pub(crate) netrc: NetrcArgs,
 
-    /// So many hosts, all, or these [default: all; for a pin without --label or --zone, 3]
+    /// A number of hosts, `all`, or a list of host names [default: all; for a pin without --label or --zone, 3]
     #[arg(long, value_name = "N|all|NAME,…", help_heading = "Hosts")]
     pub(crate) hosts: Option<String>,
 
@@ -206,7 +206,7 @@ pub(crate) struct JobArgs {
 /// Arguments of `dfnode apply`.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
-    /// JSON with `owner`, `pins`, `blocks` and `settings`; what that owner has made and does not list is removed
+    /// JSON with `owner`, `pins`, `blocks` and `settings`; that owner's earlier entries are removed unless the file lists them
     pub(crate) file: PathBuf,
 
     /// Keep running, try again what has failed, and restore what is removed or lost
@@ -265,7 +265,7 @@ pub(crate) enum AccessCommand {
         /// Who gets the role
         name: String,
 
-        /// A preheater only preheats; a viewer looks; an operator also preheats, pins, blocks, removes and sets
+        /// A preheater can only preheat; a viewer can read; an operator can also preheat, pin, block, remove and configure
         #[arg(long, value_name = "ROLE")]
         role: GrantedRole,
 
@@ -280,12 +280,12 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         common: SteerArgs,
     },
-    /// End a role for good; what the key has pinned, blocked and set stays, in your name
+    /// Revoke a role permanently; the key's pins, blocks and settings are kept and become yours
     Revoke {
         /// The name under which the role was granted
         name: String,
 
-        /// Drop what the key has written, as for a stolen one
+        /// Also discard the changes made with this key, for example if it was stolen
         #[arg(long)]
         discard: bool,
 

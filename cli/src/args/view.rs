@@ -22,7 +22,7 @@ pub(crate) enum ViewCommand {
         #[command(flatten)]
         common: SteerArgs,
     },
-    /// Watch the cluster's health, traffic and downloads; into a pipe, print them once
+    /// Watch the cluster's health, traffic and downloads; if the output is a pipe, print them once
     Top(SteerArgs),
 }
 

@@ -100,7 +100,7 @@ pub(crate) async fn grant(
     }
     if role == Role::Admin {
         return invalid(
-            "an admin's key is not granted; add it as `admin-key` to the configuration of every host",
+            "the role admin cannot be granted; add the key as `admin-key` to the configuration of every host",
         );
     }
     if seconds == Some(0) {

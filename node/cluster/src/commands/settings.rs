@@ -84,7 +84,7 @@ pub(crate) async fn set(
     let (effect, without_room) = ask_all(&record, entry, zone).await;
     let on_disks = (without_room.count > 0).then(|| {
         let hosts = without_room.list(usize::MAX);
-        format!("that much is not free on {hosts} even without the cache, which is emptied there and takes nothing new")
+        format!("even an empty cache would not leave that much free on {hosts}, so dfnode empties the cache there and caches nothing new")
     });
     let undo = way_back(&request.key, zone, earlier);
     let mut notes = effect.lines();

@@ -201,7 +201,7 @@ fn check_hosts(jobs: &Jobs, actor: &Actor, spec: &Spec, roster: &Roster) -> Resu
     }
     if !has_hosts(id) {
         return Err(
-            "the hosts that match are too old to obey a preheater; upgrade and restart them"
+            "the matching hosts run a version of dfnode that is too old for the role preheater; upgrade and restart them"
                 .to_owned(),
         );
     }
