@@ -1,4 +1,4 @@
-//! Runs a program `dfnode-source-SCHEME` as the caller. docs/guides/stores.md has its protocol.
+//! Runs a program `dfnode-source-SCHEME` as the caller. docs/reference/stores.md has its protocol.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;

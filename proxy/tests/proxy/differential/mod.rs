@@ -1,6 +1,6 @@
 //! Seeded random exchanges look the same to client and server, whether they pass the proxy or not.
 //!
-//! `DFNODE_EXCHANGES` sets their number. The exceptions are those of docs/guides/containers.md.
+//! `DFNODE_EXCHANGES` sets their number. The exceptions are those of docs/reference/engines.md.
 
 mod exchange;
 mod server;
