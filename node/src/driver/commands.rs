@@ -163,7 +163,7 @@ impl Driver {
         if is_hidden || !was_here && !cluster {
             return Err(RemoveError::NotFound);
         }
-        if self.tasks.has_callers(task) || self.context.store.is_held(task) {
+        if self.tasks.has_callers(task) || self.context.store.is_kept(task) {
             return Err(RemoveError::InUse);
         }
         if cluster {

@@ -256,6 +256,8 @@ impl Driver {
                 .publish_wait_reasons(now, &mut self.machines.tracker, &self.tasks);
             self.callers
                 .watch_guests(now, &mut self.machines, &self.tasks, &mut self.reads);
+            self.reads
+                .replace_unanswered(now, &mut self.machines, &self.tasks);
             self.drain(now);
         }
         if self.next_housekeeping <= now {

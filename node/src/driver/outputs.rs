@@ -28,7 +28,7 @@ impl Driver {
                 if event.kind == EventKind::FileRemove {
                     let task = TaskId::from_bytes(*event.subject.as_bytes());
                     let policy = &self.context.policy;
-                    if policy.removals_need_role() || self.context.store.is_held(task) {
+                    if policy.removals_need_role() || self.context.store.is_kept(task) {
                         continue;
                     }
                     self.tasks.remove(now, &mut self.machines, task);

@@ -92,6 +92,7 @@ impl Store {
     }
 
     /// Like [`hold`](Self::hold), for many tasks or a long time: the task's file is closed while nobody reads it.
+    /// The task counts as [promised](Self::is_promised).
     #[doc(hidden)]
     pub fn shield(&self, task: TaskId) -> Pin {
         self.new_pin(task, Purpose::Shield)
@@ -100,7 +101,7 @@ impl Store {
     fn new_pin(&self, task: TaskId, purpose: Purpose) -> Pin {
         match purpose {
             Purpose::Use | Purpose::Upload => self.inner().catalog().pin(task),
-            Purpose::Shield => self.inner().catalog().shield(task),
+            Purpose::Shield => self.inner().catalog().shield(task, true),
         }
         Pin {
             inner: Arc::clone(self.inner()),
@@ -165,7 +166,7 @@ impl Drop for Pin {
         match self.purpose {
             Purpose::Use => self.inner.touch(self.task),
             Purpose::Upload => {}
-            Purpose::Shield => return self.inner.catalog().unshield(self.task),
+            Purpose::Shield => return self.inner.catalog().unshield(self.task, true),
         }
         self.inner.unpin(self.task);
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_base::backoff::Backoff;
 use dfnode_node::get::GetError;
 use dfnode_node::hooks::{HoldError, Keeping, Replica, ReplicaName};
-use dfnode_node::store::Store;
+use dfnode_node::store::{Store, TaskSummary};
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use futures::stream::FuturesUnordered;
@@ -69,12 +69,14 @@ pub(super) fn held(store: &Store, began_ms: u64, file: &File, changed: &BTreeSet
     if file.length == 0 && (changed.contains(&file.task) || file.url.parse::<Address>().is_ok()) {
         return Held::All;
     }
+    if previous_stands_in(store, began_ms, file) {
+        return Held::All;
+    }
     let Some(stored) = store.summary(file.task) else {
         return Held::Bytes(0);
     };
-    let is_right = stored.meta.version == file.version
+    let is_right = is_of_job(&stored, began_ms, file)
         || matches!(file.name, ReplicaName::Content(_))
-        || stored.about.validated_at_ms >= began_ms
         || changed.contains(&file.task);
     if !is_right {
         Held::Older
@@ -83,6 +85,19 @@ pub(super) fn held(store: &Store, began_ms: u64, file: &File, changed: &BTreeSet
     } else {
         Held::Bytes(stored.bytes.min(file.length))
     }
+}
+
+/// Whether a stored version is the job's, or one that the source has confirmed since the job began.
+fn is_of_job(stored: &TaskSummary, began_ms: u64, file: &File) -> bool {
+    stored.meta.version == file.version || stored.about.validated_at_ms >= began_ms
+}
+
+/// Whether the job's copy of a file is set aside for a newer version, which has not arrived and may never do so.
+fn previous_stands_in(store: &Store, began_ms: u64, file: &File) -> bool {
+    let previous = store
+        .held_previous(file.task)
+        .and_then(|it| store.summary(it));
+    previous.is_some_and(|it| is_of_job(&it, began_ms, file))
 }
 
 /// Copies the files as they are listed. It ends when this host has all of a preheat.
@@ -135,8 +150,14 @@ async fn secure(jobs: &Jobs, job: &Job) -> Result<(), Problem> {
     } else {
         Keeping::MayRefer
     };
-    let is_stored =
-        |file: &&File| file.length > 0 || hooks.store().is_some_and(|it| it.has_all(file.task));
+    let began_ms = jobs.began_ms(job);
+    // A version that is set aside was secured before.
+    let is_stored = |file: &&File| {
+        hooks.store().is_none_or(|store| {
+            (file.length > 0 || store.has_all(file.task))
+                && !previous_stands_in(&store, began_ms, file)
+        })
+    };
     let tasks: Vec<_> = job
         .files
         .iter()

@@ -80,7 +80,7 @@ impl Shares {
 #[derive(Debug, Default)]
 pub(super) struct Offers {
     users: Mutex<BTreeMap<u32, Waiting>>,
-    pub(super) added: Notify,
+    pub(super) changed: Notify,
 }
 
 #[derive(Debug)]
@@ -131,13 +131,15 @@ impl Offers {
         work(waiting)
     }
 
-    /// Hands over the pins of these tasks.
-    pub(super) fn take(&self, uid: u32, tasks: impl Iterator<Item = TaskId>) -> Vec<Pin> {
-        self.of_user(uid, |waiting| {
+    /// Ends the wait of these tasks, whose share is published or refused.
+    pub(super) fn end(&self, uid: u32, tasks: impl Iterator<Item = TaskId>) {
+        let pins = self.of_user(uid, |waiting| {
             tasks
                 .filter_map(|it| waiting.files.remove(&it)?.pin)
-                .collect()
-        })
+                .collect::<Vec<_>>()
+        });
+        drop(pins);
+        self.changed.notify_one();
     }
 
     /// The tasks that still wait.
@@ -189,7 +191,7 @@ pub(crate) async fn offer_file(
         .store()
         .map_or(0, |store| store.stats().cache_bytes / 2);
     offers.of_user(uid, |it| it.add(address.task(), offer, room));
-    offers.added.notify_one();
+    offers.changed.notify_one();
     Ok(OfferedFile {
         address,
         length,

@@ -93,7 +93,7 @@ pub(crate) async fn publish(
 ) -> Result<Published, Error> {
     let outcome = Box::pin(write(&shares, &actor, &request)).await;
     let tasks = request.parts.iter().map(|part| part.address.task());
-    drop(shares.offers.take(actor.caller().uid, tasks));
+    shares.offers.end(actor.caller().uid, tasks);
     outcome
 }
 

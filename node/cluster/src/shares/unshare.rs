@@ -92,6 +92,10 @@ fn choose(
         is_meant(jobs, share, target) && name.is_none_or(|name| share.name.as_ref() == Some(name))
     });
     prefer(&mut found, |share| is_owner(jobs, actor, share));
+    // Root counts as the owner of every user's share.
+    prefer(&mut found, |share| {
+        share.owner.uid == actor.caller().uid && is_owner(jobs, actor, share)
+    });
     prefer(&mut found, |share| !share.is_secret);
     prefer(&mut found, |share| share.name.is_none());
     let names = found.iter().filter_map(|(_, share)| share.name.clone());

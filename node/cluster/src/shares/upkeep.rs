@@ -2,7 +2,7 @@
 //!
 //! It ends no hold, so a file goes only after the rule for [keeping](crate::jobs::keeping) has released it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,11 +48,21 @@ async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
             .into_iter()
             .map(|task| (task, Instant::now())),
     );
+    let mut offered = BTreeSet::new();
     while let Some(store) = hooks.store() {
+        // An offer ends after its share is listed, so the jobs must be no older than the offers.
+        let before = std::mem::replace(&mut offered, shares.offers.tasks());
         let (all, now) = (changes.borrow_and_update().clone(), Instant::now());
-        known.extend(shares.offers.tasks().into_iter().map(|task| (task, now)));
+        known.extend(offered.iter().map(|task| (*task, now)));
         let is_blocked = |share: &_| check_blocks(hooks.policy(), share).is_err();
-        for task in unwanted_files(&mut known, &all, is_blocked, now) {
+        let mut unwanted = unwanted_files(&mut known, &all, is_blocked, now);
+        // The files of a refused or abandoned command get no grace, because every user could list and read them.
+        unwanted.extend(
+            before
+                .into_iter()
+                .filter(|task| known.get(task) != Some(&now)),
+        );
+        for task in unwanted {
             if !store.is_held(task) && remove(jobs, &store, task).await {
                 known.remove(&task);
             }
@@ -61,7 +71,7 @@ async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
         let has_shares = all.values().any(|job| job.spec.share.is_some());
         tokio::select! {
             _ = changes.changed() => {}
-            () = shares.offers.added.notified() => {}
+            () = shares.offers.changed.notified() => {}
             () = sleep(PERIOD), if has_shares || !known.is_empty() => jobs.refresh(),
         }
     }

@@ -1,6 +1,6 @@
 //! Reads the source for the tracker's leases, and asks it about callers. Each request runs in a background task.
 //!
-//! [`Access`](dfnode_api::access::Access) says whose request a read uses, and the source's response authorizes that caller.
+//! [`Access`] says whose request a read uses, and the source's response authorizes that caller.
 
 mod content_proof;
 mod cutter;
@@ -13,8 +13,10 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Separation};
+use dfnode_api::access::{Access, CallerId, Separation};
+use dfnode_api::get::Fetch;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Lease, LocalTracker, ReadPlan, SourceFailure, SourceHead, TaskId};
@@ -35,6 +37,8 @@ use crate::traces::Flow;
 
 /// From this number of reads on, the tracker saves signatures.
 const MANY_READS: usize = 64;
+/// How long a request with a caller's own headers may hold up a caller without any.
+const UNANSWERED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reads under way, and on whose behalf each runs.
 pub(super) struct Reads {
@@ -58,6 +62,8 @@ struct Running {
     read_ahead_limit: Arc<AtomicU64>,
     /// Has a rate while the read yields.
     pace: Limiter,
+    /// When the request was made, if it has headers of the caller's choice and the source has yet to respond.
+    unanswered_since: Option<Now>,
 }
 
 /// What the callers of a task should hear about its source.
@@ -128,6 +134,7 @@ impl Reads {
             tasks.limiter(&task),
         ];
         let extent = lease.extent.clone();
+        let unanswered_since = (!request.headers.is_empty()).then_some(now);
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
@@ -148,6 +155,7 @@ impl Reads {
             extent,
             read_ahead_limit,
             pace,
+            unanswered_since,
         };
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
@@ -175,6 +183,37 @@ impl Reads {
             }
         }
         self.paced = limits;
+    }
+
+    /// Repeats unanswered requests for a caller without headers, if one waits. A source may stall one user agent on
+    /// purpose, and that must not hold up the other callers.
+    pub(super) fn replace_unanswered(&mut self, now: Now, machines: &mut Machines, tasks: &Tasks) {
+        let is_replaced = |key: &ReadKey, read: &Running| {
+            let next = || machines.access.reader_of(key.task, tasks.meta(key.task));
+            read.unanswered_since
+                .is_some_and(|since| now - since >= UNANSWERED_TIMEOUT)
+                && next().is_some_and(|(_, next)| next.request.headers.is_empty())
+        };
+        let keys = self
+            .running
+            .iter()
+            .filter(|(key, read)| is_replaced(key, read));
+        for key in keys.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.restart(now, machines, tasks, key);
+        }
+    }
+
+    /// Whether a validation of a held public file has used headers that a user chose. Another response may then be a
+    /// filter's page, or that user's own view. A job's caller is the one who may replace the file.
+    fn risks_held_version(&self, access: &Access, caller: CallerId, extent: &Extent) -> bool {
+        let has_own_headers = |request: &Fetch| {
+            !request.headers.is_empty() && !request.is_background() && !request.is_for_proxy()
+        };
+        matches!(extent, Extent::Validate { meta } if meta.public)
+            && access
+                .applicant(caller)
+                .is_some_and(|it| has_own_headers(&it.request))
+            && self.context.store.is_held(caller.task)
     }
 
     /// Cancels a read. Its queued reports are ignored.
@@ -212,10 +251,13 @@ impl Reads {
     ) -> Option<Notice> {
         match report {
             Report::Head { key, head, plan } => {
+                self.running.get_mut(&key)?.unanswered_since = None;
                 self.handle_head(now, machines, tasks, key, head, plan);
             }
             Report::Bytes { key, bytes } => {
-                if self.running.get(&key)?.pace.is_exhausted() {
+                let running = self.running.get_mut(&key)?;
+                running.unanswered_since = None;
+                if running.pace.is_exhausted() {
                     self.context.stats.background_waits.add(1);
                 }
                 machines
@@ -402,6 +444,13 @@ impl Reads {
             warn!(url = %tasks.url(task), error = failure.to_string(), task = %task.short(), "a read of the source failed");
         } else {
             debug!(task = %task.short(), lease, %failure, "a read of the source failed");
+        }
+        if failure == SourceFailure::Changed
+            && self.risks_held_version(access, caller, &extent)
+            && !access.handle_varies(caller, tasks.meta(task))
+        {
+            self.start(now, machines, tasks, task, Lease { id: lease, extent });
+            return None;
         }
         access.handle_read_failure(caller, &failure);
         if matches!(&extent, Extent::Validate { meta } if meta.single)

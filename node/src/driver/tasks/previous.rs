@@ -69,6 +69,9 @@ impl Tasks {
 
     /// Makes the version of `task` its previous one, if it is complete.
     pub(super) fn set_aside(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+        if self.outranks_current(task) {
+            return;
+        }
         let previous = self.previous_of(task);
         self.context.store.hold_previous(task, previous);
         if let Some(stored) = self.context.store.set_aside(task, previous) {
@@ -76,6 +79,15 @@ impl Tasks {
             self.forget(now, machines, previous);
             self.restore(now, machines, stored);
         }
+    }
+
+    /// Whether the previous version is held and public, and the current one is private. Such a version may be only what
+    /// the source shows to one login, and so replaces nothing.
+    fn outranks_current(&self, task: TaskId) -> bool {
+        let previous = self.previous_of(task);
+        self.meta(task).is_some_and(|it| !it.public)
+            && self.meta(previous).is_some_and(|it| it.public)
+            && self.context.store.is_held(previous)
     }
 
     /// Keeps the tracker from adopting a version that is older than the previous one.
@@ -89,7 +101,7 @@ impl Tasks {
     /// Ends the previous version of a task that is complete. Peers may still ask for deltas against it.
     pub(super) fn retire_previous(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
         let previous = self.previous_of(task);
-        if !self.has_callers(previous) {
+        if !self.has_callers(previous) && !self.outranks_current(task) {
             self.supersede(now, machines, task, previous);
             self.drop_previous(now, machines, task);
         }

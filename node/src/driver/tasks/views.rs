@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use dfnode_api::get::TaskView;
-use dfnode_api::names::{Confidential, Privacy};
+use dfnode_api::names::{Audience, Confidential, Privacy};
 use dfnode_api::principal::Principal;
+use dfnode_source::share::is_share;
 use dfnode_tracker::packed::Form;
 use dfnode_tracker::{TaskId, WaitReason};
+use url::Url;
 
 use super::Tasks;
 use crate::driver::context::Machines;
@@ -74,6 +76,14 @@ impl Tasks {
             let url = entry
                 .url
                 .for_view(&machines.access, task, entry.meta.as_ref());
+            // The command that has offered it may yet fail, and its address would let every user read it.
+            let store = &self.context.store;
+            let is_unpublished =
+                |url: &&Url| is_share(url) && store.is_promised(task) && !store.is_held(task);
+            let unpublished = entry.url.for_node().filter(is_unpublished);
+            let url = unpublished.map_or(url, |it| {
+                Confidential::new(it.as_str(), Audience::OPERATORS)
+            });
             url.map(|&text| TaskView {
                 task,
                 url: text.to_owned(),

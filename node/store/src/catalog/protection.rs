@@ -8,6 +8,8 @@ use super::Catalog;
 #[derive(Default)]
 pub(super) struct Protection {
     shields: u32,
+    /// How many of the shields stand in for a hold that is yet to be taken.
+    promises: u32,
     holds: u32,
     /// Whether the task's own file is whole, synced and in the spare index.
     is_secured: bool,
@@ -45,6 +47,10 @@ impl Catalog {
         self.protected.get(&task).is_some_and(|it| it.holds > 0)
     }
 
+    pub(crate) fn is_promised(&self, task: TaskId) -> bool {
+        self.protected.get(&task).is_some_and(|it| it.promises > 0)
+    }
+
     pub(crate) fn is_secured(&self, task: TaskId) -> bool {
         self.protected.get(&task).is_some_and(|it| it.is_secured)
     }
@@ -55,12 +61,18 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn shield(&mut self, task: TaskId) {
-        self.protect(task, |it| it.shields += 1);
+    pub(crate) fn shield(&mut self, task: TaskId, is_promise: bool) {
+        self.protect(task, |it| {
+            it.shields += 1;
+            it.promises += u32::from(is_promise);
+        });
     }
 
-    pub(crate) fn unshield(&mut self, task: TaskId) {
-        self.protect(task, |it| it.shields -= 1);
+    pub(crate) fn unshield(&mut self, task: TaskId, is_promise: bool) {
+        self.protect(task, |it| {
+            it.shields -= 1;
+            it.promises -= u32::from(is_promise);
+        });
     }
 
     pub(crate) fn add_hold(&mut self, task: TaskId) {
@@ -97,6 +109,10 @@ impl Catalog {
     /// Whether the task's version replaces one that was held.
     pub(crate) fn has_held_previous(&self, task: TaskId) -> bool {
         self.previous.contains_key(&task)
+    }
+
+    pub(crate) fn held_previous(&self, task: TaskId) -> Option<TaskId> {
+        self.previous.get(&task).copied()
     }
 
     fn protect(&mut self, task: TaskId, change: impl FnOnce(&mut Protection)) {

@@ -37,10 +37,14 @@ impl Entry {
     /// Adds a file with the same content to a reference. It takes the place of itself or of a changed file and, if it
     /// `replaces_deleted`, of a deleted one. Returns `false` if it finds no place. Blocks briefly.
     pub(crate) fn add_twin(&self, file: File, may_grow: bool, replaces_deleted: bool) -> bool {
-        let inode = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
+        // A hard link is a file of its own here, because its owner may remove it.
+        let identity = |file: &File| {
+            let inode = file.metadata().ok().map(|it| (it.dev(), it.ino()));
+            (inode, current_path(file).ok())
+        };
         // This list closes a replaced file, after the lock is released.
-        let (known, own) = (self.outside_files(), inode(&file));
-        let same = known.iter().find(|it| inode(&it.file) == own);
+        let (known, own) = (self.outside_files(), identity(&file));
+        let same = known.iter().find(|it| identity(&it.file) == own);
         let is_spent = |it: &&OutsideFile| it.is_changed || replaces_deleted && it.is_deleted();
         let old = same.or_else(|| known.iter().find(is_spent));
         let mut state = self.lock();

@@ -32,6 +32,23 @@ impl Store {
         self.inner().catalog().is_held(task)
     }
 
+    /// Whether a pin, share or volume that has no hold yet needs this task.
+    pub fn is_promised(&self, task: TaskId) -> bool {
+        self.inner().catalog().is_promised(task)
+    }
+
+    /// Whether a request to remove this task must be refused, because it is held or promised.
+    pub fn is_kept(&self, task: TaskId) -> bool {
+        let catalog = self.inner().catalog();
+        catalog.is_held(task) || catalog.is_promised(task)
+    }
+
+    /// The id of the previous version of `task`, if that is held and whole, and its successor is not whole yet.
+    pub fn held_previous(&self, task: TaskId) -> Option<TaskId> {
+        let previous = self.inner().catalog().held_previous(task)?;
+        (self.has_all(previous) && !self.has_all(task)).then_some(previous)
+    }
+
     /// Makes or replaces a hold, and returns when it is on the disk.
     ///
     /// # Errors
@@ -111,13 +128,15 @@ impl Inner {
         if old.is_none() && count >= MAX_HOLDS {
             return Err(io::Error::other("it keeps too many pins and shares"));
         }
-        self.for_each(&hold.tasks, Catalog::shield);
+        self.for_each(&hold.tasks, |catalog, task| catalog.shield(task, false));
         let earlier = unsaved.insert(hold.id.clone(), Arc::clone(&hold.tasks));
-        self.for_each(&earlier.unwrap_or_default(), Catalog::unshield);
+        self.for_each(&earlier.unwrap_or_default(), |catalog, task| {
+            catalog.unshield(task, false)
+        });
         file::write(&self.folder, &hold)?;
         let shielded = unsaved.remove(&hold.id).unwrap_or_default();
         self.enter_hold(hold);
-        self.for_each(&shielded, Catalog::unshield);
+        self.for_each(&shielded, |catalog, task| catalog.unshield(task, false));
         Ok(())
     }
 
@@ -130,7 +149,9 @@ impl Inner {
 
     fn end_hold(&self, id: &str) -> io::Result<()> {
         let mut unsaved = self.holds.unsaved();
-        self.for_each(&unsaved.remove(id).unwrap_or_default(), Catalog::unshield);
+        self.for_each(&unsaved.remove(id).unwrap_or_default(), |catalog, task| {
+            catalog.unshield(task, false)
+        });
         file::remove(&self.folder, id)?;
         let old = self.holds.saved().remove(id);
         self.release(old);

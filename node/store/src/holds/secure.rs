@@ -17,6 +17,8 @@ use crate::{Store, StoredTask};
 
 /// So many tasks are open at a time, and share one commit. The allocator keeps a commit's memory for each thread.
 const TASKS_PER_COMMIT: usize = 400;
+/// The files of a longer list are not looked for again once they are secured, because holders ask twice a minute.
+const MAX_LOOKED_FOR: usize = 1000;
 
 #[doc(hidden)]
 impl Store {
@@ -33,6 +35,15 @@ impl Store {
     /// See [`HoldError`]. A task that is missing or finds no room does not keep the others from being secured.
     pub async fn secure(&self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
         let (mut tasks, mut outcome) = (tasks.to_vec(), Ok(()));
+        if tasks.len() <= MAX_LOOKED_FOR {
+            let look = move |inner: &Inner| {
+                for task in &tasks {
+                    inner.drop_if_deleted(*task)?;
+                }
+                Ok(tasks)
+            };
+            tasks = self.blocking(look).await?;
+        }
         tasks.retain(|task| !self.inner().catalog().is_secured(*task));
         if tasks.len() > TASKS_PER_COMMIT {
             // In any other order, each commit would read and write pages all over both indexes.
@@ -155,6 +166,21 @@ impl Inner {
             folder.sync_all()?;
         }
         Ok(new)
+    }
+
+    /// Drops the blocks of a secured task whose file somebody has deleted from the cache's folder. Blocking.
+    fn drop_if_deleted(&self, task: TaskId) -> io::Result<()> {
+        let catalog = self.catalog();
+        let path = catalog.peek(task, |entry| entry.path.clone());
+        let path = path.filter(|_| catalog.is_secured(task));
+        drop(catalog);
+        let deleted = path.filter(|path| matches!(path.try_exists(), Ok(false)));
+        let entry = deleted.and_then(|path| self.entry(task).filter(|it| it.path == path));
+        entry.map_or(Ok(()), |entry| {
+            self.catalog().set_secured(task, false);
+            entry.close_file();
+            self.drop_damaged(&entry)
+        })
     }
 
     pub(super) fn drop_damaged(&self, entry: &Arc<Entry>) -> io::Result<()> {

@@ -98,6 +98,10 @@ fn users_share_and_move_only_their_own() {
         let done = host.run("bob", &format!("dfnode share {attempt}"));
         assert_eq!((done.code, &*done.stdout), (Some(2), ""), "{done:#?}");
     }
+    // Root ends its own share of equal content, and not the user's.
+    let own = host.ask("alice", "dfnode share model");
+    host.ask("root", "dfnode unshare $(dfnode share /home/alice/model)");
+    host.ask("alice", &format!("dfnode unshare {own}"));
     host.ask("alice", "dfnode share model --name team/model");
     // On a slow machine it expires before the command ends.
     host.run("alice", "dfnode share model --name lapsed --ttl 1");

@@ -295,7 +295,7 @@ impl Holdings {
         Work {
             job: Arc::clone(job),
             duty,
-            shields: Shields::default(),
+            shields: Shields::new(job.spec.is_pin),
             write_at: None,
             written,
             task: AbortOnDropHandle::new(task),
