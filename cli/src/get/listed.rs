@@ -156,6 +156,10 @@ pub(super) async fn check_change(
         .set_path(&path[..path.rfind('/').map_or(0, |at| at + 1)]);
     for _ in 0..MAX_PAGES {
         let page = listing::page(shared, folder.clone(), cursor).await?;
+        // The cluster's notes of an earlier listing say nothing about the file's present length.
+        if page.is_unconfirmed() {
+            break;
+        }
         let again = page.entries.iter().find(|it| it.url == entry.url);
         if again.is_some_and(|it| (it.length, &it.tag) == (entry.length, &entry.tag)) {
             let listed = entry.length.unwrap_or(0);

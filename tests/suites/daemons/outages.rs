@@ -322,3 +322,24 @@ fn a_file_outside_the_pin_blames_the_hub() {
     );
     assert!(!said.contains("waiting for the output"), "{said}");
 }
+
+#[test]
+fn a_pinned_folder_survives_a_changed_length() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    store.put("bucket/data/kept", b"kept");
+    store.put("bucket/data/changed", &noise(1, 3000));
+    node.ok(&["pin", "s3://bucket/data/", "--hosts", "1", "--wait"]);
+    store.put("bucket/data/changed", b"shorter");
+    node.ok(&[
+        "get",
+        "s3://bucket/data/changed",
+        "-o",
+        "one",
+        "--max-age",
+        "0",
+    ]);
+    store.switch_off();
+    node.ok(&["get", "s3://bucket/data/", "-o", "all"]);
+    assert_eq!(fs::read(node.path("all/changed")).unwrap(), b"shorter");
+}
