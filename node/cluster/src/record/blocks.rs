@@ -186,11 +186,15 @@ async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
     let removed = &mut outcome.removed;
     removed.in_use = 0;
     for task in std::mem::take(&mut covered.tasks) {
+        let stored = node.hooks().store().and_then(|store| store.summary(task));
+        let is_only_reserved = stored.is_some_and(|it| it.blocks == 0 && !it.complete);
         let freed = node.hooks().remove(Principal::Program, task).await;
         // A file may have gone with its successor or its share.
         if matches!(freed, Ok(_) | Err(RemoveError::NotFound)) {
-            removed.files += 1;
-            removed.freed_bytes += freed.unwrap_or(0);
+            if !is_only_reserved {
+                removed.files += 1;
+                removed.freed_bytes += freed.unwrap_or(0);
+            }
         } else {
             removed.in_use += 1;
             covered.tasks.insert(task);

@@ -143,8 +143,8 @@ impl<'a> List<'a> {
                 }
             };
             let mut file = file_in(group, member, task.last_used_unix_ms, &self.pinned);
-            (file.bytes, file.is_group_partial) =
-                (task.length.unwrap_or(task.done), !group.is_whole);
+            (file.bytes, file.is_group_whole) =
+                (task.length.unwrap_or(task.done), Some(group.is_whole));
             // A web server lists each folder by itself and a job lists all together, but all hosts must have the same rows.
             if group.target.url().is_some_and(is_web) {
                 file.group = member.name.trim_end_matches(|it| it != '/').into();
@@ -183,7 +183,7 @@ impl<'a> List<'a> {
                 bytes: task.length.unwrap_or(task.done),
                 is_complete: task.complete,
                 is_pinned: self.pinned.contains(&task.task),
-                is_group_partial: false,
+                is_group_whole: None,
                 last_used_unix_ms: task.last_used_unix_ms,
                 is_private: false,
             };
@@ -211,7 +211,7 @@ fn file_in(
         bytes: member.length,
         is_complete: member.is_whole,
         is_pinned: member.tasks.iter().any(|task| pinned.contains(task)),
-        is_group_partial: false,
+        is_group_whole: None,
         last_used_unix_ms,
         is_private: false,
     }

@@ -78,12 +78,17 @@ impl Item {
         blake3::hash(self.name.as_bytes()).to_hex()[..32].into()
     }
 
-    fn merge(&mut self, mut other: Self) {
+    fn merge(&mut self, other: Self) {
+        self.merge_listed(other, false);
+    }
+
+    /// Hosts with a smaller copy count as having a part, unless both copies `are_listed`.
+    fn merge_listed(&mut self, mut other: Self, are_listed: bool) {
         if other.bytes > self.bytes {
             std::mem::swap(self, &mut other);
         }
-        // A manifest says what all of an image is, and its platforms differ in size.
-        if other.bytes == self.bytes || self.kind == Kind::Image {
+        // A manifest or listing says what all of it is, and platforms and versions differ in size.
+        if other.bytes == self.bytes || self.kind == Kind::Image || are_listed {
             self.is_pinned |= other.is_pinned;
             self.holders.merge(other.holders);
         } else {
@@ -100,7 +105,6 @@ fn merge_items(items: &mut Vec<Item>, more: Vec<Item>) {
 
 /// A file in one host's cache, or a layer that an image lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct File {
     /// The name of its image, model, share or folder.
     pub group: Text,
@@ -114,8 +118,8 @@ pub struct File {
     pub bytes: u64,
     /// Whether the host has all of it.
     pub is_complete: bool,
-    /// Whether the host lacks other files of its model or folder.
-    pub is_group_partial: bool,
+    /// Whether the host has all files of its model or folder, if a listing has named them.
+    pub is_group_whole: Option<bool>,
     /// Whether a pin keeps it, on any host.
     pub is_pinned: bool,
     /// When it was last used.
@@ -188,6 +192,9 @@ struct Row {
     item: Item,
     /// The files of a small folder.
     files: Option<Vec<Item>>,
+    /// Whether each host has compared its files with a listing.
+    #[serde(default)]
+    is_listed: bool,
 }
 
 impl Row {
@@ -195,9 +202,9 @@ impl Row {
     fn of(host: &Text, name: &Text, kind: Kind, files: &[&File]) -> Self {
         let (holder, is_complete) = (
             Names::of(host.clone()),
-            files
-                .iter()
-                .all(|it| it.is_complete && (kind == Kind::File || !it.is_group_partial)),
+            files.iter().all(|it| {
+                it.is_complete && (kind == Kind::File || it.is_group_whole != Some(false))
+            }),
         );
         let (holders, partial) = if is_complete {
             (holder, Names::default())
@@ -219,9 +226,14 @@ impl Row {
             holders,
             partial,
         };
+        let is_listed = kind != Kind::File && files.iter().all(|it| it.is_group_whole.is_some());
         let is_small = kind == Kind::Folder && files.len() <= FEW_FILES;
         let files = is_small.then(|| files.iter().map(|it| Self::of_file(host, it)).collect());
-        Self { item, files }
+        Self {
+            item,
+            files,
+            is_listed,
+        }
     }
 
     fn of_file(host: &Text, file: &File) -> Item {
@@ -229,7 +241,8 @@ impl Row {
     }
 
     fn merge(&mut self, other: Self) {
-        self.item.merge(other.item);
+        self.is_listed &= other.is_listed;
+        self.item.merge_listed(other.item, self.is_listed);
         self.files = self
             .files
             .take()
@@ -395,7 +408,7 @@ mod tests {
             name: format!("http://h/{folder}/{name}").into(),
             bytes: 10,
             aliases: Vec::new(),
-            is_group_partial: false,
+            is_group_whole: None,
             is_pinned: false,
             is_complete: true,
             last_used_unix_ms: 1,
@@ -412,6 +425,22 @@ mod tests {
             }
         });
         Page::of(&host.into(), files, query, known)
+    }
+
+    #[test]
+    fn a_smaller_listed_folder_is_whole() {
+        for (is_group_whole, holders) in [(Some(true), 2), (None, 1)] {
+            let [mut larger, smaller] = [("a", 10), ("b", 7)].map(|(host, bytes)| {
+                let file = File {
+                    bytes,
+                    is_group_whole,
+                    ..file("data", 0, false)
+                };
+                Row::of(&host.into(), &file.group, Kind::Folder, &[&file])
+            });
+            larger.merge(smaller);
+            assert_eq!(larger.item.holders.count, holders);
+        }
     }
 
     #[test]
