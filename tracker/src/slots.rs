@@ -13,7 +13,7 @@ use crate::ids::TaskId;
 use crate::priority::Class;
 
 /// A task without transfers gets one even if all slots are taken, until the total reaches this multiple of the slot
-/// count. Slots for distant neighbours are added up to the same total.
+/// count. The slots for distant neighbours end one multiple lower, so that such a task still finds room.
 pub(crate) const OVERCOMMIT: usize = 4;
 /// Added slots stay for this long after the last task has asked for them.
 const ADDED_FOR: Duration = Duration::from_millis(500);
@@ -27,7 +27,8 @@ pub(crate) struct SlotPool {
     /// The configured number of slots.
     base: usize,
     /// The slots that are added for distant neighbours, and until when.
-    added: (usize, Now),
+    added: usize,
+    added_until: Now,
     taken: usize,
     by_task: BTreeMap<TaskId, usize>,
     /// The number of the window in which a block last passed.
@@ -44,7 +45,8 @@ impl SlotPool {
     pub(crate) const fn new(base: usize) -> Self {
         Self {
             base,
-            added: (0, Now::from_micros(0)),
+            added: 0,
+            added_until: Now::from_micros(0),
             taken: 0,
             by_task: BTreeMap::new(),
             window: 0,
@@ -79,19 +81,19 @@ impl SlotPool {
 
     /// The most slots that one task can use.
     pub(crate) const fn max(&self) -> usize {
-        self.base + self.added.0
+        self.base.saturating_add(self.added)
     }
 
     /// The most slots that can be added.
     pub(crate) const fn max_added(&self) -> usize {
-        self.base * (OVERCOMMIT - 1)
+        self.base.saturating_mul(OVERCOMMIT - 2)
     }
 
     /// Adds as many slots as any task has lately asked for. All tasks share them, so none is crowded out.
     fn widen(&mut self, now: Now, slots: usize) {
         let slots = slots.min(self.max_added());
-        if slots >= self.added.0 || now >= self.added.1 {
-            self.added = (slots, now + ADDED_FOR);
+        if slots >= self.added || now >= self.added_until {
+            (self.added, self.added_until) = (slots, now + ADDED_FOR);
         }
     }
 
@@ -230,7 +232,7 @@ mod tests {
         pool.widen(at(500), 0);
         assert_eq!(pool.max(), 12);
         pool.widen(at(600), usize::MAX);
-        assert_eq!(pool.max(), 48);
+        assert_eq!(pool.max(), 36);
     }
 
     #[test]
