@@ -15,10 +15,13 @@ use tokio::time::timeout;
 use super::host::HostView;
 use crate::entries::removal::PREFIX;
 use crate::record::removals::Outcome;
+use crate::record::sync::pull_all;
 use crate::record::{RecordStore, blocks};
 
 /// How long a host works before it says that it is not done. The asking host waits a little longer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a host looks for the role of an entry's signer before it refuses the entry.
+const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit on the hosts that one line names.
 const MAX_NAMED: usize = 8;
 /// What a host does that does not accept the signer.
@@ -49,7 +52,15 @@ pub(crate) async fn obey(
     who: Principal,
     ObeyEntry(entry): ObeyEntry,
 ) -> Result<Outcome, OpError> {
-    take(&record, who, &entry).map_err(OpError::forbidden)?;
+    let mut taken = take(&record, who, &entry);
+    // The signer's role may be so new that only the sender has it.
+    if let (Err(_), Principal::Peer(sender)) = (&taken, who)
+        && sender != record.cx.node.peer()
+        && timeout(PULL_TIMEOUT, pull_all(&record, sender)).await == Ok(true)
+    {
+        taken = take(&record, who, &entry);
+    }
+    taken.map_err(OpError::forbidden)?;
     let outcome = async {
         if !entry.body.key.starts_with(PREFIX) {
             return Ok(blocks::outcome(&record, &entry).await);
