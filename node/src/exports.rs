@@ -119,13 +119,13 @@ pub mod source {
 
 /// The crash-safe block cache on disk.
 pub mod store {
-    #[doc(hidden)]
-    pub use dfnode_store::Shields;
     pub use dfnode_store::{
         About, MAX_FRESH_TIME, OpenError, Opened, Pin, Progress, PutError, ReadError, ReserveError,
         SpaceWatch, SpaceWatch as PlaceWatch, SpaceWatch as RoomWatch, Store, StoreConfig,
         StoreEvent, StoreStats, StoredTask, TaskSummary, WORTH_BYTES, WriteFailure, disk_bytes,
     };
+    #[doc(hidden)]
+    pub use dfnode_store::{Against, Shields};
 }
 
 /// Decodes the text files that users write, on any system and with any editor.

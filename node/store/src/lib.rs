@@ -74,7 +74,7 @@ pub use self::progress::{Progress, WriteFailure};
 pub use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
 #[doc(hidden)]
-pub use self::shields::Shields;
+pub use self::shields::{Against, Shields};
 pub use self::space_watch::{Returns, SpaceWatch, SpaceWatches, WORTH_BYTES};
 pub use self::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
 

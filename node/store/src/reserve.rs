@@ -8,6 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::entry::Opening;
 use super::inner::Inner;
+use super::shields::Against;
 use super::{About, ReserveError, SpaceWatches, Store};
 
 impl Store {
@@ -101,7 +102,7 @@ impl Store {
     fn new_pin(&self, task: TaskId, purpose: Purpose) -> Pin {
         match purpose {
             Purpose::Use | Purpose::Upload => self.inner().catalog().pin(task),
-            Purpose::Shield => self.inner().catalog().shield(task, true),
+            Purpose::Shield => self.inner().catalog().shield(task, Against::Removal),
         }
         Pin {
             inner: Arc::clone(self.inner()),
@@ -166,7 +167,7 @@ impl Drop for Pin {
         match self.purpose {
             Purpose::Use => self.inner.touch(self.task),
             Purpose::Upload => {}
-            Purpose::Shield => return self.inner.catalog().unshield(self.task, true),
+            Purpose::Shield => return self.inner.catalog().unshield(self.task, Against::Removal),
         }
         self.inner.unpin(self.task);
     }

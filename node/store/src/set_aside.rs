@@ -26,6 +26,7 @@ impl Store {
         let new = {
             let mut catalog = inner.catalog();
             let oldest = catalog.least_used().map(|first| first.used_at_ms);
+            let is_secured = catalog.is_secured(task);
             let (_, charge) = catalog.take(task)?;
             let new = catalog.enter(|generation, unwritten| {
                 let place = (generation, inner.path_of(to, generation));
@@ -34,6 +35,7 @@ impl Store {
             let used_at_ms = oldest.unwrap_or_else(|| old.used_at_ms());
             catalog.set_used_at_ms(to, used_at_ms.saturating_sub(1));
             catalog.admit(to, charge);
+            catalog.set_secured(to, is_secured);
             new
         };
         let renamed = fs::rename(&old.path, &new.path);

@@ -8,31 +8,42 @@ use dfnode_tracker::TaskId;
 use super::Store;
 use super::inner::Inner;
 
+/// What a shield prevents.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Against {
+    /// Only eviction.
+    #[default]
+    Eviction,
+    /// Also a request to remove the task, which then counts as [promised](Store::is_promised).
+    Removal,
+}
+
 /// [Shields](Store::shield) tasks of one store until it is dropped, in less than half the memory of a pin for each.
 #[derive(Default)]
 pub struct Shields {
     inner: Option<Arc<Inner>>,
     tasks: BTreeSet<TaskId>,
-    is_promise: bool,
+    against: Against,
 }
 
 impl Shields {
-    /// With `is_promise` the tasks count as [promised](Store::is_promised). The default only prevents their eviction.
-    pub const fn new(is_promise: bool) -> Self {
+    /// Shields nothing yet.
+    pub const fn new(against: Against) -> Self {
         Self {
             inner: None,
             tasks: BTreeSet::new(),
-            is_promise,
+            against,
         }
     }
 
     /// From now on it only prevents eviction.
-    pub fn end_promise(&mut self) {
-        if let (true, Some(inner)) = (std::mem::take(&mut self.is_promise), &self.inner) {
+    pub fn allow_removal(&mut self) {
+        let before = std::mem::replace(&mut self.against, Against::Eviction);
+        if let Some(inner) = self.inner.as_ref().filter(|_| before == Against::Removal) {
             for task in &self.tasks {
                 let mut catalog = inner.catalog();
-                catalog.shield(*task, false);
-                catalog.unshield(*task, true);
+                catalog.shield(*task, Against::Eviction);
+                catalog.unshield(*task, Against::Removal);
             }
         }
     }
@@ -41,7 +52,7 @@ impl Shields {
     pub fn add(&mut self, store: &Store, task: TaskId) {
         let inner = self.inner.get_or_insert_with(|| Arc::clone(store.inner()));
         if self.tasks.insert(task) {
-            inner.catalog().shield(task, self.is_promise);
+            inner.catalog().shield(task, self.against);
         }
     }
 
@@ -54,7 +65,7 @@ impl Shields {
     pub fn clear(&mut self) {
         if let Some(inner) = self.inner.take() {
             for task in std::mem::take(&mut self.tasks) {
-                inner.catalog().unshield(task, self.is_promise);
+                inner.catalog().unshield(task, self.against);
             }
         }
     }

@@ -25,7 +25,7 @@ pub(super) struct Job {
 
 impl Job {
     /// The generation of the file that it writes.
-    fn file(&self) -> Option<u64> {
+    fn generation(&self) -> Option<u64> {
         (!matches!(self.part, Part::Subtrees)).then_some(self.entry.generation)
     }
 }
@@ -67,11 +67,12 @@ struct State {
 impl State {
     /// Takes the first job whose file is not being written, or that does not need its file.
     fn take(&mut self) -> Option<(u64, Job)> {
-        let is_free = |(_, job): &(u64, Job)| job.file().is_none_or(|it| !self.busy.contains(&it));
+        let is_free =
+            |(_, job): &(u64, Job)| job.generation().is_none_or(|it| !self.busy.contains(&it));
         let place = self.jobs.iter().position(is_free)?;
         let (ticket, job) = self.jobs.remove(place)?;
         self.in_flight.insert(ticket);
-        self.busy.extend(job.file());
+        self.busy.extend(job.generation());
         Some((ticket, job))
     }
 
@@ -79,7 +80,7 @@ impl State {
     fn ends_with(&self, file: u64) -> bool {
         self.jobs
             .back()
-            .is_some_and(|(_, last)| last.file() == Some(file))
+            .is_some_and(|(_, last)| last.generation() == Some(file))
     }
 }
 
@@ -113,7 +114,7 @@ impl WriteQueue {
             state.next += 1;
             // A file's writer takes its further jobs without being woken.
             needs_writer |= job
-                .file()
+                .generation()
                 .is_none_or(|it| !state.ends_with(it) && !state.busy.contains(&it));
             state.jobs.push_back((ticket, job));
         }
@@ -193,7 +194,9 @@ impl WriteQueue {
 pub(super) fn run(inner: &Inner) {
     while let Some((ticket, job)) = inner.queue.take() {
         // Check first, because our write would mask an external modification. The write reports any I/O error.
-        let _ = job.file().map(|_| job.entry.check(Clock::now()));
+        if job.generation().is_some() {
+            let _ = job.entry.check(Clock::now());
+        }
         match job.part {
             Part::Subtrees => job.entry.hash_subtrees(job.block),
             Part::Whole => write(inner, &job),
@@ -203,7 +206,7 @@ pub(super) fn run(inner: &Inner) {
                 }
             }
         }
-        inner.queue.done(ticket, job.file());
+        inner.queue.done(ticket, job.generation());
     }
 }
 

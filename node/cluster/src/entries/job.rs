@@ -10,6 +10,7 @@ use dfnode_base::ambient::seed;
 use dfnode_content::catalogue::Resolved;
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::{JobNote, ReplicaName};
+use dfnode_node::store::Against;
 use dfnode_record::{Entry, Record, child_key};
 use dfnode_source::share::Address;
 use schemars::JsonSchema;
@@ -260,6 +261,15 @@ impl Job {
 }
 
 impl Spec {
+    /// What the job's files are safe from while it runs. A preheat promises nothing, so `rm` may remove them.
+    pub(crate) const fn shield(&self) -> Against {
+        if self.is_pin {
+            Against::Removal
+        } else {
+            Against::Eviction
+        }
+    }
+
     /// The first name, and the number of further ones.
     pub(crate) fn name(&self) -> String {
         match &self.names[..] {

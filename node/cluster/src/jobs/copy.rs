@@ -95,7 +95,7 @@ fn is_of_job(stored: &TaskSummary, began_ms: u64, file: &File) -> bool {
 /// Whether the job's copy of a file is set aside for a newer version, which has not arrived and may never do so.
 fn previous_stands_in(store: &Store, began_ms: u64, file: &File) -> bool {
     let previous = store
-        .held_previous(file.task)
+        .secured_previous(file.task)
         .and_then(|it| store.summary(it));
     previous.is_some_and(|it| is_of_job(&it, began_ms, file))
 }
@@ -151,7 +151,7 @@ async fn secure(jobs: &Jobs, job: &Job) -> Result<(), Problem> {
         Keeping::MayRefer
     };
     let began_ms = jobs.began_ms(job);
-    // A version that is set aside was secured before.
+    // A previous version stands in only if it is secured.
     let is_stored = |file: &&File| {
         hooks.store().is_none_or(|store| {
             (file.length > 0 || store.has_all(file.task))

@@ -110,8 +110,8 @@ impl JobSource {
         let (first, mut changes) = (self.first.take(), jobs.subscribe());
         // They have the credentials, which end with the reads.
         let files = std::mem::take(&mut self.files);
-        let is_pin = jobs.get(id).is_some_and(|job| job.spec.is_pin);
-        self.known.get_mut().shields = Shields::new(is_pin);
+        let against = jobs.get(id).map(|job| job.spec.shield());
+        self.known.get_mut().shields = Shields::new(against.unwrap_or_default());
         let outcome = tokio::select! {
             outcome = Box::pin(self.read_all(&jobs, files, first)) => outcome,
             error = self.keep_listing(&jobs, id) => Err(error),
@@ -130,7 +130,7 @@ impl JobSource {
         conclude(&jobs, id, &feed);
         jobs.reading.lock().remove(&id);
         // The plan protects a listed pin, for as long as this host should keep it.
-        self.known.get_mut().shields.end_promise();
+        self.known.get_mut().shields.allow_removal();
         supervise(jobs, id).await;
     }
 

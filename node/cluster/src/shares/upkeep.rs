@@ -51,17 +51,17 @@ async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
     let mut offered = BTreeSet::new();
     while let Some(store) = hooks.store() {
         // An offer ends after its share is listed, so the jobs must be no older than the offers.
-        let before = std::mem::replace(&mut offered, shares.offers.tasks());
+        let waiting = shares.offers.tasks();
+        offered.extend(&waiting);
         let (all, now) = (changes.borrow_and_update().clone(), Instant::now());
-        known.extend(offered.iter().map(|task| (*task, now)));
+        known.extend(waiting.iter().map(|task| (*task, now)));
         let is_blocked = |share: &_| check_blocks(hooks.policy(), share).is_err();
         let mut unwanted = unwanted_files(&mut known, &all, is_blocked, now);
         // The files of a refused or abandoned command get no grace, because every user could list and read them.
-        unwanted.extend(
-            before
-                .into_iter()
-                .filter(|task| known.get(task) != Some(&now)),
-        );
+        offered.retain(|task| {
+            waiting.contains(task) || known.get(task).is_some_and(|wanted| *wanted < now)
+        });
+        unwanted.extend(offered.difference(&waiting));
         for task in unwanted {
             if !store.is_held(task) && remove(jobs, &store, task).await {
                 known.remove(&task);

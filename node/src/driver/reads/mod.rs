@@ -212,7 +212,7 @@ impl Reads {
         matches!(extent, Extent::Validate { meta } if meta.public)
             && access
                 .applicant(caller)
-                .is_some_and(|it| has_own_headers(&it.request))
+                .is_some_and(|it| it.credential.is_some() && has_own_headers(&it.request))
             && self.context.store.is_held(caller.task)
     }
 

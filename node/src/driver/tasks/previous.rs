@@ -69,7 +69,7 @@ impl Tasks {
 
     /// Makes the version of `task` its previous one, if it is complete.
     pub(super) fn set_aside(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
-        if self.outranks_current(task) {
+        if self.previous_outranks(task) {
             return;
         }
         let previous = self.previous_of(task);
@@ -83,7 +83,7 @@ impl Tasks {
 
     /// Whether the previous version is held and public, and the current one is private. Such a version may be only what
     /// the source shows to one login, and so replaces nothing.
-    fn outranks_current(&self, task: TaskId) -> bool {
+    fn previous_outranks(&self, task: TaskId) -> bool {
         let previous = self.previous_of(task);
         self.meta(task).is_some_and(|it| !it.public)
             && self.meta(previous).is_some_and(|it| it.public)
@@ -101,7 +101,14 @@ impl Tasks {
     /// Ends the previous version of a task that is complete. Peers may still ask for deltas against it.
     pub(super) fn retire_previous(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
         let previous = self.previous_of(task);
-        if !self.has_callers(previous) && !self.outranks_current(task) {
+        let mut requests = self
+            .entries
+            .get(&task)
+            .into_iter()
+            .flat_map(|it| it.requests.values());
+        // A job with a login has chosen the private version.
+        let is_for_job = requests.any(|request| request.is_background());
+        if !self.has_callers(previous) && (is_for_job || !self.previous_outranks(task)) {
             self.supersede(now, machines, task, previous);
             self.drop_previous(now, machines, task);
         }

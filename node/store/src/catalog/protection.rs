@@ -3,6 +3,7 @@
 use dfnode_tracker::TaskId;
 
 use super::Catalog;
+use crate::shields::Against;
 
 /// The shields and holds of a task that has some.
 #[derive(Default)]
@@ -61,17 +62,17 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn shield(&mut self, task: TaskId, is_promise: bool) {
+    pub(crate) fn shield(&mut self, task: TaskId, against: Against) {
         self.protect(task, |it| {
             it.shields += 1;
-            it.promises += u32::from(is_promise);
+            it.promises += u32::from(against == Against::Removal);
         });
     }
 
-    pub(crate) fn unshield(&mut self, task: TaskId, is_promise: bool) {
+    pub(crate) fn unshield(&mut self, task: TaskId, against: Against) {
         self.protect(task, |it| {
             it.shields -= 1;
-            it.promises -= u32::from(is_promise);
+            it.promises -= u32::from(against == Against::Removal);
         });
     }
 
@@ -103,6 +104,8 @@ impl Catalog {
         let here: Vec<_> = pairs.filter(|it| self.slots.contains_key(&it.1)).collect();
         for (task, previous) in here {
             self.hold_previous(task, previous);
+            // It has outlasted a restart.
+            self.set_secured(previous, true);
         }
     }
 
@@ -111,8 +114,11 @@ impl Catalog {
         self.previous.contains_key(&task)
     }
 
-    pub(crate) fn held_previous(&self, task: TaskId) -> Option<TaskId> {
-        self.previous.get(&task).copied()
+    pub(crate) fn secured_previous(&self, task: TaskId) -> Option<TaskId> {
+        self.previous
+            .get(&task)
+            .copied()
+            .filter(|it| self.is_secured(*it))
     }
 
     fn protect(&mut self, task: TaskId, change: impl FnOnce(&mut Protection)) {

@@ -14,6 +14,7 @@ use crate::catalog::Catalog;
 use crate::entry::Entry;
 use crate::index::Changes;
 use crate::inner::Inner;
+use crate::shields::Against;
 
 /// The limit on holds. Each is a file.
 const MAX_HOLDS: usize = 65_536;
@@ -32,7 +33,7 @@ impl Store {
         self.inner().catalog().is_held(task)
     }
 
-    /// Whether a pin, share or volume that has no hold yet needs this task.
+    /// Whether a pin, share or volume needs this task, and has yet to take its own hold.
     pub fn is_promised(&self, task: TaskId) -> bool {
         self.inner().catalog().is_promised(task)
     }
@@ -43,9 +44,9 @@ impl Store {
         catalog.is_held(task) || catalog.is_promised(task)
     }
 
-    /// The id of the previous version of `task`, if that is held and whole, and its successor is not whole yet.
-    pub fn held_previous(&self, task: TaskId) -> Option<TaskId> {
-        let previous = self.inner().catalog().held_previous(task)?;
+    /// The id of the previous version of `task`, if that is held, whole and secured, and its successor is not whole yet.
+    pub fn secured_previous(&self, task: TaskId) -> Option<TaskId> {
+        let previous = self.inner().catalog().secured_previous(task)?;
         (self.has_all(previous) && !self.has_all(task)).then_some(previous)
     }
 
@@ -128,15 +129,19 @@ impl Inner {
         if old.is_none() && count >= MAX_HOLDS {
             return Err(io::Error::other("it keeps too many pins and shares"));
         }
-        self.for_each(&hold.tasks, |catalog, task| catalog.shield(task, false));
+        self.for_each(&hold.tasks, |catalog, task| {
+            catalog.shield(task, Against::Eviction);
+        });
         let earlier = unsaved.insert(hold.id.clone(), Arc::clone(&hold.tasks));
         self.for_each(&earlier.unwrap_or_default(), |catalog, task| {
-            catalog.unshield(task, false)
+            catalog.unshield(task, Against::Eviction);
         });
         file::write(&self.folder, &hold)?;
         let shielded = unsaved.remove(&hold.id).unwrap_or_default();
         self.enter_hold(hold);
-        self.for_each(&shielded, |catalog, task| catalog.unshield(task, false));
+        self.for_each(&shielded, |catalog, task| {
+            catalog.unshield(task, Against::Eviction);
+        });
         Ok(())
     }
 
@@ -150,7 +155,7 @@ impl Inner {
     fn end_hold(&self, id: &str) -> io::Result<()> {
         let mut unsaved = self.holds.unsaved();
         self.for_each(&unsaved.remove(id).unwrap_or_default(), |catalog, task| {
-            catalog.unshield(task, false)
+            catalog.unshield(task, Against::Eviction);
         });
         file::remove(&self.folder, id)?;
         let old = self.holds.saved().remove(id);

@@ -37,12 +37,11 @@ impl Store {
         let (mut tasks, mut outcome) = (tasks.to_vec(), Ok(()));
         if tasks.len() <= MAX_LOOKED_FOR {
             let look = move |inner: &Inner| {
-                for task in &tasks {
-                    inner.drop_if_deleted(*task)?;
-                }
-                Ok(tasks)
+                let looks = tasks.iter().map(|task| inner.drop_if_deleted(*task));
+                let looked = looks.fold(Ok(()), Result::and);
+                Ok((tasks, looked.map_err(HoldError::from)))
             };
-            tasks = self.blocking(look).await?;
+            (tasks, outcome) = self.blocking(look).await?;
         }
         tasks.retain(|task| !self.inner().catalog().is_secured(*task));
         if tasks.len() > TASKS_PER_COMMIT {

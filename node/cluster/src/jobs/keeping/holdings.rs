@@ -295,7 +295,7 @@ impl Holdings {
         Work {
             job: Arc::clone(job),
             duty,
-            shields: Shields::new(job.spec.is_pin),
+            shields: Shields::new(job.spec.shield()),
             write_at: None,
             written,
             task: AbortOnDropHandle::new(task),
