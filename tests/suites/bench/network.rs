@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use dfnode_tests::lab::{Lab, Process, Shape};
+use dfnode_tests::lab::{Job, Lab, Process, Shape};
 use humantime::{format_duration, parse_duration};
 
 /// The properties of all links, apart from their rates.
@@ -35,8 +35,14 @@ impl Network {
 
     /// Begins the delay, if there is one. The lab needs the returned relay from then on.
     pub(crate) fn begin_delay(&self, lab: &Lab) -> Option<Process> {
-        let all = lab.hosts().iter().chain([lab.source()]);
-        self.delay.map(|round_trip| lab.delay(all, round_trip / 2))
+        let (round_trip, all) = (self.delay?, || lab.hosts().iter().chain([lab.source()]));
+        // On a long path Linux sends frames of two segments, and relaying those would take a whole processor.
+        for host in all() {
+            let mut sysctl = host.command("sh");
+            sysctl.args(["-c", "echo 16 > /proc/sys/net/ipv4/tcp_min_tso_segs"]);
+            Job::new(sysctl).run().expect_success("sysctl");
+        }
+        Some(lab.delay(all(), round_trip / 2))
     }
 }
 
