@@ -15,8 +15,9 @@ use crate::shell::{self, Shell};
 
 /// The programs that the scripts in `lab/` and the pages need.
 #[rustfmt::skip]
-pub(crate) const PROGRAMS: [&str; 11] = [
+pub(crate) const PROGRAMS: [&str; 13] = [
     "nginx", "docker-registry", "dockerd", "docker", "containerd", "curl", "jq", "openssl", "python3", "setpriv", "sudo",
+    "iptables", "ip6tables",
 ];
 /// The names of the servers' host. A lab has no route to the outside, so the public names too lead only there.
 #[rustfmt::skip]
