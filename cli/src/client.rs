@@ -172,7 +172,7 @@ pub(crate) fn warn_of_old_hosts(hosts: &[String]) {
         };
         let named = named.join(", ");
         print::warnings([format!(
-            "too old to obey, or without a daemon: {named}{more}"
+            "only just joined, too old to obey, or without a daemon: {named}{more}"
         )]);
     }
 }
