@@ -64,7 +64,7 @@ impl Rates {
 /// The bytes of one period.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Saving {
-    /// What callers got. A preheat is no caller.
+    /// What clients got. Bytes that a preheat copies do not count until somebody uses them.
     pub delivered: u64,
     /// What the nodes read from sources.
     pub from_source: u64,
