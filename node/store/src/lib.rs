@@ -63,6 +63,8 @@ use tokio::task::spawn_blocking;
 
 pub use self::about::About;
 pub use self::backlog::StoredTasks;
+#[doc(hidden)]
+pub use self::catalog::Against;
 use self::catalog::Catalog;
 pub use self::config::{StoreConfig, disk_bytes};
 use self::entry::Entry;
@@ -74,7 +76,7 @@ pub use self::progress::{Progress, WriteFailure};
 pub use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
 #[doc(hidden)]
-pub use self::shields::{Against, Shields};
+pub use self::shields::Shields;
 pub use self::space_watch::{Returns, SpaceWatch, SpaceWatches, WORTH_BYTES};
 pub use self::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
 

@@ -6,9 +6,9 @@ use dfnode_base::ambient;
 use dfnode_tracker::{Meta, TaskId};
 use tokio::task::spawn_blocking;
 
+use super::catalog::Against;
 use super::entry::Opening;
 use super::inner::Inner;
-use super::shields::Against;
 use super::{About, ReserveError, SpaceWatches, Store};
 
 impl Store {

@@ -6,17 +6,8 @@ use std::sync::Arc;
 use dfnode_tracker::TaskId;
 
 use super::Store;
+use super::catalog::Against;
 use super::inner::Inner;
-
-/// What a shield prevents.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Against {
-    /// Only eviction.
-    #[default]
-    Eviction,
-    /// Also a request to remove the task, which then counts as [promised](Store::is_promised).
-    Removal,
-}
 
 /// [Shields](Store::shield) tasks of one store until it is dropped, in less than half the memory of a pin for each.
 #[derive(Default)]

@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use super::Session;
-use crate::context::Context;
-
 /// A shorter round trip adds no transfers. A busy host takes a few milliseconds to answer at any distance.
 const NEAR: Duration = Duration::from_millis(8);
 /// The added transfers hold what the host moves in this many round trips. An upload's slot waits one for `Want` and one
@@ -55,28 +52,13 @@ impl Distance {
     }
 
     /// The transfers of `run_bytes` each to add for a host that moves `rate` bytes per second.
-    fn transfers(&self, rate: u64, run_bytes: u64) -> usize {
+    pub(super) fn transfers(&self, rate: u64, run_bytes: u64) -> usize {
         let Some(round_trip) = self.round_trip().filter(|time| *time >= NEAR) else {
             return 0;
         };
         let bytes = u128::from(rate) * round_trip.as_micros() * u128::from(ROUND_TRIPS) / 1_000_000;
         let transfers = bytes.checked_div(run_bytes.into()).unwrap_or(0);
         usize::try_from(transfers).unwrap_or(usize::MAX)
-    }
-}
-
-impl Session {
-    /// Adapts this task's limit and the host's slots to the round trip and the current rate.
-    ///
-    /// Both directions get the same number, because a host whose neighbours offer more than it accepts wastes their
-    /// slots on declined offers.
-    pub(super) fn allow_for_distance(&mut self, cx: &mut Context<'_>) {
-        let busiest = cx.slots.busiest(cx.now);
-        let blocks = self.near_run_blocks(cx.now, busiest);
-        let run_bytes = u64::from(blocks) * u64::from(self.concurrency.block_bytes);
-        let added = self.distance.transfers(busiest.rate(cx.now), run_bytes);
-        self.concurrency.for_distance = added.min(busiest.max_added());
-        cx.slots.widen(cx.now, added);
     }
 }
 

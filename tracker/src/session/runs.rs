@@ -8,6 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::Session;
 use super::concurrency::MANY_PARTNERS;
+use crate::context::Context;
 use crate::ids::BlockIndex;
 use crate::slots::SlotPool;
 
@@ -62,6 +63,19 @@ impl Session {
         let excess = slots.rate(now).saturating_sub(slow);
         let meta = self.meta.as_ref();
         meta.map_or(1, |meta| blocks_at(excess, meta.layout.block_bytes()))
+    }
+
+    /// Adapts this task's limit and the host's slots to the round trip and the current rate.
+    ///
+    /// Both directions get the same number, because a host whose neighbours offer more than it accepts wastes their
+    /// slots on declined offers.
+    pub(super) fn allow_for_distance(&mut self, cx: &mut Context<'_>) {
+        let busiest = cx.slots.busiest(cx.now);
+        let blocks = self.near_run_blocks(cx.now, busiest);
+        let run_bytes = u64::from(blocks) * u64::from(self.concurrency.block_bytes);
+        let added = self.distance.transfers(busiest.rate(cx.now), run_bytes);
+        self.concurrency.for_distance = added.min(busiest.max_added());
+        cx.slots.widen(cx.now, added);
     }
 
     /// The length of a block of the current version.

@@ -13,6 +13,7 @@ use dfnode_base::ambient;
 use dfnode_tracker::TaskId;
 use dfnode_tracker::packed::{Pack, PackedMap};
 
+pub use self::protection::Against;
 use self::protection::Protection;
 use super::entry::{Entry, PackedEntry, Unwritten};
 use super::files::path_in;

@@ -3,7 +3,16 @@
 use dfnode_tracker::TaskId;
 
 use super::Catalog;
-use crate::shields::Against;
+
+/// What a shield prevents.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Against {
+    /// Only eviction.
+    #[default]
+    Eviction,
+    /// Also a request to remove the task, which then counts as [promised](crate::Store::is_promised).
+    Removal,
+}
 
 /// The shields and holds of a task that has some.
 #[derive(Default)]

@@ -10,11 +10,10 @@ use tracing::debug;
 
 use super::{Hold, HoldError, HoldKind, file};
 use crate::Store;
-use crate::catalog::Catalog;
+use crate::catalog::{Against, Catalog};
 use crate::entry::Entry;
 use crate::index::Changes;
 use crate::inner::Inner;
-use crate::shields::Against;
 
 /// The limit on holds. Each is a file.
 const MAX_HOLDS: usize = 65_536;
