@@ -5,6 +5,7 @@ pub(crate) mod batch;
 mod embedded;
 mod file;
 mod hub_tree;
+mod idle;
 mod keep;
 mod listed;
 mod listing;

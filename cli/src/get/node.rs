@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
@@ -15,6 +14,7 @@ use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
 
 use super::embedded::{Embedded, EmbeddedError, cluster_flags};
+use super::idle::IdleConnections;
 use crate::args::EmbeddedArgs;
 use crate::config::temporary_folders;
 use crate::data_dir::{DataDir, Search, connect_if_trusted};
@@ -32,10 +32,6 @@ const DAEMON_RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a connection is kept for the next download. This is two of a session's pauses after a lost node, so that the
-/// connections to a stopping node cannot use up its attempts.
-const MAX_IDLE: Duration = Duration::from_millis(200);
-
 /// Finds a running node or starts an embedded one.
 #[derive(Debug)]
 pub(super) struct NodeFinder {
@@ -47,8 +43,7 @@ pub(super) struct NodeFinder {
     running: Option<DataDir>,
     /// Whether [`Self::take_notes`] has returned any.
     has_noted: bool,
-    /// The connections of finished downloads, and since when. `None` once another user may have planted a socket.
-    idle: Option<Vec<(Now, Client)>>,
+    idle: IdleConnections,
 }
 
 /// Something to ask of whichever node there is.
@@ -145,14 +140,14 @@ pub(super) enum DownloadError {
 
 impl NodeFinder {
     /// Creates a finder for the node that `args` select.
-    pub(super) const fn new(args: EmbeddedArgs) -> Self {
+    pub(super) fn new(args: EmbeddedArgs, idle: IdleConnections) -> Self {
         Self {
             args,
             embedded: None,
             had_daemon: false,
             running: None,
             has_noted: false,
-            idle: Some(Vec::new()),
+            idle,
         }
     }
 
@@ -165,7 +160,7 @@ impl NodeFinder {
     ///
     /// If no node is running and none can be started.
     pub(super) async fn run<E: Errand>(&mut self, errand: &E) -> Result<E::Reply, Failure> {
-        if let Some(client) = self.take_idle()
+        if let Some(client) = self.idle.take()
             && let Ok(reply) = errand.over_socket(client).await
         {
             return Ok(reply);
@@ -246,19 +241,6 @@ impl NodeFinder {
         reply.ok_or_else(|| GetError::Cancelled.into())
     }
 
-    /// Keeps the connection of a finished download for the next errand.
-    pub(super) fn keep(&mut self, download: ActiveDownload) {
-        if let (Some(idle), ActiveDownload::Daemon(download)) = (&mut self.idle, download) {
-            idle.extend(download.into_client().map(|client| (Clock::now(), client)));
-        }
-    }
-
-    fn take_idle(&mut self) -> Option<Client> {
-        let (idle, now) = (self.idle.as_mut()?, Clock::now());
-        idle.retain(|(since, _)| now.saturating_since(*since) < MAX_IDLE);
-        idle.pop().map(|(_, client)| client)
-    }
-
     /// Sends `errand` to the node at `data_dir`.
     ///
     /// If another user may have planted the socket, a request with credentials is refused: naming a folder implies
@@ -270,7 +252,7 @@ impl NodeFinder {
         errand: &E,
     ) -> Result<E::Reply, ClientError> {
         if let Err(why) = trusted_path::check(&data_dir.socket()) {
-            self.idle = None;
+            self.idle.close();
             if errand.request().has_credentials() || errand.request().descriptor().is_some() {
                 return Err(ClientError::Connect(why));
             }
@@ -382,6 +364,14 @@ impl ActiveDownload {
         }
     }
 
+    /// The connection, if the download is done and another may follow on it.
+    pub(super) fn into_client(self) -> Option<Client> {
+        match self {
+            Self::Daemon(download) => download.into_client(),
+            Self::Embedded(_) => None,
+        }
+    }
+
     /// Waits for the next event. Must not be called after an error.
     pub(super) async fn next(&mut self) -> Result<GetEvent, DownloadError> {
         match self {
@@ -428,7 +418,7 @@ mod tests {
             panic!("a get")
         };
         let request = request::build(&args, &options(&args).unwrap(), &args.urls[0]).unwrap();
-        let mut finder = NodeFinder::new(args.node);
+        let mut finder = NodeFinder::new(args.node, IdleConnections::default());
         finder.had_daemon = true;
         let begins = tokio::spawn(async move { finder.run(&request).await });
         sleep(RETRY_INTERVAL * 6).await;

@@ -280,9 +280,8 @@ impl<'a> Session<'a> {
                     if let Some(checksum) = self.own_checksum().map(ToString::to_string) {
                         self.report.verified(checksum);
                     }
-                    // Another download may hold the lock for long, while it looks for a node.
-                    if let Ok(mut finder) = self.shared.finder.try_lock() {
-                        finder.keep(download);
+                    if let Some(client) = download.into_client() {
+                        self.shared.idle.keep(client);
                     }
                     return Ok(());
                 }

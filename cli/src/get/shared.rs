@@ -6,6 +6,7 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
+use super::idle::IdleConnections;
 use super::node::NodeFinder;
 use super::opener::{Opened, Opener};
 use super::progress::Progress;
@@ -17,6 +18,7 @@ use crate::{config, print};
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) finder: Mutex<NodeFinder>,
+    pub(super) idle: IdleConnections,
     pub(super) opener: Opener,
     pub(super) stop: CancellationToken,
     pub(super) is_quiet: bool,
@@ -34,8 +36,10 @@ impl Shared {
         let cacert = options.cacert.as_deref().filter(|path| path.is_file());
         let cacert = cacert.map(config::certificates).transpose();
         let cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let idle = IdleConnections::default();
         Ok(Self {
-            finder: Mutex::new(NodeFinder::new(node.clone())),
+            finder: Mutex::new(NodeFinder::new(node.clone(), idle.clone())),
+            idle,
             opener: Opener::new(login, node.config.clone(), cacert),
             stop: CancellationToken::new(),
             is_quiet: options.quiet == Some(true),
