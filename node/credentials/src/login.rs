@@ -159,8 +159,8 @@ impl Login {
     /// Whether the credential is meant for the server of `url`. A URL from a stranger may name any endpoint.
     pub fn is_for(&self, url: &Url) -> bool {
         let plain = without(url, &SERVER);
-        let [own, named] = [&plain, url].map(|url| normalize(&self.locate(url)));
-        own == named
+        let [own, named] = [&plain, url].map(|url| self.locate(url));
+        own == named || normalize(&own) == normalize(&named)
     }
 
     /// Corrects the region of the bucket of `url` to the one that the store has named.

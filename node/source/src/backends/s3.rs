@@ -291,6 +291,9 @@ impl Backend for S3 {
     fn normalize(&self, url: &Url) -> Result<Url, String> {
         let object = Object::parse(url, |region| self.usual_endpoint(region))?;
         amazon::check_bucket(&object.endpoint, &object.bucket)?;
+        if object.is_virtual.is_none() {
+            return object.url();
+        }
         let mut usual = object.clone();
         usual.is_virtual = None;
         if self.bucket(&usual) == self.bucket(&object) {
