@@ -45,14 +45,11 @@ pub(super) struct NodeCertificate<'a> {
 }
 
 impl<'a> NodeCertificate<'a> {
-    /// Parses a certificate and checks both of its signatures.
+    /// Parses a certificate and checks both of its signatures. Its dates mean nothing, and a host may boot in 1970.
     pub(super) fn verify(der: &'a [u8]) -> Result<Self, CertificateError> {
         let Ok(([], x509)) = x509_parser::parse_x509_certificate(der) else {
             return Err(CertificateError::BadEncoding);
         };
-        if !x509.validity().is_valid() {
-            return Err(CertificateError::Expired);
-        }
         let (ours, others): (Vec<_>, Vec<_>) =
             x509.extensions().iter().partition(|one| names_node(one));
         if others.iter().any(|other| other.critical) {
