@@ -66,6 +66,17 @@ pub fn unix_millis() -> u64 {
         .saturating_add_signed(simulated::host().map_or(0, |host| host.clock_offset_millis()))
 }
 
+/// Returns a recorded time, or 0 if it lies in the future. A clock that was ahead wrote that, so it could be of any age.
+pub fn unless_future(unix_ms: u64) -> u64 {
+    /// A time service may set a clock back by this much without any fault.
+    const SLACK_MS: u64 = 5000;
+    if unix_ms > unix_millis().saturating_add(SLACK_MS) {
+        0
+    } else {
+        unix_ms
+    }
+}
+
 /// Returns cryptographically secure random bytes.
 ///
 /// # Panics

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dfnode_base::ambient::unless_future;
 use dfnode_tracker::Digest;
 
 /// The limit on authorities per task.
@@ -23,13 +24,19 @@ pub struct About {
 }
 
 impl About {
+    /// When the source last confirmed the version, or 0 if that is unknown.
+    #[doc(hidden)]
+    pub fn confirmed_ms(&self) -> u64 {
+        unless_future(self.validated_at_ms)
+    }
+
     /// Adds the information in `newer`, keeping an existing URL or digest.
     pub(super) fn merge(&mut self, newer: Self) {
         self.url = self.url.take().or(newer.url);
         self.digest = self.digest.take().or(newer.digest);
         self.authorities.extend(newer.authorities);
         self.bound();
-        self.validated_at_ms = self.validated_at_ms.max(newer.validated_at_ms);
+        self.validated_at_ms = self.confirmed_ms().max(newer.validated_at_ms);
     }
 
     /// Drops authorities beyond the limit. A dropped authority has to repeat its content proof.
@@ -43,6 +50,19 @@ impl About {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_confirmation_in_the_future_is_none() {
+        let at = |validated_at_ms| About {
+            validated_at_ms,
+            ..About::default()
+        };
+        let now = dfnode_base::ambient::unix_millis();
+        let mut about = at(now + 3_600_000);
+        assert_eq!(about.confirmed_ms(), 0);
+        about.merge(at(now));
+        assert_eq!(about.confirmed_ms(), now);
+    }
 
     #[test]
     fn the_authorities_of_a_task_are_bounded() {

@@ -90,8 +90,7 @@ pub(crate) fn unsurveyed(
 pub(crate) fn start(record: &Arc<RecordStore>) -> Arc<Jobs> {
     let jobs = Arc::new(Jobs::new(record));
     keeping::restore_entries(&jobs);
-    jobs.refresh();
-    jobs.arrivals.lock().clear();
+    jobs.restore();
     jobs.cx.spawn(follow::run(Arc::clone(&jobs)));
     catalogue::start(&jobs);
     source::resume(&jobs);

@@ -28,7 +28,7 @@ pub(crate) struct Jobs {
     pub(super) notes: Arc<Notes>,
     all: watch::Sender<Arc<AllJobs>>,
     /// When each job that came after the start has arrived, by this host's clock.
-    pub(super) arrivals: Mutex<BTreeMap<u32, u64>>,
+    arrivals: Mutex<BTreeMap<u32, u64>>,
     pub(super) local: Mutex<BTreeMap<u32, Local>>,
     /// Signals that a new plan is needed although no job has changed.
     pub(super) needs_plan: Notify,
@@ -73,15 +73,24 @@ impl Jobs {
 
     /// Reads the jobs from the record again.
     pub(crate) fn refresh(&self) {
+        self.read_record(true);
+    }
+
+    /// Reads the jobs that the record had before the start.
+    pub(super) fn restore(&self) {
+        self.read_record(false);
+    }
+
+    fn read_record(&self, are_news: bool) {
         // The lock keeps an older state from overtaking a newer one.
         let (record, before) = (self.record.lock(), self.all());
         let all = job::read(&record, &self.record.lists.all(), &before, unix_millis());
         let mut pairs = all.values().zip(before.values());
         if all.len() != before.len() || pairs.any(|(new, old)| !Arc::ptr_eq(new, old)) {
-            self.carry_notes(&before, &all);
+            self.carry_notes(&before, &all, are_news);
             let (mut arrivals, new) = (
                 self.arrivals.lock(),
-                all.keys().filter(|id| !before.contains_key(id)),
+                all.keys().filter(|id| are_news && !before.contains_key(id)),
             );
             arrivals.retain(|id, _| all.contains_key(id));
             arrivals.extend(new.map(|id| (*id, unix_millis())));
@@ -91,7 +100,7 @@ impl Jobs {
     }
 
     /// Gives the node the notes of the listed jobs, before this host can call one of them ready.
-    fn carry_notes(&self, before: &AllJobs, after: &AllJobs) {
+    fn carry_notes(&self, before: &AllJobs, after: &AllJobs, are_news: bool) {
         let book = self.cx.node.hooks().notes();
         let has_notes =
             |job: &Arc<Job>| job.is_listed && job.feed.notes.is_some() && job.spec.share.is_none();
@@ -102,7 +111,7 @@ impl Jobs {
             book.release(job.id);
         }
         for job in after.values().filter(|job| lacks(before, job)) {
-            book.carry(job.id, job.notes());
+            book.carry(job.id, job.notes(), are_news);
         }
     }
 

@@ -238,7 +238,7 @@ pub(super) fn holder(store: &Store, entry: &Entry, item: &Item) -> Option<TaskId
     let is_current = |task, outdated| {
         let stored = store.summary(task);
         stored.is_some_and(|it| {
-            it.meta.version != outdated || it.about.validated_at_ms >= entry.unix_ms
+            it.meta.version != outdated || it.about.confirmed_ms() >= entry.unix_ms
         })
     };
     let mut tasks = item.tasks.iter().copied();

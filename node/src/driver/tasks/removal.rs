@@ -175,7 +175,7 @@ impl Tasks {
             &mut machines.tracker,
             task,
             version,
-            about.validated_at_ms,
+            about.confirmed_ms(),
         );
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use dfnode_base::ambient::unix_millis;
+use dfnode_base::ambient::{unix_millis, unless_future};
 use dfnode_base::metrics::Metrics;
 use dfnode_base::{private_file, simulated};
 use serde::{Deserialize, Serialize};
@@ -74,7 +74,7 @@ impl JobNote {
 impl Pages {
     fn of_job(&self, id: Id) -> Option<&Entry> {
         let all = self.carried.range((id, 0)..=(id, u32::MAX));
-        all.map(|(_, entry)| entry).max_by_key(|it| it.unix_ms)
+        all.map(|(_, entry)| entry).max_by_key(|it| it.learned_ms())
     }
 }
 
@@ -102,6 +102,11 @@ impl Entry {
             unix_ms: unix_millis().saturating_sub(age),
             travels: note.travels,
         })
+    }
+
+    /// The time by which notes are ordered.
+    fn learned_ms(&self) -> u64 {
+        unless_future(self.unix_ms)
     }
 
     fn note(&self) -> Note {
@@ -164,11 +169,14 @@ impl Book {
     }
 
     /// Takes the notes of a job as if this host had written them then. None is dropped until the job is released.
-    pub fn carry(&self, job: u32, notes: Vec<JobNote>) {
+    ///
+    /// A note from a clock that is ahead counts as just learned if the job `has_just_come`, and else as the oldest.
+    pub fn carry(&self, job: u32, notes: Vec<JobNote>, has_just_come: bool) {
         let (adopts, now) = (notes.len() <= MAX_ADOPTED, unix_millis());
         let entries = notes.into_iter().filter_map(|JobNote(name, text, at)| {
             let name = from_hex(&name)?;
             let mut entry = Entry::of(&name, true, Note::new(text))?;
+            let at = if has_just_come { at } else { unless_future(at) };
             (entry.unix_ms, entry.travels) = (at.min(now), true);
             Some((self.ids(&name).next()?, entry))
         });
@@ -179,7 +187,7 @@ impl Book {
                 // A job has an empty note, a content proof, for each large file.
                 if adopts
                     && !entry.text.is_empty()
-                    && had.is_none_or(|had| had.unix_ms < entry.unix_ms)
+                    && had.is_none_or(|had| had.learned_ms() < entry.unix_ms)
                 {
                     self.insert(&mut pages.own, id, entry.clone());
                 }
@@ -199,7 +207,7 @@ impl Book {
         for id in self.ids(name) {
             let of_job = pages.of_job(id);
             let own = of_job.into_iter().chain(pages.own.get(&id));
-            let own = own.max_by_key(|entry| entry.unix_ms).map(Entry::note);
+            let own = own.max_by_key(|entry| entry.learned_ms()).map(Entry::note);
             found.of_job = found.of_job.or_else(|| of_job.map(Entry::note));
             let kept = pages.kept.get(&id).map(Entry::note);
             own.iter()
@@ -218,7 +226,9 @@ impl Book {
             .into_iter()
             .flatten();
         let entries = entries.filter(|entry| entry.travels);
-        entries.max_by_key(|entry| entry.unix_ms).map(Entry::note)
+        entries
+            .max_by_key(|entry| entry.learned_ms())
+            .map(Entry::note)
     }
 
     /// The notes that this host wrote.
@@ -370,19 +380,30 @@ mod tests {
     fn a_jobs_note_counts_until_a_later_one() {
         let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
         book.write(&NAME, note("before", 3000, true));
-        book.carry(1, vec![JobNote::new(&NAME, note("job", 2000, true))]);
+        book.carry(1, vec![JobNote::new(&NAME, note("job", 2000, true))], true);
         assert_eq!(text(book.find(&NAME).own), "job");
         book.write(&NAME, note("since", 0, true));
-        book.carry(2, vec![JobNote::new(&NAME, note("late", 1000, true))]);
+        book.carry(2, vec![JobNote::new(&NAME, note("late", 1000, true))], true);
         let found = book.find(&NAME);
         assert_eq!([found.own, found.of_job].map(text), ["since", "late"]);
+    }
+
+    #[test]
+    fn a_note_from_the_future_is_young_only_when_it_arrives() {
+        let early = JobNote(to_hex(&NAME), "early".to_owned(), unix_millis() + 3_600_000);
+        for (has_just_come, expected) in [(true, "early"), (false, "own")] {
+            let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+            book.write(&NAME, note("own", 100, true));
+            book.carry(1, vec![early.clone()], has_just_come);
+            assert_eq!(text(book.find(&NAME).own), expected);
+        }
     }
 
     #[test]
     fn only_a_released_jobs_note_is_displaced() {
         let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
         let stored = format!(r#"[["{}","job",1]]"#, "07".repeat(32));
-        book.carry(1, serde_json::from_str(&stored).unwrap());
+        book.carry(1, serde_json::from_str(&stored).unwrap(), true);
         assert_eq!(book.own().len(), 1);
         for number in 0..MAX_NOTES {
             book.write(
