@@ -89,7 +89,7 @@ pub(super) fn held(store: &Store, began_ms: u64, file: &File, changed: &BTreeSet
 
 /// Whether a stored version is the job's, or one that the source has confirmed since the job began.
 fn is_of_job(stored: &TaskSummary, began_ms: u64, file: &File) -> bool {
-    stored.meta.version == file.version || stored.about.validated_at_ms >= began_ms
+    stored.meta.version == file.version || stored.about.confirmed_ms() >= began_ms
 }
 
 /// Whether the job's copy of a file is set aside for a newer version, which has not arrived and may never do so.
@@ -100,8 +100,14 @@ fn previous_stands_in(store: &Store, began_ms: u64, file: &File) -> bool {
     previous.is_some_and(|it| is_of_job(&it, began_ms, file))
 }
 
-/// Copies the files as they are listed. It ends when this host has all of a preheat.
-pub(super) async fn run(jobs: Arc<Jobs>, id: u32, mut hold: watch::Receiver<HoldOutcome>) {
+/// Copies the files as they are listed. It ends when this host has all of a preheat. The job `is_new` unless this host
+/// has its hold already.
+pub(super) async fn run(
+    jobs: Arc<Jobs>,
+    id: u32,
+    mut is_new: bool,
+    mut hold: watch::Receiver<HoldOutcome>,
+) {
     let (mut failed_passes, mut changes) = (0, jobs.subscribe());
     // The plan ends this task. A job that leaves the record may be back before the plan has noticed.
     while changes.wait_for(|all| all.contains_key(&id)).await.is_ok() {
@@ -118,7 +124,9 @@ pub(super) async fn run(jobs: Arc<Jobs>, id: u32, mut hold: watch::Receiver<Hold
                 return;
             };
             problem = match written {
-                Ok(()) => Box::pin(secure(&jobs, &job)).await.err(),
+                Ok(()) => Box::pin(secure(&jobs, &job, std::mem::take(&mut is_new)))
+                    .await
+                    .err(),
                 Err(problem) => Some(problem),
             };
         }
@@ -142,7 +150,7 @@ pub(super) async fn run(jobs: Arc<Jobs>, id: u32, mut hold: watch::Receiver<Hold
 }
 
 /// Makes a pin's files this node's own, verified and synced copies. Only a sharer's may stay in the user's files.
-async fn secure(jobs: &Jobs, job: &Job) -> Result<(), Problem> {
+async fn secure(jobs: &Jobs, job: &Job, is_new: bool) -> Result<(), Problem> {
     let hooks = jobs.cx.node.hooks();
     let is_replica = job.spec.share.is_none() || job.asking_host != jobs.cx.node.peer();
     let how = if is_replica {
@@ -164,6 +172,10 @@ async fn secure(jobs: &Jobs, job: &Job) -> Result<(), Problem> {
         .filter(is_stored)
         .map(|it| it.task)
         .collect();
+    if is_new && let Some(store) = hooks.store() {
+        // An earlier job may have secured them long ago.
+        store.verify_copies(&tasks).await;
+    }
     let mut outcome = hooks.secure(&tasks, how).await;
     for attempt in 0..ATTEMPTS {
         // A user has changed the output in which a file lay.

@@ -12,6 +12,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet};
 use tracing::debug;
 
 use super::{Entry, Stage, State, Verification};
+use crate::files::current_path;
 use crate::outside::Fallback;
 use crate::progress::Progress;
 
@@ -26,19 +27,40 @@ pub(crate) struct OutsideFile {
     pub(crate) is_changed: bool,
     /// The path in its record, once that and the file are synced.
     pub(crate) synced_as: Option<PathBuf>,
+    /// How it looked when its content was last known to be right, and at the last check.
+    pub(crate) verified: Option<Look>,
+    pub(crate) seen: Option<Look>,
+}
+
+/// A file's length and time of modification. A new name or mode changes neither.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Look(u64, i64, i64);
+
+impl Look {
+    pub(crate) fn of(file: &File) -> Option<Self> {
+        let found = file.metadata().ok()?;
+        Some(Self(found.len(), found.mtime(), found.mtime_nsec()))
+    }
 }
 
 impl OutsideFile {
     pub(super) fn new(file: File) -> Self {
         Self {
+            verified: Look::of(&file),
+            seen: None,
             file: Arc::new(file),
             is_changed: false,
             synced_as: None,
         }
     }
 
+    /// Whether it has lost the name by which it was opened. Nobody knows where any other hard link is.
     pub(super) fn is_deleted(&self) -> bool {
+        let is_unlinked = |path: PathBuf| {
+            path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)") && !path.exists()
+        };
         self.file.metadata().is_ok_and(|found| found.nlink() == 0)
+            || current_path(&self.file).is_ok_and(is_unlinked)
     }
 }
 

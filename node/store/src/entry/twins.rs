@@ -9,7 +9,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex};
 use tracing::warn;
 
 use super::Entry;
-use super::outside::{MAX_TWINS, OutsideFile};
+use super::outside::{Look, MAX_TWINS, OutsideFile};
 use crate::files::{current_path, read_range};
 
 impl Entry {
@@ -74,6 +74,21 @@ impl Entry {
         let mut state = self.lock();
         let mut files = state.outside.as_mut()?.files.iter_mut();
         files.find(|it| Arc::ptr_eq(&it.file, file)).map(change)
+    }
+
+    /// The number of blocks to verify, if somebody has written to an outside file and has stopped since the last call.
+    /// Blocks briefly.
+    pub(crate) fn take_rewritten(&self) -> Option<u32> {
+        let mut is_rewritten = false;
+        for OutsideFile { file, .. } in self.outside_files() {
+            let look = Look::of(&file);
+            self.update_outside(&file, |it| {
+                if std::mem::replace(&mut it.seen, look) == look && it.verified != look {
+                    (it.verified, is_rewritten) = (look, true);
+                }
+            });
+        }
+        self.meta().layout.blocks().filter(|_| is_rewritten)
     }
 
     /// Reads an outside block from a file in which it matches its digest. Blocking.

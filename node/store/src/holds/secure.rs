@@ -1,6 +1,6 @@
 //! Makes held content fit to be acknowledged: out of users' reach, verified, synced, and listed in two indexes.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl Store {
         let (mut tasks, mut outcome) = (tasks.to_vec(), Ok(()));
         if tasks.len() <= MAX_LOOKED_FOR {
             let look = move |inner: &Inner| {
-                let looks = tasks.iter().map(|task| inner.drop_if_deleted(*task));
+                let looks = tasks.iter().map(|task| inner.drop_if_cut(*task));
                 let looked = looks.fold(Ok(()), Result::and);
                 Ok((tasks, looked.map_err(HoldError::from)))
             };
@@ -83,6 +83,30 @@ impl Store {
             Ok(verified.is_ok() && is_whole(&entry, Keeping::OwnCopy))
         };
         self.blocking(verify).await.unwrap_or(false)
+    }
+
+    /// Does the same for those of `tasks` that an earlier hold has secured, which [`Self::secure`] would trust.
+    pub async fn verify_copies(&self, tasks: &[TaskId]) {
+        for some in tasks.chunks(TASKS_PER_COMMIT) {
+            let some = some.to_vec();
+            let verify = move |inner: &Inner| {
+                let is_trusted = |it: &Arc<Entry>| inner.is_in_spare(it);
+                for entry in some
+                    .iter()
+                    .filter_map(|it| inner.entry(*it))
+                    .filter(is_trusted)
+                {
+                    if inner.drop_damaged(&entry).is_err() || !is_whole(&entry, Keeping::OwnCopy) {
+                        inner.catalog().set_secured(entry.task, false);
+                    }
+                    entry.close_idle();
+                }
+                Ok(())
+            };
+            // This fails only while the store closes.
+            let _ = self.blocking(verify).await;
+            self.inner().catalog().pack();
+        }
     }
 
     async fn whole_entry(&self, task: TaskId, how: Keeping) -> Result<Arc<Entry>, HoldError> {
@@ -167,14 +191,21 @@ impl Inner {
         Ok(new)
     }
 
-    /// Drops the blocks of a secured task whose file somebody has deleted from the cache's folder. Blocking.
-    fn drop_if_deleted(&self, task: TaskId) -> io::Result<()> {
+    /// Drops the blocks of a secured task whose file somebody has deleted or shortened. Fails if its disk does. Blocking.
+    fn drop_if_cut(&self, task: TaskId) -> io::Result<()> {
         let catalog = self.catalog();
-        let path = catalog.peek(task, |entry| entry.path.clone());
-        let path = path.filter(|_| catalog.is_secured(task));
+        let known = catalog.peek(task, |entry| (entry.path.clone(), entry.whole_bytes()));
+        let known = known.filter(|_| catalog.is_secured(task));
         drop(catalog);
-        let deleted = path.filter(|path| matches!(path.try_exists(), Ok(false)));
-        let entry = deleted.and_then(|path| self.entry(task).filter(|it| it.path == path));
+        let Some((path, length)) = known else {
+            return Ok(());
+        };
+        match fs::metadata(&path) {
+            Ok(found) if found.len() >= length => return Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+        let entry = self.entry(task).filter(|it| it.path == path);
         entry.map_or(Ok(()), |entry| {
             self.catalog().set_secured(task, false);
             entry.close_file();

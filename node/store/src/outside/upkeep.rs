@@ -150,6 +150,18 @@ impl Inner {
         bytes
     }
 
+    /// Verifies a held reference that somebody has written to, so that it counts as lost before a reader finds that out.
+    /// Blocking.
+    fn check_rewritten(&self, entry: &Arc<Entry>) {
+        let is_held = self.catalog().is_held(entry.task);
+        let blocks = is_held.then(|| entry.take_rewritten()).flatten();
+        for block in (0..blocks.unwrap_or(0)).map(BlockIndex) {
+            if self.read_outside(entry, block).is_none() {
+                return;
+            }
+        }
+    }
+
     fn outside_entries(&self) -> Vec<Arc<Entry>> {
         self.outside.lock().entries.values().cloned().collect()
     }
@@ -158,6 +170,9 @@ impl Inner {
     fn check_outside(&self) -> Vec<Arc<Entry>> {
         let (mut orphans, mut kept) = (Vec::new(), Vec::new());
         for entry in self.outside_entries() {
+            if entry.custody() == Some(Custody::Referenced) {
+                self.check_rewritten(&entry);
+            }
             if entry.custody() == Some(Custody::Referenced) {
                 if !entry.is_outside_deleted() {
                     if entry

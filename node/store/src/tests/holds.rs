@@ -230,6 +230,51 @@ async fn changed_content_is_not_secured() {
 }
 
 #[tokio::test]
+async fn a_secured_copy_is_not_trusted_once_it_is_damaged() {
+    for is_cut in [true, false] {
+        let scene = Scene::new();
+        let task = scene.share("a", 1, Keeping::OwnCopy).await;
+        let path = scene.store.inner().entry(task).unwrap().path.clone();
+        let length = if is_cut { 3 } else { SIXTEEN };
+        let scene = if is_cut {
+            File::create(&path).unwrap().set_len(length).unwrap();
+            scene
+        } else {
+            let zero = format!("f={}; : >$f; truncate -s {length} $f", path.display());
+            let scene = scene.restart(&zero).await;
+            scene.store.verify_copies(&[task]).await;
+            scene
+        };
+        let secured = scene.store.secure(&[task], Keeping::OwnCopy).await;
+        assert!(matches!(secured, Err(HoldError::Missing(_))), "{is_cut}");
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_file_with_another_link_is_copied() {
+    let scene = Scene::new();
+    let task = scene.share("a", 1, Keeping::MayRefer).await;
+    fs::hard_link(scene.path("a"), scene.path("snapshot")).unwrap();
+    fs::remove_file(scene.path("a")).unwrap();
+    scene.restart("").await.assert_serves(task, 1).await;
+}
+
+#[tokio::test]
+async fn an_overwritten_reference_is_lost_without_a_reader() {
+    let scene = Scene::new();
+    let touched = scene.share("a", 1, Keeping::MayRefer).await;
+    let overwritten = scene.share("b", 2, Keeping::MayRefer).await;
+    let file = File::open(scene.path("a")).unwrap();
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    fs::write(scene.path("b"), "other").unwrap();
+    for _ in 0..2 {
+        scene.store.tend_outside_once().await;
+    }
+    let has = |task| scene.store.has_whole(task, Keeping::MayRefer);
+    assert_eq!([touched, overwritten].map(has), [true, false]);
+}
+
+#[tokio::test]
 async fn a_hold_covers_the_previous_version() {
     let scene = Scene::new();
     let held = scene.share("a", 1, Keeping::OwnCopy).await;

@@ -284,8 +284,9 @@ impl Holdings {
         (local.problem, local.is_leaving, local.is_taken_over) =
             (None, duty == Duty::HandOver, false);
         drop(all);
+        let is_new = !self.holds.kept.contains_key(&id);
         let task = match duty {
-            Duty::Copy => self.jobs.cx.spawn(copy::run(jobs, id, outcome)),
+            Duty::Copy => self.jobs.cx.spawn(copy::run(jobs, id, is_new, outcome)),
             Duty::HandOver => self.jobs.cx.spawn(async move {
                 witnesses::wait_for_successors(&jobs, id, earliest).await;
                 jobs.local.lock().entry(id).or_default().is_taken_over = true;
