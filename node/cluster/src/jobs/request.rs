@@ -217,6 +217,7 @@ pub(crate) async fn start_job(
         actor.require(&jobs.record, Role::Operator, "start a pin")?;
     }
     let mut spec = request.spec().map_err(Error::Invalid)?;
+    jobs.members.await_newcomers().await;
     let roster = jobs.members.roster();
     let newest = roster
         .live()

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::label_set::LabelSet;
-use self::roster::{Host, LabelSets, LongLists, MemberInfo, Roster, VERSION};
+use self::roster::{CARD_TIMEOUT, Host, LabelSets, LongLists, MemberInfo, Roster, VERSION};
 use crate::context::Context;
 
 /// The pause between two readings of the members, and its growth with each member.
@@ -83,6 +83,19 @@ impl Members {
 
     pub(crate) fn roster(&self) -> Arc<Roster> {
         Arc::clone(&self.roster.borrow())
+    }
+
+    /// Waits for the cards and labels of members that have just joined, without which they get no part in a job.
+    pub(crate) async fn await_newcomers(&self) {
+        let deadline = Instant::now() + CARD_TIMEOUT;
+        loop {
+            let live = self.cx.node.hooks().mesh().members().await;
+            let (roster, now) = (self.roster(), Instant::now());
+            if now >= deadline || !live.iter().any(|(it, _)| roster.awaits(&it.peer, now)) {
+                return;
+            }
+            sleep(PAUSE).await;
+        }
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Roster>> {

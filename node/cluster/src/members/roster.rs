@@ -22,6 +22,8 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// How long a member that is down is remembered, and how many are.
 const DOWN_MEMORY: Duration = Duration::from_hours(24);
 const MAX_DOWN: usize = 4096;
+/// How long a new member's card and labels are expected. Older releases and nodes of a single download send none.
+pub(super) const CARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a daemon says about itself on its gossip card.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +58,8 @@ pub(crate) struct Host {
     /// `None` for an older release, and for the node of a single download.
     pub(crate) card: Option<Arc<MemberInfo>>,
     pub(crate) down_since: Option<Instant>,
+    /// When this run of it became known here.
+    joined: Instant,
     /// The set that its card names, or the one before until that has arrived.
     node_labels: Option<Arc<LabelSet>>,
 }
@@ -288,6 +292,15 @@ impl Roster {
             .collect()
     }
 
+    /// Whether the live member `peer` is missing here, or is so new that its card or its labels may still arrive.
+    pub(super) fn awaits(&self, peer: &PeerId, now: Instant) -> bool {
+        let host = self.get(peer).filter(|it| it.down_since.is_none());
+        host.is_none_or(|host| {
+            let lacks_labels = host.label_hash().is_some() && host.node_labels.is_none();
+            (host.card.is_none() || lacks_labels) && now < host.joined + CARD_TIMEOUT
+        })
+    }
+
     pub(crate) fn own_zone(&self) -> &str {
         let own = self.me.and_then(|me| self.hosts.get(&me));
         own.map_or("", |host| host.member.labels.zone.as_str())
@@ -310,17 +323,13 @@ impl Roster {
             BTreeMap::new(),
         );
         for (member, card) in members {
+            let known = self.get(&member.peer);
+            let known = known.filter(|it| it.member.generation == member.generation);
             // After a long absence, the card returns later than its member.
-            let known = || {
-                self.get(&member.peer)
-                    .filter(|it| it.member.generation == member.generation)?
-                    .card
-                    .clone()
-            };
             let card = card
                 .and_then(|bytes| MemberInfo::decode(&bytes))
                 .map(Arc::new)
-                .or_else(known);
+                .or_else(|| known?.card.clone());
             hosts.insert(
                 member.peer,
                 Host {
@@ -328,6 +337,7 @@ impl Roster {
                     member,
                     card,
                     down_since: None,
+                    joined: known.map_or(now, |it| it.joined),
                 },
             );
         }
@@ -424,6 +434,25 @@ mod tests {
             );
             assert_eq!(sets.len(), usize::from(has_arrived));
         }
+    }
+
+    #[test]
+    fn a_new_member_is_awaited_until_its_card_and_labels_arrive() {
+        let set = LabelSet::of("h3.lan", &[("pool".to_owned(), "a".to_owned())].into());
+        let (member, card) = example(3, |card| card.label_hash = set.hash());
+        let (peer, now, empty) = (member.peer, Instant::now(), Roster::default());
+        assert!(empty.awaits(&peer, now));
+
+        let nameless = empty.next(now, vec![(member.clone(), None)]);
+        assert!(nameless.awaits(&peer, now));
+        let late = now + CARD_TIMEOUT;
+        let too_old = nameless.next(late, vec![(member.clone(), None)]);
+        assert!(!too_old.awaits(&peer, late));
+
+        let mut named = nameless.next(now, vec![(member, card)]);
+        assert!(named.awaits(&peer, now));
+        named.take_labels(&mut [(set.hash().unwrap(), Arc::new(set))].into());
+        assert!(!named.awaits(&peer, now));
     }
 
     #[test]

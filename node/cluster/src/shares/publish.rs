@@ -108,6 +108,9 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
         &files,
     ))
     .await?;
+    if request.replicas.is_some_and(|count| count > 0) {
+        jobs.members.await_newcomers().await;
+    }
     // Two commands must not take one slot, or one name.
     let turn = shares.publishing.lock().await;
     let share = next_version(jobs, actor, request, address)?;

@@ -31,8 +31,7 @@ start() (
 
 start_cluster() {
     on_all_hosts "/opt/lab/install-package; umask 077; echo $(dfnode key new) >/etc/dfnode/cluster.key"
-    # A member is listed by its address until its name has arrived, and gets no job before that.
-    on_all_hosts "systemctl start dfnode; wait_for eval 'dfnode hosts | grep -c \"^[a-z].* alive\" | grep -x 3'"
+    on_all_hosts "systemctl start dfnode; wait_for eval 'dfnode status --json | grep \"\\\"members\\\": 3\"'"
 }
 
 # file PATH SIZE [SEED]. The date of a file that has just changed names no version, so each gets another old one.
