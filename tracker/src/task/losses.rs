@@ -26,6 +26,8 @@ const CUT_OFF_FAR_AFTER: Duration = Duration::from_secs(15);
 /// A node reads without a lease after one to two times this long in which no lease is open and no neighbour has a
 /// missing block. Every host of a swarm may be waiting, so the jitter is large.
 const UNOFFERED_AFTER_MS: u64 = 20_000;
+/// A caller that may not read the source fails after this long in which no lease is open and no neighbour sends anything.
+const STRANDED_TIMEOUT: Duration = Duration::from_mins(1);
 /// The upper limit on the source's `Retry-After`.
 const MAX_BACKOFF: Duration = Duration::from_mins(1);
 /// Maximum jitter added to the cut-off delays, so that one of several cut-off nodes reads for all of them.
@@ -55,12 +57,38 @@ impl Task {
         if asks && !self.registration.is_asking() {
             self.registration.register_now(cx.now);
         }
+        self.fail_if_stranded(cx);
+    }
+
+    /// Ends the wait for holders that send nothing, such as one without descriptors, if the source cannot stand in.
+    ///
+    /// Jobs have limits of their own, and yield to others for as long as those wait.
+    fn fail_if_stranded(&mut self, cx: &mut Context<'_>) {
+        let session = &self.session;
+        let needs_holders = self.wish.is_some_and(|wish| !wish.can_read)
+            && session.hops == 0
+            && session.readers == 0
+            && !session.is_complete();
+        if !needs_holders {
+            self.losses.stranded = None;
+            return;
+        }
+        // A neighbour that sends other files is only busy.
+        let links = session.neighbours().filter_map(|peer| cx.links.get(&peer));
+        let began = *self.losses.stranded.get_or_insert(cx.now);
+        let since = links.map(|link| link.moved).fold(began, Ord::max);
+        let rate = session.limit.map_or(u64::MAX, |it| it.bytes_per_sec.max(1));
+        let own_pause = Duration::from_secs(session.bytes_of(BlockIndex(0)) / rate);
+        if cx.now.saturating_since(since) >= STRANDED_TIMEOUT + own_pause {
+            self.fail(cx, TaskFailure::NoSource);
+        }
     }
 
     /// Resets the cut-off timers and the unleased read size, for example after receiving a block or a lease.
     pub(super) const fn reset_cut_off(&mut self) {
         self.losses.cut_off = None;
         self.losses.unoffered = None;
+        self.losses.stranded = None;
         self.losses.alone = 0;
     }
 

@@ -36,6 +36,8 @@ pub(super) struct Losses {
     pub(super) cut_off: Option<Now>,
     /// A later such time, which holds whether or not the listed peers are reachable.
     pub(super) unoffered: Option<Now>,
+    /// Since when a caller that may not read the source has waited for the next block.
+    pub(super) stranded: Option<Now>,
     /// When the source may be asked again without a lease.
     pub(super) not_before: Option<Now>,
     /// The number of pieces in the last unleased read.

@@ -47,8 +47,8 @@ pub enum GetError {
         /// A message for the user.
         what: String,
     },
-    /// The request excludes the source, and no reachable peer has the content.
-    #[error("no peer has it, and the source was not to be asked")]
+    /// The request excludes the source, and no peer has the content or can send it.
+    #[error("no peer gives it, and the source was not to be asked")]
     NoSource,
     /// The content at the source changes faster than it can be read.
     #[error("the content kept changing at the source")]

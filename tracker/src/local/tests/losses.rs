@@ -10,7 +10,8 @@ use crate::holds::Holds;
 use crate::ids::BlockIndex;
 use crate::message::{Extent, Hello, Lease, Message};
 use crate::meta::{Meta, SourceFailure, SourceHead};
-use crate::output::BlameReason;
+use crate::output::{BlameReason, TaskFailure};
+use crate::task::DownloadRequest;
 use crate::tracker::Tracker as _;
 
 /// One node has read the whole task. A second one wants it and has no blocks yet.
@@ -227,4 +228,28 @@ fn blocks_reported_but_never_offered_are_read() {
         cluster.give(*reader, lease);
         assert_eq!(cluster.completions(*reader), 1);
     }
+}
+
+#[test]
+fn a_caller_without_a_source_gives_up_a_minute_after_its_last_block() {
+    let (mut cluster, holder, taker) = held_by_one();
+    let wish = DownloadRequest {
+        can_read: false,
+        credentialed: false,
+        named: None,
+        seen: None,
+        max_age: Duration::from_mins(1),
+        part: None,
+    };
+    cluster.nodes[taker].register(cluster.now, task(), wish);
+    cluster.settle();
+    cluster.pass(Duration::from_secs(50));
+    while !cluster.carry_a_block(holder, taker) {
+        assert_eq!(cluster.failure(taker), None);
+        cluster.pass(Duration::from_millis(100));
+    }
+    cluster.pass(Duration::from_secs(55));
+    assert_eq!(cluster.failure(taker), None);
+    cluster.pass(Duration::from_secs(10));
+    assert_eq!(cluster.failure(taker), Some(TaskFailure::NoSource));
 }
