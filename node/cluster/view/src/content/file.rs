@@ -1,0 +1,40 @@
+//! The files of one host, from which its rows are made.
+
+use super::item::Kind;
+use crate::text::Text;
+
+/// A file in one host's cache, or a layer that an image lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct File {
+    /// The name of its image, model, share or folder.
+    pub group: Text,
+    /// Other names of that, such as the one with its digest or commit.
+    pub aliases: Vec<Text>,
+    /// The kind of that.
+    pub kind: Kind,
+    /// Its own name.
+    pub name: Text,
+    /// Its length.
+    pub bytes: u64,
+    /// Whether the host has all of it.
+    pub is_complete: bool,
+    /// Whether the host has all files of its model or folder, if a listing has named them.
+    pub is_group_whole: Option<bool>,
+    /// Whether a pin keeps it, on any host.
+    pub is_pinned: bool,
+    /// When it was last used.
+    pub last_used_unix_ms: u64,
+    /// Whether not everybody may see its name.
+    pub is_private: bool,
+}
+
+/// A file whose name the asker may not see. A page only counts it, or lists it by its [alias](super::Item::alias).
+#[derive(Debug, Clone, Copy)]
+pub struct Unnamed<'a>(pub(super) &'a File);
+
+impl<'a> Unnamed<'a> {
+    /// Withholds the names of `file`.
+    pub const fn of(file: &'a File) -> Self {
+        Self(file)
+    }
+}

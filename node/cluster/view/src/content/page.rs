@@ -1,0 +1,282 @@
+//! Makes one host's page, merges those of several, and keeps private names out of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::file::{File, Unnamed};
+use super::item::{Item, Kind, merge_items};
+use super::query::Query;
+use super::row::{FEW_FILES, Row};
+use crate::text::{Text, add, merge_rows};
+
+/// The limit on the rows of a page.
+pub const MAX_ROWS: usize = 200;
+
+/// Private files that the asker may not see.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Hidden {
+    /// The copies on all hosts.
+    pub files: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// The first rows of some hosts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Page {
+    rows: Vec<Row>,
+    /// The last name, if more follow.
+    end: Option<Text>,
+    /// Private content that the asker has named by its [alias](Item::alias).
+    aliased: Vec<Item>,
+    hidden: Hidden,
+}
+
+/// Files by the name of their row, and by whether they are private. Each row has one file of each name.
+type Groups<'a> = BTreeMap<(&'a Text, bool), BTreeMap<&'a Text, &'a File>>;
+
+impl Page {
+    /// The page of one host. Unnamed files are counted, unless their aliases are `known`.
+    pub fn of<'a>(
+        host: &Text,
+        files: impl Iterator<Item = Result<&'a File, Unnamed<'a>>>,
+        query: &Query,
+        known: &[Text],
+    ) -> Self {
+        let (mut seen, mut unseen, mut page) = (Groups::new(), Groups::new(), Self::default());
+        for file in files {
+            let is_named = file.is_ok();
+            let (Ok(file) | Err(Unnamed(file))) = file;
+            // A search would tell whether a guess is a part of a hidden name, so the count ignores it.
+            let groups = if is_named { &mut seen } else { &mut unseen };
+            let name = if query.within.is_some() {
+                &file.name
+            } else {
+                &file.group
+            };
+            if !is_named || query.takes(file) && *name > query.after {
+                let row = groups.entry((name, file.is_private)).or_default();
+                let kept = row.entry(&file.name).or_insert(file);
+                if (file.is_complete, file.last_used_unix_ms)
+                    > (kept.is_complete, kept.last_used_unix_ms)
+                {
+                    *kept = file;
+                }
+            }
+        }
+        let row_of = |name, files: &[&File]| {
+            let kind = files.first().filter(|_| query.within.is_none());
+            Row::of(host, name, kind.map_or(Kind::File, |it| it.kind), files)
+        };
+        let limit = query.limit.clamp(1, MAX_ROWS);
+        for ((name, _), files) in seen.into_iter().take(limit + 2) {
+            page.rows
+                .push(row_of(name, &files.into_values().collect::<Vec<_>>()));
+        }
+        // A file may be in several folders, one inside the other.
+        let mut shown = BTreeSet::new();
+        for files in page.rows.iter_mut().filter_map(|row| row.files.as_mut()) {
+            files.retain(|it| shown.insert((it.name.clone(), it.is_private)));
+        }
+        let mut counted = BTreeSet::new();
+        for ((name, _), files) in unseen {
+            let mut files: Vec<_> = files.into_values().collect();
+            let whole = row_of(name, &files).item;
+            files.retain(|&it| counted.insert(&it.name));
+            page.hide(host, whole, &files, known);
+        }
+        page.cut(limit);
+        page
+    }
+
+    fn hide(&mut self, host: &Text, whole: Item, files: &[&File], known: &[Text]) {
+        let mut reveal = |item: Item| {
+            let name = (!known.is_empty()).then(|| item.alias());
+            let name = name.filter(|name| known.contains(name));
+            name.map(|name| self.aliased.push(Item { name, ..item }))
+                .is_some()
+        };
+        let is_folder = whole.kind == Kind::Folder;
+        if reveal(whole) {
+            return;
+        }
+        for file in files {
+            if !(is_folder && reveal(Row::of_file(host, file))) && file.is_complete {
+                add(&mut self.hidden.files, 1);
+                add(&mut self.hidden.bytes, file.bytes);
+            }
+        }
+    }
+
+    /// The aliases of its private rows.
+    pub fn aliases(&self) -> Vec<Text> {
+        let items = self.rows.iter().flat_map(Row::items);
+        items.filter(|it| it.is_private).map(Item::alias).collect()
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        let order = |a: &Row, b: &Row| a.item.key().cmp(&b.item.key());
+        merge_rows(&mut self.rows, other.rows, order, Row::merge);
+        merge_items(&mut self.aliased, other.aliased);
+        self.end = self.end.take().into_iter().chain(other.end).min();
+        add(&mut self.hidden.files, other.hidden.files);
+        add(&mut self.hidden.bytes, other.hidden.bytes);
+    }
+
+    /// Keeps about `limit` rows, and none that a host's page has not reached.
+    pub(crate) fn cut(&mut self, limit: usize) {
+        if self.rows.len() > limit {
+            let last = self
+                .rows
+                .get(limit.max(1) - 1)
+                .map(|row| row.item.name.clone());
+            self.end = self.end.take().into_iter().chain(last).min();
+        }
+        if let Some(end) = &self.end {
+            self.rows.retain(|row| row.item.name <= *end);
+        }
+        self.aliased.truncate(limit * FEW_FILES);
+    }
+
+    /// The rows to show, the cursor of the next page, and what is hidden.
+    pub fn finish(self) -> (Vec<Item>, Option<Text>, Hidden) {
+        let mut items: Vec<_> = self.rows.iter().flat_map(Row::items).cloned().collect();
+        // Hosts may have one file in different folders.
+        merge_items(&mut items, Vec::new());
+        for item in items.iter_mut().filter(|item| item.is_private) {
+            let alias = item.alias();
+            if let Some(other) = self.aliased.iter().find(|other| other.name == alias) {
+                let name = item.name.clone();
+                item.merge(Item {
+                    name,
+                    ..other.clone()
+                });
+            }
+        }
+        (items, self.end, self.hidden)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(folder: &str, name: usize, is_private: bool) -> File {
+        File {
+            group: format!("http://h/{folder}/").into(),
+            kind: Kind::Folder,
+            name: format!("http://h/{folder}/{name}").into(),
+            bytes: 10,
+            aliases: Vec::new(),
+            is_group_whole: None,
+            is_pinned: false,
+            is_complete: true,
+            last_used_unix_ms: 1,
+            is_private,
+        }
+    }
+
+    fn page(host: &str, files: &[File], query: &Query, known: &[Text]) -> Page {
+        let files = files.iter().map(|it| {
+            if host == "me" || !it.is_private {
+                Ok(it)
+            } else {
+                Err(Unnamed::of(it))
+            }
+        });
+        Page::of(&host.into(), files, query, known)
+    }
+
+    #[test]
+    fn a_smaller_listed_folder_is_whole() {
+        for (is_group_whole, holders) in [(Some(true), 2), (None, 1)] {
+            let [mut larger, smaller] = [("a", 10), ("b", 7)].map(|(host, bytes)| {
+                let file = File {
+                    bytes,
+                    is_group_whole,
+                    ..file("data", 0, false)
+                };
+                Row::of(&host.into(), &file.group, Kind::Folder, &[&file])
+            });
+            larger.merge(smaller);
+            assert_eq!(larger.item.holders.count, holders);
+        }
+    }
+
+    #[test]
+    fn pages_cover_all_names_with_exact_holders() {
+        // Folder N has N files, and the host `b` has the even folders.
+        let all: Vec<_> = (1..10)
+            .flat_map(|n| (0..n).map(move |it| (n, file(&n.to_string(), it, false))))
+            .collect();
+        let of = |has: fn(usize) -> bool| {
+            all.iter()
+                .filter(|it| has(it.0))
+                .map(|it| it.1.clone())
+                .collect::<Vec<_>>()
+        };
+        let hosts = [
+            ("a", of(|_| true)),
+            ("b", of(|n| n % 2 == 0)),
+            ("c", vec![file("8", 0, false)]),
+        ];
+        let (mut query, mut rows) = (
+            Query {
+                limit: 2,
+                ..Query::default()
+            },
+            Vec::new(),
+        );
+        loop {
+            let mut merged = Page::default();
+            for (host, files) in &hosts {
+                merged.merge(page(host, files, &query, &[]));
+                merged.cut(query.limit);
+            }
+            let (items, next, _) = merged.finish();
+            rows.extend(
+                items
+                    .iter()
+                    .map(|it| (it.files, it.holders.count, it.partial.count)),
+            );
+            let Some(next) = next else { break };
+            query.after = next;
+        }
+        let (files, folders) = rows.split_at(1 + 2 + 3 + 4 + 5);
+        assert_eq!(files.iter().map(|it| it.1).sum::<u64>(), 15 + 2 + 4);
+        assert_eq!(folders, [(6, 2, 0), (7, 1, 0), (8, 2, 1), (9, 1, 0)]);
+    }
+
+    #[test]
+    fn private_names_stay_on_their_host() {
+        let files = [file("secret", 1, true), file("secret", 2, true)];
+        let query = Query {
+            limit: 9,
+            ..Query::default()
+        };
+        let mut own = page("me", &files[..1], &query, &[]);
+        let others = page("other", &files, &query, &own.aliases());
+        assert!(!serde_json::to_string(&others).unwrap().contains("secret"));
+        own.merge(others);
+        let (items, _, hidden) = own.finish();
+        assert_eq!(
+            (items.len(), items[0].holders.list(2), hidden.files),
+            (1, "me, other".to_owned(), 1)
+        );
+        let guess = |search: &str| {
+            page(
+                "other",
+                &files,
+                &Query {
+                    search: search.into(),
+                    ..query.clone()
+                },
+                &[],
+            )
+        };
+        assert_eq!(guess("secret"), guess("wrong"));
+    }
+}

@@ -1,0 +1,83 @@
+//! Sums up the files of one name. A small folder also keeps its files, which are shown in its place.
+
+use serde::{Deserialize, Serialize};
+
+use super::file::File;
+use super::item::{Item, Kind, merge_items};
+use crate::text::{Names, Text};
+
+/// A folder with up to this many files in the whole cluster is shown as those files.
+pub(super) const FEW_FILES: usize = 5;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Row {
+    pub(super) item: Item,
+    /// The files of a small folder.
+    pub(super) files: Option<Vec<Item>>,
+    /// Whether each host has compared its files with a listing.
+    #[serde(default)]
+    is_listed: bool,
+}
+
+impl Row {
+    /// Sums up files of one host that belong together.
+    pub(super) fn of(host: &Text, name: &Text, kind: Kind, files: &[&File]) -> Self {
+        let (holder, is_complete) = (
+            Names::of(host.clone()),
+            files.iter().all(|it| {
+                it.is_complete && (kind == Kind::File || it.is_group_whole != Some(false))
+            }),
+        );
+        let (holders, partial) = if is_complete {
+            (holder, Names::default())
+        } else {
+            (Names::default(), holder)
+        };
+        let item = Item {
+            name: name.clone(),
+            kind,
+            bytes: files.iter().fold(0, |sum, it| sum.saturating_add(it.bytes)),
+            files: files.len() as u64,
+            last_used_unix_ms: files
+                .iter()
+                .map(|it| it.last_used_unix_ms)
+                .max()
+                .unwrap_or(0),
+            is_private: files.iter().any(|it| it.is_private),
+            is_pinned: files.iter().all(|it| it.is_pinned),
+            holders,
+            partial,
+        };
+        let is_listed = kind != Kind::File && files.iter().all(|it| it.is_group_whole.is_some());
+        let is_small = kind == Kind::Folder && files.len() <= FEW_FILES;
+        let files = is_small.then(|| files.iter().map(|it| Self::of_file(host, it)).collect());
+        Self {
+            item,
+            files,
+            is_listed,
+        }
+    }
+
+    pub(super) fn of_file(host: &Text, file: &File) -> Item {
+        Self::of(host, &file.name, Kind::File, &[file]).item
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        self.is_listed &= other.is_listed;
+        self.item.merge_listed(other.item, self.is_listed);
+        self.files = self
+            .files
+            .take()
+            .zip(other.files)
+            .and_then(|(mut files, more)| {
+                merge_items(&mut files, more);
+                (files.len() <= FEW_FILES).then_some(files)
+            });
+    }
+
+    pub(super) fn items(&self) -> &[Item] {
+        self.files
+            .as_deref()
+            .unwrap_or_else(|| std::slice::from_ref(&self.item))
+    }
+}
