@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use dfnode_content::catalogue::notes::is_of_nothing;
 use dfnode_content::destination::Destination;
-use dfnode_node::get::{Fetch, GetError};
+use dfnode_node::get::{Fetch, GetError, GetSummary};
 use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Entry, check_scheme};
@@ -143,13 +143,16 @@ pub(super) fn binds_length(entry: &Entry) -> bool {
         && ![FILE_SCHEME, "gs"].contains(&entry.url.scheme())
 }
 
-/// Judges a download of `length` bytes, although `entry` names another length. That is right if the file has changed since.
+/// Judges a download for which `entry` names another length. That is right if the file has changed since.
+///
+/// While the source is down altogether, the cluster's newest version counts. This then returns a warning for the user.
 pub(super) async fn check_change(
     shared: &Shared,
     mut folder: Fetch,
     entry: &Entry,
-    length: u64,
-) -> Result<(), Failure> {
+    summary: &GetSummary,
+) -> Result<Option<String>, Failure> {
+    let (listed, length) = (entry.length.unwrap_or(0), summary.bytes);
     let (path, mut cursor) = (entry.url.path(), None);
     folder
         .url
@@ -157,12 +160,19 @@ pub(super) async fn check_change(
     for _ in 0..MAX_PAGES {
         let page = listing::page(shared, folder.clone(), cursor).await?;
         // The cluster's notes of an earlier listing say nothing about the file's present length.
-        if page.is_unconfirmed() {
-            break;
+        if page.is_unconfirmed() && summary.is_unconfirmed() {
+            let name = &entry.path;
+            return Ok(Some(format!(
+                "{name} has {length} bytes in the cluster, but {listed} in the last listing"
+            )));
+        } else if page.is_unconfirmed() {
+            let what = anyhow!(
+                "the source has listed {listed} bytes but sends {length}, and gives no new listing; it may send an error page"
+            );
+            return Err(Failure::new(Exit::SourceFailed, what));
         }
         let again = page.entries.iter().find(|it| it.url == entry.url);
         if again.is_some_and(|it| (it.length, &it.tag) == (entry.length, &entry.tag)) {
-            let listed = entry.length.unwrap_or(0);
             let what = anyhow!(
                 "the source lists {listed} bytes but sends {length}; a filter on the way may replace the file"
             );
@@ -173,7 +183,7 @@ pub(super) async fn check_change(
         }
         cursor = page.next;
     }
-    Ok(())
+    Ok(None)
 }
 
 #[cfg(test)]

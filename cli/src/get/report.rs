@@ -32,6 +32,9 @@ pub(super) struct Report {
     /// Whether the output was there already.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unchanged: bool,
+    /// Whether `from_source` includes what a parent cluster has sent.
+    #[serde(skip)]
+    pub(super) has_parent: bool,
 }
 
 impl Report {
@@ -53,6 +56,7 @@ impl Report {
             note: None,
             unconfirmed: false,
             unchanged: false,
+            has_parent: false,
         }
     }
 
@@ -96,6 +100,7 @@ impl Report {
         self.from_source += other.from_source;
         self.from_cache += other.from_cache;
         self.peers = self.peers.max(other.peers);
+        self.has_parent |= other.has_parent;
     }
 
     /// Formats the summary line for `files`, of which some are `unchanged`.
@@ -152,6 +157,12 @@ impl Report {
         self.unconfirmed = summary.is_unconfirmed();
     }
 
+    /// Adds to the node's notice.
+    pub(super) fn add_note(&mut self, note: Option<String>) {
+        let both = self.note.take().into_iter().chain(note);
+        self.note = both.reduce(|first, second| format!("{first}; {second}"));
+    }
+
     /// Records a digest that this process has checked.
     pub(super) fn verified(&mut self, digest: String) {
         self.digest = Some(digest);
@@ -184,6 +195,11 @@ impl Report {
             Some(bytes) if bytes < self.from_peers => format!(" ({} on the wire)", size(bytes)),
             _ => String::new(),
         };
+        let or_parent = if self.has_parent {
+            " or the parent cluster"
+        } else {
+            ""
+        };
         let parts = [
             (
                 self.from_peers,
@@ -195,7 +211,7 @@ impl Report {
             ),
             (
                 self.from_source,
-                format!("{} from the source", size(self.from_source)),
+                format!("{} from the source{or_parent}", size(self.from_source)),
             ),
             (
                 self.from_cache,

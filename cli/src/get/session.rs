@@ -262,12 +262,14 @@ impl<'a> Session<'a> {
             }
             match event {
                 Ok(GetEvent::Done(summary)) => {
-                    Box::pin(self.check_listed_length(summary.bytes)).await?;
+                    let doubt = Box::pin(self.check_listed_length(&summary)).await?;
                     self.verify(file, summary.bytes)
                         .await
                         .map_err(Attempt::Failed)?;
                     let output = self.done(summary).await?;
                     self.report.set_saved(download.saved());
+                    self.report.has_parent = download.remote().is_some_and(|it| it.has_parent());
+                    self.report.add_note(doubt);
                     if let (Some(keep), Some(version), Some(written)) =
                         (&self.keep, version, &self.output)
                     {
@@ -351,15 +353,18 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Compares the length of a complete download with the listing's.
-    async fn check_listed_length(&mut self, length: u64) -> Result<(), Attempt> {
+    /// Compares the length of a complete download with the listing's. Returns any warning for the user.
+    async fn check_listed_length(
+        &mut self,
+        summary: &GetSummary,
+    ) -> Result<Option<String>, Attempt> {
         let entry = self.keep.as_ref().and_then(|keep| keep.entry.clone());
-        let Some(entry) = entry.filter(|entry| entry.length != Some(length)) else {
-            return Ok(());
+        let Some(entry) = entry.filter(|entry| entry.length != Some(summary.bytes)) else {
+            return Ok(None);
         };
         if self.request.source == SourcePolicy::Never {
             // The caller accepts whichever version the cluster has.
-            return Ok(());
+            return Ok(None);
         }
         if self.request.max_age != Some(Duration::ZERO) {
             self.write(0, |output| {
@@ -369,7 +374,7 @@ impl<'a> Session<'a> {
             .await?;
             return Err(Attempt::Outdated);
         }
-        let checking = listed::check_change(self.shared, self.request.clone(), &entry, length);
+        let checking = listed::check_change(self.shared, self.request.clone(), &entry, summary);
         let checked = self.stop.run_until_cancelled(checking).await;
         checked
             .unwrap_or_else(|| Err(interrupted()))

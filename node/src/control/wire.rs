@@ -123,6 +123,9 @@ pub(super) enum DownloadEvent {
         /// The bytes from peers that did not cross the link. Older releases neither send nor read this.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         saved: Option<u64>,
+        /// Whether the bytes from the source may have come from a parent cluster.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_parent: bool,
     },
     Failed(GetError),
     /// A keep-alive.

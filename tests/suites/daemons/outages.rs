@@ -339,7 +339,21 @@ fn a_pinned_folder_survives_a_changed_length() {
         "--max-age",
         "0",
     ]);
+    // Only a listing could tell the new content from an error page.
+    store.break_listings();
+    let refused = node.run(&["get", "s3://bucket/data/", "-o", "all"]);
+    assert!(
+        refused.stderr.contains("listed 3000 bytes but sends 7"),
+        "{refused:#?}"
+    );
+    assert!(refused.code != Some(0) && fs::read(node.path("all/changed")).is_err());
+
     store.switch_off();
-    node.ok(&["get", "s3://bucket/data/", "-o", "all"]);
+    let done = node.run(&["get", "s3://bucket/data/", "-o", "all"]);
+    let said = &done.expect_success("get").stderr;
+    assert!(
+        said.contains("changed has 7 bytes in the cluster, but 3000"),
+        "{said}"
+    );
     assert_eq!(fs::read(node.path("all/changed")).unwrap(), b"shorter");
 }

@@ -63,6 +63,8 @@ struct Shared {
     has_digest: AtomicBool,
     /// See [`Download::saved`].
     saved: AtomicU64,
+    /// See [`Download::has_parent`].
+    has_parent: AtomicBool,
     /// The pause because of which only peers are asked.
     pause: OnceLock<Pause>,
     queue: Mutex<Queue>,
@@ -140,6 +142,12 @@ impl Download {
     #[doc(hidden)]
     pub fn saved(&self) -> u64 {
         self.shared.saved.load(Relaxed)
+    }
+
+    /// After `Done`, whether the node has a parent cluster, whose bytes count as the source's.
+    #[doc(hidden)]
+    pub fn has_parent(&self) -> bool {
+        self.shared.has_parent.load(Relaxed)
     }
 
     pub(super) fn has_digest(&self) -> bool {
@@ -227,6 +235,12 @@ impl DownloadSender {
     #[doc(hidden)]
     pub fn set_saved(&self, bytes: u64) {
         self.shared.saved.store(bytes, Relaxed);
+    }
+
+    /// Sets [`Download::has_parent`]. Call it before sending `Done`.
+    #[doc(hidden)]
+    pub fn set_has_parent(&self, has_parent: bool) {
+        self.shared.has_parent.store(has_parent, Relaxed);
     }
 
     /// Makes `pause` the download's error if no peer has the content.

@@ -15,6 +15,7 @@ use crate::control::wire::{
 
 /// A download that runs in a daemon. Dropping it detaches this caller.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct RemoteDownload {
     client: Client,
     ended: bool,
@@ -28,6 +29,7 @@ pub struct RemoteDownload {
     is_last: bool,
     placed: Option<Vec<Range<u64>>>,
     saved: Option<u64>,
+    has_parent: bool,
     /// The request's file or socket, which the node asks for.
     descriptor: Option<Arc<Descriptor>>,
 }
@@ -44,6 +46,7 @@ impl RemoteDownload {
             is_last: false,
             placed: None,
             saved: None,
+            has_parent: false,
             descriptor: None,
         }
     }
@@ -82,6 +85,12 @@ impl RemoteDownload {
     #[doc(hidden)]
     pub const fn saved(&self) -> Option<u64> {
         self.saved
+    }
+
+    /// After `Done`, whether the node has a parent cluster, whose bytes count as the source's.
+    #[doc(hidden)]
+    pub const fn has_parent(&self) -> bool {
+        self.has_parent
     }
 
     /// Always `false`: an output is never a link to the cache file.
@@ -198,8 +207,12 @@ impl RemoteDownload {
                 }
                 DownloadEvent::Progress(progress) => Ok(GetEvent::Progress(progress)),
                 DownloadEvent::Restarted => Ok(GetEvent::Restarted),
-                DownloadEvent::Done { summary, saved } => {
-                    self.saved = saved;
+                DownloadEvent::Done {
+                    summary,
+                    saved,
+                    has_parent,
+                } => {
+                    (self.saved, self.has_parent) = (saved, has_parent);
                     Ok(GetEvent::Done(summary))
                 }
                 DownloadEvent::Failed(error) => Err(RemoteError::Get(error)),

@@ -140,8 +140,12 @@ impl Connection {
             GetEvent::Progress(progress) => self.report(DownloadEvent::Progress(progress)).await,
             GetEvent::Restarted => self.report(DownloadEvent::Restarted).await,
             GetEvent::Done(summary) => {
-                let saved = Some(download.saved());
-                self.report(DownloadEvent::Done { summary, saved }).await
+                let done = DownloadEvent::Done {
+                    summary,
+                    saved: Some(download.saved()),
+                    has_parent: download.has_parent(),
+                };
+                self.report(done).await
             }
         }
     }

@@ -491,6 +491,7 @@ impl Session {
         };
         self.sender
             .set_saved(self.reported.saved_of(state, from_peers));
+        self.sender.set_has_parent(self.context.parents.is_some());
         self.sender.send(GetEvent::Done(summary))
     }
 }
