@@ -112,6 +112,10 @@ impl Actor {
         match (self.front, right) {
             (Front::Socket(who), Right::View | Right::Use) if who.has(right) => Ok(()),
             (Front::Api(_), Right::View) if self.key.is_none() => Ok(()),
+            // `dfnode jobs` asks this for every user, and shows the shares instead. That is no attempt worth logging.
+            (Front::Socket(_), Right::ViewerRole) if self.key.is_none() => {
+                self.check(&store.lock(), Role::Viewer)
+            }
             _ if PREHEATER_OPERATIONS.contains(&name) && self.only_preheats(store) => {
                 self.require(store, Role::Preheater, name)
             }

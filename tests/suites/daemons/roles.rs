@@ -1,7 +1,11 @@
 //! Who may steer a cluster that has an admin key.
 
 use std::fs;
+use std::process::Command;
 
+use dfnode_testkit::skip::skip_unless_ci;
+use dfnode_tests::binary::dfnode_path;
+use dfnode_tests::lab::Job;
 use dfnode_tests::wait::wait_until;
 use serde_json::json;
 
@@ -233,4 +237,53 @@ fn a_preheater_only_preheats() {
     );
     with_key(second, &admin, &["access", "revoke", "harbor"]);
     assert_eq!(run(&["preheat", &own]).code, REFUSED);
+}
+
+#[test]
+fn a_new_admin_is_told_what_there_is_to_adopt() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let [kept, ended] = ["kept", "ended"].map(|name| cluster.source.publish(name, b"text"));
+    for url in [&kept, &ended] {
+        node.ok(&["pin", url, "--hosts", "1", "--wait"]);
+    }
+    node.ok(&["unpin", &ended]);
+    node.ok(&["preheat", &ended, "--wait"]);
+    for command in ["block", "unblock"] {
+        node.ok(&[command, "ended.test"]);
+    }
+    let (_, public) = new_key(node, "admin");
+    node.configure(&format!("admin-key = ['{public}']"));
+    node.run(&["reload"]);
+    node.wait_for_line(&["status"], &["keeps the files of pin"]);
+    let said = node.ok(&["status"]);
+    assert!(
+        said.contains(" 1 of the cluster's pins") && !said.contains("unpin"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_users_refused_look_is_not_logged() {
+    if !rustix::process::geteuid().is_root() {
+        return skip_unless_ci("needs root, to run a command as another user");
+    }
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    for (args, is_logged) in [(&["jobs"][..], false), (&["block", "a.test"], true)] {
+        // The capability lets that user reach the program and the socket.
+        let mut command = Command::new("setpriv");
+        command.args([
+            "--reuid=65534",
+            "--inh-caps=+dac_override",
+            "--ambient-caps=+dac_override",
+        ]);
+        command
+            .arg(dfnode_path())
+            .args(args)
+            .arg("--data")
+            .arg(node.data());
+        assert_eq!(Job::new(command).run().code, REFUSED);
+        assert_eq!(node.log().contains("refused: "), is_logged, "{args:?}");
+    }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_record::{Draft, Entry, GRANT_PREFIX, SHARE_PREFIX};
+use dfnode_record::{Draft, Entry, GRANT_PREFIX, Grant, SHARE_PREFIX};
 use serde::Serialize;
 
 use crate::error::Error;
@@ -53,6 +53,19 @@ pub(crate) fn describe(entry: &Entry) -> String {
 pub(crate) fn makes_room(entry: &Entry) -> bool {
     let is = |kind| entry.body.key.starts_with(kind);
     is(removal::PREFIX) || entry.body.value.is_none() && (is(job::PREFIX) || is(SHARE_PREFIX))
+}
+
+/// Whether an entry is a pin, block, setting or role that has not ended.
+pub(crate) fn is_standing(entry: &Entry) -> bool {
+    let is = |kind| entry.body.key.starts_with(kind);
+    let is_valid = |grant: Grant| grant.role_at(unix_millis()).is_some();
+    is(job::PREFIX) && entry.value().is_some_and(|it: job::Spec| it.is_pin)
+        || is(block::PREFIX)
+            && entry
+                .value()
+                .is_some_and(|it: block::Block| it.reason.is_some())
+        || is(setting::PREFIX) && entry.body.value.is_some()
+        || is(GRANT_PREFIX) && entry.value().is_some_and(is_valid)
 }
 
 /// A job's own entries follow it, and a removal would happen again.

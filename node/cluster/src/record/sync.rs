@@ -123,7 +123,7 @@ pub(crate) fn warnings(record: &RecordStore) -> Vec<Warning> {
     let dormant = record
         .lock()
         .dormant()
-        .filter(|it| crate::entries::is_worth_adopting(it))
+        .filter(|it| crate::entries::is_worth_adopting(it) && crate::entries::is_standing(it))
         .count();
     let dormant = (dormant > 0).then(|| {
         warning(

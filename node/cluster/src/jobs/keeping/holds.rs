@@ -167,9 +167,16 @@ impl Holds {
                 "pin"
             };
             if standing == Standing::Open && self.receipts[&id].needs_operator(&self.jobs) {
+                let remedy = if self.receipts[&id].is_dormant(&self.jobs.record.lock()) {
+                    "run `dfnode access adopt` with an admin's key".to_owned()
+                } else {
+                    format!(
+                        "if it does not return from the other hosts, run `dfnode unpin {id}` here"
+                    )
+                };
                 found.push((
                     format!("this host keeps the files of {kind} {id}, which is not in effect in its record"),
-                    format!("if it does not return from the other hosts, run `dfnode unpin {id}` here"),
+                    remedy,
                 ));
             }
         }

@@ -111,6 +111,12 @@ impl Receipt {
         self.seconds_left.is_none() || self.record != jobs.record.name
     }
 
+    /// Whether the record has its job, but knows no role for the signer.
+    pub(super) fn is_dormant(&self, record: &Record) -> bool {
+        let key = &self.entry.body.key;
+        record.dormant().any(|it| it.body.key == *key)
+    }
+
     /// Whether both name the same entries.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         (&self.record, &self.entry, &self.children)
