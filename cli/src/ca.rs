@@ -11,7 +11,7 @@ use dfnode_engines::trust::Store;
 use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::{CaArgs, CaCommand};
-use crate::config::node_folder;
+use crate::config::{SYSTEM_DATA, node_folder};
 use crate::exit::{Exit, Failure};
 use crate::print;
 
@@ -20,11 +20,10 @@ pub(crate) fn command(command: CaCommand) -> Result<Exit, Failure> {
     match command {
         CaCommand::Install(args) => install(&folder(&args)?),
         CaCommand::Path(args) => {
-            let data = folder(&args)?;
-            existing(&data)?;
-            print::line(Ca::certificate_path(&data).display())
+            existing(&args)?;
+            print::line(Ca::certificate_path(&folder(&args)?).display())
         }
-        CaCommand::Print(args) => print::text(existing(&folder(&args)?)?.pem()),
+        CaCommand::Print(args) => print::text(existing(&args)?.pem()),
         CaCommand::Remove(args) => remove(&folder(&args)?),
     }
 }
@@ -33,16 +32,28 @@ fn folder(args: &CaArgs) -> Result<PathBuf, Failure> {
     node_folder(args.data.as_deref())
 }
 
-fn existing(data: &Path) -> Result<Ca, Failure> {
-    let found = Ca::load(data)?;
-    let absent = || {
-        let what = format!(
-            "there is no certificate authority in {}; `dfnode ca install` makes one",
-            data.display()
-        );
-        Failure::new(Exit::Other, anyhow!(what))
-    };
-    found.ok_or_else(absent)
+fn existing(args: &CaArgs) -> Result<Ca, Failure> {
+    let data = folder(args)?;
+    let system = args.data.is_none().then(|| Path::new(SYSTEM_DATA));
+    Ca::load(&data)?.ok_or_else(|| Failure::new(Exit::Other, anyhow!(absence(&data, system))))
+}
+
+/// Says that `data` has no authority. A user who has named no folder probably means that of the `system`'s node.
+fn absence(data: &Path, system: Option<&Path>) -> String {
+    let may_have_one = |it: &&Path| *it != data && Ca::key_path(it).try_exists().unwrap_or(true);
+    let advice = system.filter(may_have_one).map_or_else(
+        || "`dfnode ca install` makes one".to_owned(),
+        |it| {
+            format!(
+                "for that of the host's node in {}, run this command as root",
+                it.display()
+            )
+        },
+    );
+    format!(
+        "there is no certificate authority in {}; {advice}",
+        data.display()
+    )
 }
 
 /// Loads or creates the CA.

@@ -15,6 +15,7 @@ use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, Remove
 use dfnode_cluster::commands::host::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
 use dfnode_cluster::shares::Unshare;
+use dfnode_content::Target;
 
 use self::format::{table_or, time};
 use crate::args::SteerCommand;
@@ -113,7 +114,7 @@ async fn blocks(steer: &Steer) -> Result<Exit, Failure> {
     let shown = steer.show(ListBlocks {}, |blocks| {
         let rows = blocks.iter().map(|it| {
             [
-                it.rule.clone(),
+                name_of_rule(&it.rule),
                 time(it.unix_ms),
                 it.by.clone(),
                 it.reason.clone(),
@@ -126,6 +127,16 @@ async fn blocks(steer: &Steer) -> Result<Exit, Failure> {
         )
     });
     shown.await
+}
+
+/// The name that `ls` has for what a rule blocks. The rule for an image is the URL of its manifest.
+fn name_of_rule(rule: &str) -> String {
+    if rule.contains("://")
+        && let Ok(Target::Image(image)) = rule.parse()
+    {
+        return image.to_string();
+    }
+    rule.to_owned()
 }
 
 async fn hosts(steer: &Steer) -> Result<Exit, Failure> {

@@ -267,7 +267,7 @@ impl Plan {
                 .and_then(|digest| snapshot.blob(digest))
             else {
                 let why = anyhow!(
-                    "the hub hides its digest; set HF_TOKEN, and accept the repository's terms"
+                    "the hub hides its digest; it needs a valid HF_TOKEN of a user who has accepted the repository's terms"
                 );
                 self.miss(path.into(), Failure::new(Exit::SourceRefused, why));
                 continue;

@@ -180,7 +180,9 @@ pub(super) async fn remove_all(
         let counts = json!({"removed": removed, "in_use": in_use, "freed_bytes": freed_bytes});
         return print::json(&counts);
     }
+    let has_references = client.tasks().await?.iter().any(|task| task.done > 0);
     let left = match client.status().await?.cache_bytes {
+        0 if !has_references => "the cache is empty".to_owned(),
         0 => "the cache is empty (files shared by reference take no space in it)".to_owned(),
         bytes => format!(
             "{} remain, in use, pinned or private to other users",

@@ -114,6 +114,8 @@ async fn report(sharer: &Sharer<'_>, address: Address, id: u32) -> Result<Exit, 
         share.address = address.to_string();
         print::json(&share)?;
     }
+    // The files of its job are the parts into which a folder is packed.
+    share.pin.files = share.files;
     let summary = progress::summary(&share.pin);
     match share.pin.state {
         JobState::Ready if args.wait && !steer.is_json => print::note(summary),

@@ -118,3 +118,19 @@ fn names_and_web_urls_block_each_other() {
         }
     }
 }
+
+#[test]
+fn blocks_are_listed_by_the_names_that_end_them() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    for name in [
+        "registry.test/team/app:1",
+        "registry.test:5000",
+        "http://source.test/file",
+    ] {
+        node.ok(&["block", name]);
+        let listed = node.ok(&["block"]);
+        assert!(listed.contains(&format!("\n{name} ")), "{listed}");
+        node.ok(&["unblock", name]);
+    }
+}

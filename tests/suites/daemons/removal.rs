@@ -167,3 +167,17 @@ fn a_question_gives_a_model_no_name() {
     node.ok(&["get", branch, "-o", "branch"]);
     assert_eq!(listed(), branch);
 }
+
+#[test]
+fn an_emptied_cache_mentions_references_only_if_it_has_some() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    node.get(&cluster.source.publish("file", b"text"));
+    node.wait_until_idle();
+    let said = node.ok(&["rm", "--all"]);
+    assert!(said.ends_with("; the cache is empty\n"), "{said}");
+    std::fs::write(node.path("own"), vec![1; 1_000_000]).unwrap();
+    node.ok(&["share", "own"]);
+    let said = node.ok(&["rm", "--all"]);
+    assert!(said.contains("shared by reference"), "{said}");
+}

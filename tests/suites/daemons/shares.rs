@@ -216,3 +216,15 @@ fn a_block_covers_a_pinned_share_that_has_ended() {
     });
     other.wait_for_line(&["jobs"], &["refuses it"]);
 }
+
+#[test]
+fn a_shared_folder_is_counted_in_files() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    fs::create_dir(node.path("folder")).unwrap();
+    for name in ["a", "b", "c", "d", "e"] {
+        fs::write(node.path(&format!("folder/{name}")), name).unwrap();
+    }
+    let done = node.run(&["share", "folder", "--wait"]);
+    assert!(done.stderr.contains("(5 files on host-0)"), "{done:#?}");
+}

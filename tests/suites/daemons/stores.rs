@@ -94,3 +94,26 @@ fn a_nodes_key_follows_profile_and_region() {
         node.ok(&args);
     }
 }
+
+#[test]
+fn a_wrong_token_is_not_called_missing() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit("team/secret", &[("config.json", b"{}")]);
+    hub.make_private("team/secret", "right");
+    for args in [
+        &["get", "hf://team/secret"][..],
+        &["get", "hf://team/secret/config.json"],
+        &["get", "hf://team/secret", "--hub-cache"],
+        &["pin", "hf://team/secret"],
+        &["preheat", "hf://team/secret/config.json", "--wait"],
+    ] {
+        let mut command = node.command(args);
+        command.env("HF_TOKEN", "wrong");
+        let done = Job::new(command).run();
+        assert!(
+            done.stderr.contains("check the credential"),
+            "{args:?}: {done:#?}"
+        );
+    }
+}
