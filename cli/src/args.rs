@@ -154,7 +154,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("shares team/model", "list a name's versions"),
     ("preheat r.example/app:1 --wait", "on all hosts, and wait"),
     ("preheat hf://OWNER/MODEL --label gpu=h100", "on the hosts with a label"),
-    ("pin r.example/base:1", "on three hosts, whichever die"),
+    ("pin r.example/base:1", "always on three live hosts"),
     ("pin s3://BUCKET/data/ --every-zone", "on one host in each zone"),
     ("unpin r.example/base:1", "let the caches evict it again"),
     ("unpin 123456789", "the same by the pin's id"),
@@ -331,7 +331,7 @@ pub(crate) struct ListArgs {
 /// Arguments of `dfnode rm`.
 #[derive(Debug, Args)]
 pub(crate) struct RmArgs {
-    /// A name as `dfnode ls` prints it or as it was downloaded, or the id of a task
+    /// A name as `dfnode ls` prints it or as it was downloaded, or an id from `dfnode tasks`
     #[arg(value_name = "NAME|ID", required_unless_present = "all")]
     pub(crate) what: Option<crate::value_parsers::RemoveTarget>,
 

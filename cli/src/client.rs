@@ -135,7 +135,7 @@ pub(crate) fn refusal(error: OpError) -> Failure {
     if error.kind != OpErrorKind::TooOld {
         return error.into();
     }
-    anyhow!("this host's node cannot do that: it is too old, or belongs to a download; start `dfnode run`").into()
+    anyhow!("this host's node cannot do that: it is too old, or is the temporary node of a `dfnode get`; start a current one with `dfnode run`").into()
 }
 
 fn failure(error: Error) -> Failure {
@@ -172,7 +172,7 @@ pub(crate) fn warn_of_old_hosts(hosts: &[String]) {
         };
         let named = named.join(", ");
         print::warnings([format!(
-            "only just joined, too old to obey, or without a daemon: {named}{more}"
+            "these hosts may not apply this, because they have only just joined, run an older dfnode, or run no daemon: {named}{more}"
         )]);
     }
 }

@@ -167,11 +167,13 @@ fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
     match (found.next(), found.next()) {
         (Some(task), None) => Ok(task),
         (None, _) => {
-            let what = format!("no task of this host has the id {id}; `dfnode tasks` shows them");
+            let what = format!(
+                "no cached file or download on this host has the id {id}; `dfnode tasks` lists the ids"
+            );
             Err(Failure::new(Exit::NotFound, anyhow!(what)))
         }
         (Some(_), Some(_)) => Err(Failure::usage(format!(
-            "the ids of several tasks begin with {id}; `dfnode tasks --json` shows the full ids"
+            "several ids begin with {id}; `dfnode tasks --json` shows the full ids"
         ))),
     }
 }

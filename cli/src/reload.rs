@@ -11,7 +11,7 @@ use crate::{client, print};
 pub(crate) async fn command(args: &ListArgs) -> Result<Exit, Failure> {
     let (_, mut client) = client::node(&args.data_dir).await?;
     if client.status().await?.role == Role::Embedded {
-        let what = "the node belongs to a download and ends with it; only `dfnode run` reloads";
+        let what = "this is the temporary node of a `dfnode get`; only a node started with `dfnode run` can reload its configuration";
         return Err(Failure::new(Exit::Other, anyhow::anyhow!(what)));
     }
     let changes = client.call(&Reload).await??.map_err(Failure::usage)?;

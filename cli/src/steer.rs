@@ -99,7 +99,7 @@ async fn block(steer: &Steer, request: AddBlock) -> Result<Exit, Failure> {
 fn block_text(change: &BlockChange) -> String {
     let mut text = change_text(change);
     if change.report.is_empty() {
-        text.push_str("this host's node is too old to report, and refuses only this very spelling; a model or folder needs a final `/`\n");
+        text.push_str("this host's node is too old to report, and blocks the name only exactly as you wrote it; a model or folder needs a final `/`\n");
     }
     text
 }

@@ -101,7 +101,7 @@ impl Bypass {
             ),
             Self::Short => (
                 "short",
-                "the store sends so short a range along with its authorization",
+                "the range is so short that the store sends it while it checks the client's access",
             ),
             Self::HubPath => (
                 "hub-path",
@@ -130,7 +130,7 @@ impl Bypass {
             ),
             Self::ConnectionLogin => (
                 "connection-login",
-                "the client's NTLM or Negotiate login counts for its connection",
+                "the client's NTLM or Negotiate login is valid only on its own connection",
             ),
             Self::OtherTarget => (
                 "other-target",

@@ -213,7 +213,7 @@ impl Docker {
                 context,
                 plan,
                 &settings,
-                "the node is not at its place in \"registry-mirrors\"",
+                "the node is missing or in the wrong position in \"registry-mirrors\"",
                 excerpt,
             );
         }

@@ -28,7 +28,7 @@ pub(crate) struct ShareArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=MAX_REPLICAS as u64))]
     pub(crate) replicas: Option<usize>,
 
-    /// How long it lasts
+    /// How long the share lasts
     #[arg(long, value_name = "DURATION", default_value = "7d")]
     pub(crate) ttl: Span,
 

@@ -62,7 +62,7 @@ pub(crate) enum SteerCommand {
     Jobs(JobsArgs),
     /// Check that this host has all of an image, model, folder, file or job; exit with 0 if so, 4 if not
     Has {
-        /// What to look for; a pin or preheat of that name says which digest a tag means
+        /// What to look for; if a tag was pinned or preheated, the digest from that job is used
         #[arg(value_name = "IMAGE|URL|ID")]
         name: String,
 
@@ -79,7 +79,7 @@ pub(crate) enum SteerCommand {
         #[arg(value_name = "NAME|DIGEST|SOURCE")]
         rule: Option<String>,
 
-        /// What refused callers are told
+        /// The reason that clients see when their download is refused
         #[arg(long, value_name = "TEXT", requires = "rule")]
         reason: Option<String>,
 
@@ -124,7 +124,7 @@ pub(crate) struct SteerArgs {
 /// The user's key.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct KeyArg {
-    /// The file of your key or token; the variable may also hold the token itself [default: none, which does for root in a
+    /// The file of your key or token; the variable may also hold the token itself [default: none; root needs no key in a
     /// cluster without admin keys]
     #[arg(
         long,
@@ -155,11 +155,11 @@ pub(crate) struct JobArgs {
     #[arg(short, long)]
     pub(crate) recursive: bool,
 
-    /// Of folders, only the paths that match, such as `*.json`; can be repeated
+    /// In folders, take only the paths that match, such as `*.json`; can be repeated
     #[arg(long, value_name = "GLOB", value_parser = value_parsers::pattern)]
     pub(crate) include: Vec<Pattern>,
 
-    /// Of folders, no paths that match; can be repeated
+    /// In folders, skip the paths that match; can be repeated
     #[arg(long, value_name = "GLOB", value_parser = value_parsers::pattern)]
     pub(crate) exclude: Vec<Pattern>,
 

@@ -210,7 +210,7 @@ impl Driver {
                     }
                     Ok(State::Unmounted | State::Absent) => {
                         if let Err(Status(_, why)) = self.remove(claim).await {
-                            warn!(why, "cannot end a forgotten volume");
+                            warn!(why, "cannot remove a volume that is no longer mounted");
                         }
                     }
                 }

@@ -259,7 +259,7 @@ impl Tally {
                 self.missing.push((path.to_owned(), failure));
                 if is_hopeless && !left.is_empty() {
                     let why =
-                        |what: &str| Failure::from(anyhow!("{what} not tried, or not to the end"));
+                        |what: &str| Failure::from(anyhow!("{what} not tried, or not finished"));
                     for (path, item) in &left {
                         self.print(&Report::failed(&item.entry.url, path, &why("it was")))?;
                     }
@@ -279,7 +279,7 @@ impl Tally {
         }
         for path in listed::merged(plan.items.keys()) {
             let failure = Failure::from(anyhow!(
-                "the output's file system takes it for another file of this download; choose one that tells upper from lower case"
+                "the output's file system treats its name as that of another file in this download; download to a case-sensitive file system"
             ));
             self.print(&Report::failed(&plan.items[path].entry.url, path, &failure))?;
             self.missing.push((path.clone(), failure));

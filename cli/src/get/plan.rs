@@ -194,7 +194,7 @@ impl Plan {
                 path.display(),
             );
             return Err(Failure::usage(format!(
-                "{other} and {one} would both be saved as {path}; download them apart"
+                "{other} and {one} would both be saved as {path}; download them with separate commands"
             )));
         }
         let item = Item {

@@ -121,12 +121,12 @@ pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), Fai
     let is_named = store.endpoint.is_some() || store.revision.is_some();
     if is_named && schemes.len() > 1 {
         return Err(Failure::usage(
-            "--endpoint and --revision are for URLs of one scheme; download the others apart",
+            "--endpoint and --revision are for URLs of one scheme; download the others with a separate command",
         ));
     }
     if name_nodes.len() > 1 {
         return Err(Failure::usage(
-            "the URLs name several HDFS hosts, which would all get one credential; download them apart",
+            "the URLs name several HDFS hosts, which would all get one credential; download them with separate commands",
         ));
     }
     print::warnings(revision_warning(store, urls));

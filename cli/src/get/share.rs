@@ -82,7 +82,9 @@ async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, F
     let no_daemon = |Failure { exit, error }| {
         Failure::new(
             exit,
-            error.context("only a daemon knows the names of shares"),
+            error.context(
+                "looking up a share by name needs a node that was started with `dfnode run`",
+            ),
         )
     };
     steer.map_err(no_daemon)?.call(request).await

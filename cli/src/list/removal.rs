@@ -90,7 +90,7 @@ async fn remove_everywhere(
 pub(super) async fn remove_target(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {
     let too_old = || {
         Failure::from(anyhow!(
-            "this host's node is too old to look up {target}, or belongs to a download; remove the ids that `dfnode tasks` shows"
+            "this host's node is too old to look up {target}, or is the temporary node of a `dfnode get`; remove the ids that `dfnode tasks` shows"
         ))
     };
     let name = match target.url() {
@@ -247,7 +247,7 @@ impl Removal {
             return Ok(Exit::Ok);
         }
         let all = self.report.len();
-        Err(anyhow!("{open} of {all} hosts did not confirm the removal; a host that is back within a day still obeys it, unless it is too old").into())
+        Err(anyhow!("{open} of {all} hosts did not confirm the removal; a host that returns within a day still removes the files, unless its dfnode is too old").into())
     }
 
     /// Fails if pins and downloads have kept all files.
@@ -358,7 +358,7 @@ mod tests {
             [
                 "removed no file",
                 "  10.0.0.3: did not answer, and may still have it",
-                "  10.0.0.4: is too old to answer; it follows the announcement",
+                "  10.0.0.4: is too old to answer, but still acts on the removal",
                 "  10.0.0.2: kept 1 file pinned or in use",
                 "  10.0.0.5: refused the connection",
                 PIN_ADVICE,

@@ -65,7 +65,7 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
         AccessCommand::Adopt(common) => {
             let text = |it: &Resigned| {
                 if it.entries.is_empty() {
-                    "nothing on this host lacks a valid signer\n".to_owned()
+                    "nothing on this host needs to be signed again\n".to_owned()
                 } else {
                     lines("signed again", it)
                 }

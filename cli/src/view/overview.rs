@@ -46,7 +46,7 @@ pub(super) fn summary(cluster: &Overview) -> String {
         line(
             &mut text,
             "",
-            format!("the sums lack {missing}: down, silent or too old"),
+            format!("the totals leave out {missing} (down, not answering, or too old to report)"),
         );
     }
     let now = cluster.rates.origins;

@@ -126,7 +126,8 @@ impl Sources {
             return Ok(request);
         };
         if request.source == SourcePolicy::Never {
-            let what = "a hub must name each file's digest, so --no-source cannot be used";
+            let what =
+                "dfnode must ask the hub for each file's digest, so --no-source cannot be used";
             return Err(usage(what.to_owned()));
         }
         let question = Question {

@@ -27,14 +27,16 @@ pub fn real_path(url: &Url) -> io::Result<PathBuf> {
 /// Opens the file at `url`. Returns it with its real URL.
 ///
 /// # Errors
-/// If it cannot be opened, or is no regular file.
+/// If it cannot be opened, or is not a regular file.
 pub fn open(url: &Url) -> io::Result<(File, Url)> {
     let path = real_path(url)?;
     // Opening a pipe would wait for its writer.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(&path, flags, Mode::empty())?);
     if !file.metadata()?.is_file() {
-        return Err(invalid("it is no regular file; download a folder with -r"));
+        return Err(invalid(
+            "it is not a regular file; download a folder with -r",
+        ));
     }
     let url = Url::from_file_path(&path).map_err(|()| invalid("it has no URL"))?;
     Ok((file, url))
@@ -76,6 +78,6 @@ fn entry(folder: &Url, path: &Path, top: &Path) -> io::Result<Entry> {
     } else if found.is_file() {
         Ok(Description::of_file(&found).entry(&text(name), below(folder, name)))
     } else {
-        Err(invalid("it is no regular file"))
+        Err(invalid("it is not a regular file"))
     }
 }

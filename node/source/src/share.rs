@@ -149,7 +149,7 @@ impl FromStr for Address {
             })
         };
         read().ok_or_else(|| {
-            format!("the address is not whole; `dfnode share` prints it as {SCHEME}://{ALGORITHM}/ and 64 hex digits")
+            format!("the address is incomplete or malformed; `dfnode share` prints it as {SCHEME}://{ALGORITHM}/ and 64 hex digits")
         })
     }
 }

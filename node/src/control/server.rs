@@ -54,7 +54,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-const TAKES_NO_FILES: &str = "the node takes no files now, because too many file systems hang";
+const TAKES_NO_FILES: &str =
+    "the node cannot accept files at the moment, because too many file systems are not responding";
 
 /// Serves callers until `stop` is cancelled, then waits briefly for open connections.
 ///

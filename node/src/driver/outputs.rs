@@ -182,10 +182,10 @@ impl Driver {
             }
             TaskEvent::Alone => {
                 self.context.count_bypass(Bypass::NoCoordinator);
-                warn!(url = %tasks.url(task), task = %task.short(), "no coordinator answers; reading the source without a lease");
+                warn!(url = %tasks.url(task), task = %task.short(), "the host that schedules this download does not answer; reading the source independently of other hosts");
             }
             TaskEvent::NotAlone => {
-                info!(url = %tasks.url(task), task = %task.short(), "no longer reading the source without a lease");
+                info!(url = %tasks.url(task), task = %task.short(), "no longer reading the source independently of other hosts");
             }
         }
     }

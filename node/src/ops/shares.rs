@@ -173,7 +173,7 @@ async fn examine(file: Arc<Descriptor>) -> io::Result<(File, Metadata, bool)> {
         }
         let found = file.metadata()?;
         if !found.is_file() {
-            return Err(unfit("it is no regular file"));
+            return Err(unfit("it is not a regular file"));
         }
         let path = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
         let is_it = |it: Metadata| (it.dev(), it.ino()) == (found.dev(), found.ino());

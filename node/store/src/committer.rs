@@ -220,7 +220,7 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
             }
             // After a failed sync, the file's content on disk is unknown.
             Err(error) => {
-                warn!(task = %entry.task.short(), %error, "the disk of the cache failed to sync; the task is dropped");
+                warn!(task = %entry.task.short(), %error, "the disk of the cache failed to sync; dropping the file from the cache");
                 inner.fail(entry, WriteFailure::Io(error.to_string()));
                 inner.remove_generation(entry.task, Some(entry.generation), ReserveError::Gone);
             }

@@ -93,7 +93,7 @@ pub enum ReserveError {
         why: String,
     },
     /// The task was removed or restarted before its reservation completed.
-    #[error("the task was removed before its cache file was ready")]
+    #[error("the download was removed before its cache file was ready")]
     Gone,
 }
 

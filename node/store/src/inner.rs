@@ -354,7 +354,7 @@ impl Inner {
 
     /// Stops writing a task. Written blocks are kept, and a new reservation resumes from them.
     pub(super) fn fail(&self, entry: &Entry, failure: WriteFailure) {
-        warn!(task = %entry.task.short(), %failure, "a task can no longer be written to the cache");
+        warn!(task = %entry.task.short(), %failure, "a download can no longer be written to the cache");
         self.queue.count_waiting(0, entry.fail(failure.clone()));
         self.emit(StoreEvent::Failed {
             task: entry.task,
@@ -370,7 +370,7 @@ impl Inner {
         }
         let loaded = entry.load_digests(|| self.index.batches(entry.task));
         loaded.map_err(|error| {
-            warn!(task = %entry.task.short(), %error, "cannot read the digests of a task");
+            warn!(task = %entry.task.short(), %error, "cannot read the digests of a cached file");
             io::Error::other(error.to_string()).into()
         })
     }

@@ -90,7 +90,7 @@ pub(super) fn reopen(
                 inner.committer.touch(&entry, 0);
             }
         } else {
-            warn!(task = %found.task.short(), "a task of the cache is dropped: its file is missing or too short");
+            warn!(task = %found.task.short(), "dropping a cached file, because it is missing from the disk or too short");
             inner.committer.schedule_removal(found.task);
         }
     }

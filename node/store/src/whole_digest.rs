@@ -52,7 +52,7 @@ impl Algorithm {
 #[derive(Debug, thiserror::Error)]
 pub enum DigestError {
     /// The task was removed or restarted.
-    #[error("the task was removed while it was hashed")]
+    #[error("the file was removed from the cache while its digest was being computed")]
     Gone,
     /// A write failed, so the file will never be complete.
     #[error(transparent)]

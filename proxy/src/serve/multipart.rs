@@ -129,7 +129,7 @@ impl Writer {
     }
 
     async fn read(&mut self) -> Result<(), BodyError> {
-        const SHORT: &str = "a range of the blob cannot be had";
+        const SHORT: &str = "cannot read a range of the blob";
         if self.unread.is_empty() {
             self.unread = self.spans.pop_front().ok_or(SHORT)?;
             self.body = match self.blob.respond(whole(&self.unread)).await {

@@ -16,7 +16,9 @@ pub enum ParseServerError {
     #[error("write the server's URL, such as https://HOST or http://HOST:PORT")]
     NoServer,
     /// It has a login, a query or a fragment.
-    #[error("leave out the login and all from `?` or `#` on; each client brings its own login")]
+    #[error(
+        "leave the login, the query (`?`) and the fragment (`#`) out of the URL; each client sends its own login"
+    )]
     NotPlain,
     /// It names a bucket.
     #[error(

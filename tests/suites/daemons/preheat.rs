@@ -79,7 +79,10 @@ fn any_node_cancels_and_reports_a_dead_feeder() {
     asking.stop();
     let failed = other.run(&["jobs", &id, "--wait"]);
     assert!(
-        failed.code == Some(1) && failed.stderr.contains("the asking host went away"),
+        failed.code == Some(1)
+            && failed
+                .stderr
+                .contains("the host that started the job went away"),
         "{failed:#?}"
     );
 }

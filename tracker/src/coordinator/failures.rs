@@ -176,9 +176,11 @@ impl Table {
         {
             return;
         }
-        let nobody = || SourceFailure::Final {
-            what: "no peer has all of this, and no node that wants it may read the source"
+        let nobody = || {
+            SourceFailure::Final {
+            what: "no other host has the whole file, and none of the hosts that are downloading it can use the source"
                 .to_owned(),
+        }
         };
         let rests = |peer| self.registrants.get(peer).is_some_and(|it| it.is_resting);
         match self.leases.failure() {

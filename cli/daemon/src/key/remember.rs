@@ -56,7 +56,7 @@ impl NamedKey {
     fn save(&self) {
         let data = self.plain.data.display();
         match self.plain.remember(&self.keys) {
-            Ok(()) => info!(%data, "remembered the cluster key for starts that name none"),
+            Ok(()) => info!(%data, "saved the cluster key, so later starts do not need to name it"),
             Err(error) => {
                 warn!(%data, %error, "cannot remember the cluster key; name it at the next start too");
             }

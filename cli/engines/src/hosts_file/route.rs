@@ -126,7 +126,8 @@ impl Route {
     fn add_mirrors(&mut self, host: &Host, folder: &Path, mirrors: &[Entry<'_>]) {
         let is_used = |entry: &&Entry<'_>| entry.can("pull") && !entry.is_dragonfly();
         let last_unusable = mirrors.iter().enumerate().rev().find_map(|(index, entry)| {
-            let excess = (mirrors.len() - index > MAX_MIRRORS).then_some("is one too many");
+            let excess = (mirrors.len() - index > MAX_MIRRORS)
+                .then_some("exceeds the number of mirrors that the node can use");
             Some((index, why_unusable(host, folder, *entry).or(excess)?))
         });
         if let Some((index, why)) = last_unusable {

@@ -269,7 +269,7 @@ async fn write(
 fn warn_of_kept(output: &Path, kept: &[PathBuf]) {
     print::warnings(kept.iter().map(|kept| {
         let (output, kept) = (output.display(), kept.display());
-        format!("files that were changed, added or in use in {output} have no place in its new version; they are kept in {kept}")
+        format!("files that were changed, added or in use in {output} are not part of its new version; they are kept in {kept}")
     }));
 }
 

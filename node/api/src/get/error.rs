@@ -48,14 +48,14 @@ pub enum GetError {
         what: String,
     },
     /// The request excludes the source, and no peer has the content or can send it.
-    #[error("no peer gives it, and the source was not to be asked")]
+    #[error("no peer has it or can send it, and this download may not use the source")]
     NoSource,
     /// The content at the source changes faster than it can be read.
     #[error("the content kept changing at the source")]
     Changed,
     /// The caller's source did not prove that it holds the bytes cached under this digest. A direct request to it may
     /// still succeed.
-    #[error("the source does not prove to have the content of that digest")]
+    #[error("cannot confirm that the source has the content with that digest")]
     Unproved,
     /// The node cannot join its cluster: the key or the join address is wrong.
     #[error("{what}")]
@@ -125,7 +125,7 @@ pub enum RemoveError {
     #[error("only root and the user that the node runs as may do this")]
     Forbidden,
     /// A download of the task is under way, or it is pinned.
-    #[error("the task is being downloaded, or is pinned")]
+    #[error("the file is being downloaded, or is pinned")]
     InUse,
     /// A failure of the node itself, such as a disk error.
     #[error("{what}")]
@@ -188,7 +188,7 @@ impl From<ReserveError> for GetError {
             | ReserveError::TooLarge { .. } => Self::NoSpace,
             ReserveError::Io { why } => Self::Internal { what: why },
             ReserveError::Gone => Self::Internal {
-                what: "the task was removed meanwhile".to_owned(),
+                what: "the file was removed from the cache during the download".to_owned(),
             },
         }
     }

@@ -119,7 +119,7 @@ pub fn block_rule(text: &str) -> Result<String, String> {
     }
     if text.contains('*') {
         return Err(format!(
-            "a block is no pattern, and a `*` in a name is written %2A; {FORMS}"
+            "wildcards cannot be blocked, and a literal `*` in a name is written %2A; {FORMS}"
         ));
     }
     if text.contains("://") {

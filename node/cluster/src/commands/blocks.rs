@@ -20,7 +20,8 @@ use crate::record::blocks::update_policy;
 use crate::record::removals::Outcome;
 use crate::record::{RecordStore, Written};
 
-const TOO_OLD: &str = "is too old to report, and refuses at most this very spelling; upgrade it";
+const TOO_OLD: &str =
+    "is too old to report, and at most blocks the name exactly as you wrote it; upgrade it";
 
 /// Makes every host remove and refuse something.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -28,7 +29,7 @@ const TOO_OLD: &str = "is too old to report, and refuses at most this very spell
 pub struct AddBlock {
     /// A URL, a folder's URL that ends in `/`, a model, an image, a share, a digest, or `HOST[:PORT]`.
     pub rule: String,
-    /// What refused callers are told.
+    /// The reason that clients see when their download is refused.
     #[serde(default)]
     pub reason: String,
 }
@@ -51,7 +52,7 @@ pub struct ListBlocks {}
 pub struct BlockView {
     /// What is blocked.
     pub rule: String,
-    /// What refused callers are told.
+    /// The reason that clients see when their download is refused.
     pub reason: String,
     /// The name of the key that signed it.
     pub by: String,

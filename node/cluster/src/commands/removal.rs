@@ -37,7 +37,7 @@ const MAX_NAMED: usize = 5;
 /// Stands in a reply for the task of a target that has many.
 pub const NO_TASK: TaskId = TaskId::from_bytes([0; 32]);
 /// What a release that cannot answer does about the removal of one file.
-pub const FOLLOWS_ANNOUNCEMENT: &str = "is too old to answer; it follows the announcement";
+pub const FOLLOWS_ANNOUNCEMENT: &str = "is too old to answer, but still acts on the removal";
 /// The refusal of a tag or filter for another target than a file.
 pub const NEEDS_FILE: &str =
     "a tag or filter selects one copy of a single file; leave it out to remove all of this name";

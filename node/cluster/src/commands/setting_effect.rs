@@ -133,7 +133,7 @@ async fn ask(
     deadline: Instant,
 ) -> HostEffect {
     let why = match &host.card {
-        None => "is too old to obey, or runs no daemon",
+        None => "runs a dfnode that is too old for cluster settings, or runs no daemon",
         Some(_) if host.down_since.is_some() => "is down, and gets the setting when it returns",
         Some(card) if card.record_format.is_none() => {
             "is too old to say whether it uses the value; `dfnode config print` there shows it"
@@ -183,7 +183,7 @@ async fn apply(
             Some(it) if entry.value::<String>().as_ref() == Some(&it.value) => it,
             Some(it) if zone.is_none() && it.zone.is_some() => {
                 return Err(format!(
-                    "has the value {} {}, which goes first",
+                    "has the value {} {}, which takes precedence",
                     it.value,
                     place(it.zone)
                 ));

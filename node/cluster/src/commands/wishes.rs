@@ -219,7 +219,7 @@ async fn catch_up(record: &Arc<RecordStore>) -> Result<(), Error> {
     if is_only_host || join_all(pulls).await.contains(&true) {
         return Ok(());
     }
-    Err(Error::Failed("no other host has sent the cluster's record, so nothing has changed; `dfnode doctor` tests the network".to_owned()))
+    Err(Error::Failed("cannot get the current pins, blocks and settings from any other host, so nothing was changed; `dfnode doctor` tests the network".to_owned()))
 }
 
 impl Plan {

@@ -63,7 +63,8 @@ impl fmt::Display for Obstacle {
 pub(crate) fn key_of(key: &str, zone: Option<&str>) -> Result<String, Error> {
     if !is_word(key) || key.contains('/') {
         return Err(Error::Invalid(
-            "that is no setting; `dfnode config print` shows them".to_owned(),
+            "that is not the name of a setting; `dfnode config print` lists the settings"
+                .to_owned(),
         ));
     }
     let zone = zone.unwrap_or_default();

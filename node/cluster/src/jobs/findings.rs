@@ -131,9 +131,9 @@ impl Jobs {
                 }
                 let placed = place(job.id, &job.spec, job.asking_host, &roster, now);
                 let what = match (placed.chosen.len(), placed.wanted) {
-                    (_, 0) => "is short: no live host matches its selector".to_owned(),
+                    (_, 0) => "has too few hosts: no live host has the names, labels or zone that it asks for".to_owned(),
                     (chosen, wanted) if chosen < wanted => {
-                        format!("is short: only {chosen} of {wanted} hosts can hold it")
+                        format!("has too few hosts: only {chosen} of {wanted} hosts can hold it")
                     }
                     _ => return None,
                 };

@@ -130,7 +130,7 @@ impl StartJob {
                     .ok()
                     .filter(|count| (1..=dfnode_gossip::MAX_MEMBERS).contains(count));
                 selector.count = Some(
-                    count.ok_or("the hosts are `all`, a number from 1, or names between commas")?,
+                    count.ok_or("the hosts are `all`, a number of at least 1, or host names separated by commas")?,
                 );
             }
             Some(text) => {
@@ -177,7 +177,11 @@ fn check_hosts(jobs: &Jobs, actor: &Actor, spec: &Spec, roster: &Roster) -> Resu
             .max_by_key(|host| host.obeys_job(id))
         {
             Some(host) if host.obeys_job(id) => {}
-            Some(_) => return Err(format!("{name} is too old to obey; upgrade and restart it")),
+            Some(_) => {
+                return Err(format!(
+                    "{name} runs a dfnode that is too old for this job; upgrade and restart it"
+                ));
+            }
             None => {
                 return Err(format!(
                     "no live host is called {name}; `dfnode hosts` lists them"
@@ -187,7 +191,7 @@ fn check_hosts(jobs: &Jobs, actor: &Actor, spec: &Spec, roster: &Roster) -> Resu
     }
     let me = jobs.cx.node.peer();
     if roster.get(&me).is_some_and(|own| own.member.labels.leech) {
-        return Err("this host never uploads; run the command on another".to_owned());
+        return Err("this host never uploads, because it runs with --leech; run the command on another host".to_owned());
     }
     // A pin may wait for its hosts.
     let has_hosts = |id| {
@@ -227,7 +231,7 @@ pub(crate) async fn start_job(
     check_hosts(&jobs, &actor, &spec, &roster).map_err(Error::Invalid)?;
     let permit = Arc::clone(&jobs.fed).try_acquire_owned();
     let permit = permit.map_err(|_| {
-        Error::Failed("this host reads for too many jobs; try later, or on another".to_owned())
+        Error::Failed("this host is already reading the sources of too many pins and preheats; try again later, or on another host".to_owned())
     })?;
     let Found {
         names,

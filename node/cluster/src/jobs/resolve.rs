@@ -102,7 +102,10 @@ async fn add(
     } else if matches!(target, Target::Share(_))
         && !(request.include.is_empty() && request.exclude.is_empty())
     {
-        return Err(Error::Invalid("a job takes a share whole".to_owned()));
+        return Err(Error::Invalid(
+            "a share can only be pinned or preheated as a whole; leave out --include and --exclude"
+                .to_owned(),
+        ));
     }
     let Contents {
         files, unusable, ..

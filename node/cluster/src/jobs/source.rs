@@ -434,7 +434,7 @@ fn unattended(jobs: &Jobs) -> Vec<Arc<Job>> {
 ///
 /// The failure outranks only the feed that this host knows. If that is from a backup, the job may have succeeded since.
 fn give_up(jobs: &Jobs) {
-    let why = "the asking host restarted before it had read everything; start the job again";
+    let why = "the host that started the job restarted before it had read everything from the source; start the job again";
     for job in unattended(jobs).iter().filter(|it| it.feed.lists.is_none()) {
         let key = feed_key(&key_of(job.id));
         let known = job.entries.iter().find(|entry| entry.body.key == key);

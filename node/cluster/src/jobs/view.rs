@@ -270,7 +270,7 @@ impl JobView {
             (
                 JobState::Failed,
                 Some(
-                    "the asking host went away before it had read everything; start the job again"
+                    "the host that started the job went away before it had read everything from the source; start the job again"
                         .to_owned(),
                 ),
             )

@@ -68,7 +68,7 @@ impl Removals {
     pub(crate) async fn outcome(&self, key: &str) -> Result<Removed, OpError> {
         let known = self.outcomes.lock().iter().find(|it| it.0 == key).cloned();
         let (_, mut awaited) = known
-            .ok_or_else(|| OpError::failed("takes the removal for an old one; check its clock"))?;
+            .ok_or_else(|| OpError::failed("ignores the removal as outdated; check its clock"))?;
         let outcome = awaited.wait_for(Option::is_some).await;
         let outcome = outcome.ok().and_then(|it| it.clone());
         outcome.unwrap_or_else(|| Err(OpError::failed("is stopping")))

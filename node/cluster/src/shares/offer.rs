@@ -70,7 +70,7 @@ impl Shares {
             .get(&cx.node.peer())
             .is_some_and(|own| own.member.labels.leech)
         {
-            return Err("this host never uploads; run the command on another".to_owned());
+            return Err("this host never uploads, because it runs with --leech; run the command on another host".to_owned());
         }
         cx.config.borrow().share_limit.check(bytes, ttl)
     }

@@ -151,7 +151,8 @@ fn of_incident(incident: Incident, server: &str, seen: &Occurrences) -> Finding 
         ),
         Incident::NoRoom => (
             ProblemKind::NoRoom,
-            "files have not fitted the cache, so they went past the cluster or failed".to_owned(),
+            "files did not fit in the cache, so their downloads bypassed the cluster or failed"
+                .to_owned(),
         ),
     };
     let colon = if seen.cause.is_empty() { "" } else { ": " };

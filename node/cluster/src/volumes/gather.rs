@@ -164,7 +164,7 @@ impl Pod<'_> {
             }
             if !is_same {
                 return Err(Error::Failed(format!(
-                    "{target} changed during the download, or its server names no versions; a volume has files of one version"
+                    "{target} changed during the download, or its server does not report versions; all files of a volume must be of one version"
                 )));
             }
         }

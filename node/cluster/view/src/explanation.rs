@@ -85,7 +85,9 @@ impl Download {
             None if self.state == State::Failed => {
                 format!("it failed on {}{error}", counted(self.hosts.failed, "host"))
             }
-            None if self.state == State::Abandoned => "its caller left before the end".to_owned(),
+            None if self.state == State::Abandoned => {
+                "its client disconnected before the end".to_owned()
+            }
             None if is_running => "nothing has held it up so far".to_owned(),
             None if progress.bytes.total() == progress.bytes.from_cache => {
                 "the last request found it in the cache".to_owned()
@@ -113,10 +115,10 @@ impl Download {
             ),
             Some(Wait::Room) => format!("the cache's disk {is} the limit: it {is} slow or full"),
             Some(Wait::Validation) => format!(
-                "the source {is} the limit: {server} {is} slow to confirm the version or the caller{error}"
+                "the source {is} the limit: {server} {is} slow to confirm the file's version or the client's access{error}"
             ),
             Some(Wait::Lease | Wait::Unknown) => format!(
-                "the file's coordinator {is} slow to answer; another host takes over from a dead one"
+                "the host that schedules this download {is} slow to answer; if it is down, another host takes over"
             ),
         }
     }

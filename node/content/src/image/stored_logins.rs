@@ -135,7 +135,7 @@ impl Search {
                 Ok(logins) => return Some(logins),
                 // Only this kind of message could quote a password.
                 Err(error) if error.is_data() => self.faults.push(format!(
-                    "{name}, line {}: this is no file of docker's logins",
+                    "{name}, line {}: this is not the format of docker's login file",
                     error.line()
                 )),
                 Err(error) => self
@@ -345,7 +345,7 @@ mod tests {
             ),
             (
                 br#"{"auths": {"r.lan": "secret"}}"#,
-                "line 1: this is no file",
+                "line 1: this is not the format",
             ),
             (
                 br#"{"auths": {"r.lan": {"auth": "me:secret"}}}"#,

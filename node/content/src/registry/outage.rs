@@ -29,7 +29,7 @@ use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
 
 const DOWN: &str = "the registry is down or busy";
-const NOT_NOTED: &str = "the cluster does not stand in: the image is not known to be public, or neither this \
+const NOT_NOTED: &str = "the cluster cannot serve the image: it is not known to be public, or neither this \
     host nor a job has resolved its tag; see --outage-pulls";
 
 /// Marks a request that goes to another upstream if this one is down or busy.

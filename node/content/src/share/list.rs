@@ -129,7 +129,7 @@ impl List {
             Ok(Any { format }) if format > ESCAPED_FORMAT => {
                 "a newer release has shared it; upgrade dfnode"
             }
-            Ok(_) | Err(_) => "it is no folder; for a file, leave out the last `/`",
+            Ok(_) | Err(_) => "it is not a folder; for a file, leave out the last `/`",
         }
         .to_owned())
     }

@@ -347,7 +347,7 @@ fn lock(side: &Path) -> io::Result<(HeldPath, fs::File)> {
         return Err(io::Error::other(error));
     }
     let foreign = || {
-        let what = "it is no folder of yours; name another output with -o";
+        let what = "it is not a folder that you own; name another output with -o";
         io::Error::new(ErrorKind::InvalidInput, what)
     };
     let side = match HeldPath::of_folder(side) {
@@ -378,7 +378,7 @@ fn locate(given: &Path) -> io::Result<(PathBuf, PathBuf)> {
     fs::create_dir_all(parent).map_err(at(parent))?;
     if let Ok(found) = fs::symlink_metadata(&path) {
         if !found.is_dir() {
-            return Err(invalid(given, "is no folder; name another with -o"));
+            return Err(invalid(given, "is not a folder; name another with -o"));
         }
         let is_current = std::env::current_dir().is_ok_and(|it| it.starts_with(&path));
         if is_current || found.dev() != fs::metadata(parent)?.dev() {

@@ -60,7 +60,7 @@ pub fn open_file(path: &Path, follows_link: bool) -> io::Result<fs::File> {
     let file = options.read(true).custom_flags(flags.bits().cast_signed());
     let file = file.open(path).map_err(at(path))?;
     if !file.metadata().map_err(at(path))?.is_file() {
-        return Err(invalid(path, "is no regular file"));
+        return Err(invalid(path, "is not a regular file"));
     }
     Ok(file)
 }
@@ -140,7 +140,7 @@ impl Tree {
             return Ok(Some(prefix));
         }
         if !found.is_file() {
-            return Err(invalid(&full, "is no file, folder or link; remove it"));
+            return Err(invalid(&full, "is not a file, folder or link; remove it"));
         }
         self.list.files.push(File {
             path,

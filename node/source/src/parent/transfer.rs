@@ -183,7 +183,7 @@ impl Parents {
         match response.status() {
             StatusCode::NO_CONTENT | StatusCode::PARTIAL_CONTENT => Ok(response),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(refusal(Reason::Token)),
-            StatusCode::NOT_FOUND => Err(away("is no dfnode, or too old to be a parent")),
+            StatusCode::NOT_FOUND => Err(away("is not a dfnode, or is too old to be a parent")),
             status => Err(away(format!("responds with status {}", status.as_u16()))),
         }
     }

@@ -46,7 +46,8 @@ impl Callers {
         }
         // Another site's content would be cached under this URL for all callers.
         if has_host(&job.request) {
-            let what = "`Host` is what the URL says; no header may say otherwise".to_owned();
+            let what = "a `Host` header cannot override the host in the URL; leave the header out"
+                .to_owned();
             job.sender.fail(GetError::Usage { what });
             return;
         }

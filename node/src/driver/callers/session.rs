@@ -231,7 +231,7 @@ impl Session {
         if state.is_contradicted && self.can_ask_plainly(&error) {
             self.fall_back(
                 &error,
-                "the source contradicts itself; asking it once more, for this caller alone",
+                "the source contradicts itself; trying once more, without sharing the download",
             )?;
             return Ok(Some(Exit::Direct(Bypass::Inconsistent, None)));
         }

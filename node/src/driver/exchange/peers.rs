@@ -139,7 +139,7 @@ impl Exchange {
         reason: BlameReason,
     ) {
         let (span, forgotten) = self.peers.isolate(now, peer, reason);
-        warn!(host = %self.context.host(&peer), reason = reason.as_str(), minutes = span.as_secs() / 60, "a host is isolated; exchanging nothing with it for a while");
+        warn!(host = %self.context.host(&peer), reason = reason.as_str(), minutes = span.as_secs() / 60, "a host is isolated because it misbehaved; exchanging no data with it for a while");
         if let Some(forgotten) = forgotten {
             tracker.set_isolated(now, forgotten, None);
         }

@@ -89,7 +89,7 @@ impl Mesh {
             )),
             Reach::Elsewhere if about.has_fixed_addrs => Some(warning(
                 problem,
-                format!("set --advertise {addr}, where it does"),
+                format!("set --advertise {addr}, the address at which the peer does reach it"),
             )),
             Reach::Elsewhere if about.is_open && !is_private(addr.ip()) => return,
             Reach::Elsewhere => {

@@ -106,7 +106,7 @@ async fn local_sample(
     block: BlockIndex,
     range: &Range<u64>,
 ) -> Result<Bytes, String> {
-    let removed = || "the task was removed meanwhile".to_owned();
+    let removed = || "the file was removed from the cache during the download".to_owned();
     let mut progress = context.store.progress(task).ok_or_else(removed)?;
     let here = async {
         // The block may lie in an outside file, which the progress does not show.

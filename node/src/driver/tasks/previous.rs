@@ -184,7 +184,7 @@ impl Tasks {
         };
         entry.meta = Some(stored.meta.clone());
         entry.close_file();
-        warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for callers that the source authorizes; to make it public again, unpin it, remove it and pin it again");
+        warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for clients that the source authorizes; to make it public again, unpin it, remove it and pin it again");
         self.stopped.push_back(task);
         let Machines { tracker, access } = machines;
         access.restart(task);

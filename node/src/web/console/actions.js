@@ -132,7 +132,7 @@ function change(form) {
 /** @param {Parameters<typeof write>} request */
 async function written(...request) {
   const { what, too_old, notes = [] } = /** @type {Api.Written & {notes?: string[]}} */ (await write(...request));
-  const old = too_old.length > 0 ? [`${too_old.length} of the hosts are too old to obey`] : [];
+  const old = too_old.length > 0 ? [`${too_old.length} of the hosts run a dfnode that is too old for this`] : [];
   return [what, ...old, ...notes].join("; ");
 }
 

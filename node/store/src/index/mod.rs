@@ -348,7 +348,7 @@ fn load(database: &Database) -> Result<Loaded, IndexError> {
             }
             Err(Unreadable::Newer) => loaded.newer.push(task),
             Err(error @ Unreadable::Damaged) => {
-                warn!(task = %task.short(), %error, "a task of the cache is dropped");
+                warn!(task = %task.short(), %error, "dropping a cached file, because its entry in the index is damaged");
                 loaded.remains.push(task);
             }
         }

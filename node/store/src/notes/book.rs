@@ -305,7 +305,7 @@ impl Book {
         let pages = self.pages.get_or_init(|| {
             Mutex::new(self.load().unwrap_or_else(|error| {
                 if error.kind() != io::ErrorKind::NotFound {
-                    warn!(file = %self.file.display(), %error, "cannot read the notes; starting without");
+                    warn!(file = %self.file.display(), %error, "cannot read the responses that were saved for outages; starting without them");
                 }
                 Pages::default()
             }))

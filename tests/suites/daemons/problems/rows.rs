@@ -323,7 +323,7 @@ fn small_cache(views: Views) {
         &[],
     )
     .unwrap();
-    views.see(node, Warning, "not fitted the cache", || {
+    views.see(node, Warning, "did not fit in the cache", || {
         restart(node, "");
     });
 }

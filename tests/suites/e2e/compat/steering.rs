@@ -273,7 +273,7 @@ fn expect_no_right_for_a_preheater(old: &Node<'_>, new: &Node<'_>, origin: &Orig
     }
     let done = run(new, &["preheat", &url, "--wait"]);
     assert!(
-        done.code == Some(0) && done.stderr.contains("without a daemon: old-host"),
+        done.code == Some(0) && done.stderr.contains("run no daemon: old-host"),
         "{done:#?}"
     );
     let named = run(new, &["preheat", &url, "--hosts", "old-host"]);

@@ -29,7 +29,7 @@ fn released_nodes_relay_cards_and_are_named() {
             &["config", "set", "--cluster", "cache-size=1G"],
         );
         let named = format!(
-            "too old to obey, or without a daemon: {}\n",
+            "run an older dfnode, or run no daemon: {}\n",
             lab.hosts()[0].v4()
         );
         assert!(written.stderr.ends_with(&named), "{written:#?}");

@@ -110,7 +110,7 @@ assert said.count("saving it as") == 1, said
 Path("case").mkdir()
 Path("case/a.bin").touch()
 Path("case/A.bin").symlink_to("a.bin")
-expect("case", [f"{url}/deep/a.bin", f"{url}/deep/A.bin"], "a.bin A.bin", "lower case")
+expect("case", [f"{url}/deep/a.bin", f"{url}/deep/A.bin"], "a.bin A.bin", "case-sensitive")
 
 mirror = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 threading.Thread(target=mirror.serve_forever, daemon=True).start()

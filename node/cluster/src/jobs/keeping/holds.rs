@@ -171,11 +171,11 @@ impl Holds {
                     "run `dfnode access adopt` with an admin's key".to_owned()
                 } else {
                     format!(
-                        "if it does not return from the other hosts, run `dfnode unpin {id}` here"
+                        "if this warning stays although the other hosts are reachable, run `dfnode unpin {id}` here"
                     )
                 };
                 found.push((
-                    format!("this host keeps the files of {kind} {id}, which is not in effect in its record"),
+                    format!("this host keeps the files of {kind} {id}, which is not in effect here"),
                     remedy,
                 ));
             }

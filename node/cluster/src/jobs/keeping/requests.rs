@@ -181,7 +181,9 @@ pub(crate) async fn own_problem(jobs: &Jobs, id: u32) -> Option<String> {
         None
     };
     let outcome = timeout(HOLD_TIMEOUT, judged).await;
-    outcome.unwrap_or_else(|_| Some("has not brought it to its disk in ten minutes".to_owned()))
+    outcome.unwrap_or_else(|_| {
+        Some("has not finished writing it to disk after ten minutes".to_owned())
+    })
 }
 
 fn has_hold(jobs: &Jobs, id: u32) -> bool {

@@ -139,7 +139,7 @@ fn from_figures(finding: &Finding, hosts: &str) -> Option<(String, String)> {
             let why = why("shows a download");
             return Some((
                 problem,
-                format!("`dfnode preheat` reads it before anybody waits; {why}"),
+                format!("use `dfnode preheat` to download files before they are needed; {why}"),
             ));
         }
         Kind::Bypass => format!(
