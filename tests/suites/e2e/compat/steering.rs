@@ -277,7 +277,12 @@ fn expect_no_right_for_a_preheater(old: &Node<'_>, new: &Node<'_>, origin: &Orig
         "{done:#?}"
     );
     let named = run(new, &["preheat", &url, "--hosts", "old-host"]);
-    assert!(named.stderr.contains("old-host is too old"), "{named:#?}");
+    assert!(
+        named
+            .stderr
+            .contains("old-host runs a dfnode that is too old"),
+        "{named:#?}"
+    );
     ok(old, &["access", "revoke", "harbor"]);
     new.wait_until_printed(&["access", "list"], "revoked");
 }
