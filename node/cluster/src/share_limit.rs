@@ -31,7 +31,7 @@ impl ShareLimit {
         } else if ttl > self.ttl {
             let limit = format_duration(self.ttl).to_string().replace(' ', "");
             Err(format!(
-                "a share may last {limit} on this host (the setting share-limit); give --ttl {limit} or less"
+                "a share may last at most {limit} on this host (the setting share-limit); give --ttl {limit} or less"
             ))
         } else if bytes > self.bytes {
             Err(format!(

@@ -277,7 +277,7 @@ fn read(path: &Path) -> Result<Option<(ClusterKeys, KeyOrigin)>, KeyError> {
     }
     if mode & 0o004 != 0 {
         // Only warn, because secrets mounted into containers are often world-readable.
-        tracing::warn!(path = %path.display(), mode = format!("{mode:03o}"), "every user of this host may read the cluster key");
+        tracing::warn!(path = %path.display(), "every user of this host may read the cluster key");
     }
     let keys = text.parse().map_err(|source| KeyError::Content {
         path: path.to_owned(),

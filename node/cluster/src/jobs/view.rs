@@ -91,7 +91,7 @@ pub enum JobState {
 pub struct Forecast {
     /// The time until all hosts are ready.
     pub seconds: f64,
-    /// `the source`, or the way to the slowest host.
+    /// `the source`, or the transfer to the slowest host.
     pub limit: String,
 }
 
@@ -393,7 +393,7 @@ fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<For
     Some(Forecast {
         seconds: seconds.max(source.unwrap_or(0.0)),
         limit: source.map_or_else(
-            || format!("the way to {}", slowest.name()),
+            || format!("the transfer to {}", slowest.name()),
             |_| "the source".to_owned(),
         ),
     })

@@ -117,9 +117,11 @@ impl Download {
             Some(Wait::Validation) => format!(
                 "the source {is} the limit: {server} {is} slow to confirm the file's version or the client's access{error}"
             ),
-            Some(Wait::Lease | Wait::Unknown) => format!(
-                "the host that schedules this download {is} slow to answer; if it is down, another host takes over"
+            Some(Wait::Lease) => format!(
+                "the turn to read the source {is} the limit: --source-concurrency allows no further reader, or the host \
+                 that schedules this download {is} slow to answer"
             ),
+            Some(Wait::Unknown) => format!("the reason for the wait {is} not known"),
         }
     }
 }

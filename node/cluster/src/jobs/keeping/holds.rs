@@ -62,7 +62,8 @@ impl Holds {
         }
         let saved = self.jobs.record.save().await;
         saved.map_err(|_| {
-            Problem::NoRoom("cannot save the cluster's record; its disk may be full".to_owned())
+            let why = "cannot save the cluster's record; its disk is full, read-only or broken";
+            Problem::NoRoom(why.to_owned())
         })?;
         if let Some(twin) = self.kept.values().find(|it| it.tasks == kept.tasks) {
             kept.tasks = Arc::clone(&twin.tasks);
@@ -175,7 +176,9 @@ impl Holds {
                     )
                 };
                 found.push((
-                    format!("this host keeps the files of {kind} {id}, which is not in effect here"),
+                    format!(
+                        "this host keeps the files of {kind} {id}, which is not in effect here"
+                    ),
                     remedy,
                 ));
             }
