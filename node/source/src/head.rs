@@ -157,7 +157,7 @@ pub fn validated_version(headers: &HeaderMap, length: u64) -> Option<VersionId> 
 }
 
 /// Whether the response says that it is for one user.
-fn is_private(headers: &HeaderMap) -> bool {
+pub fn is_private(headers: &HeaderMap) -> bool {
     lists(headers, header::CACHE_CONTROL, &["private"])
         || lists(headers, header::VARY, &["authorization", "cookie", "*"])
 }

@@ -6,7 +6,7 @@ use dfnode_tracker::{MAX_VALIDATOR_BYTES, Meta, Signature, SourceHead, Validator
 use hyper::header::{self, HeaderMap, HeaderName};
 use url::Url;
 
-use super::head::text;
+use super::head::{is_private, text};
 
 /// A validator that is made from the time is weak until that time lies more than this many seconds before `Date`. A
 /// file can change twice within a second, and is often written a moment before it is published.
@@ -35,15 +35,19 @@ const TOKEN_MARKS: &[&str] = &[
 ];
 
 /// The validators as they were sent, for comparison with those of a known version. `W/` tags are left out.
+///
+/// So is a date that stands alone in a response for one user, because other users' files can have the same.
 pub(super) fn sent(headers: &HeaderMap) -> Validators {
     let kept = |name| {
         let value = text(headers, name).map(str::trim);
         value.filter(|value| value.len() <= MAX_VALIDATOR_BYTES)
     };
     let is_quoted = |etag: &&str| etag.len() >= 2 && etag.starts_with('"') && etag.ends_with('"');
+    let etag = kept(header::ETAG).filter(is_quoted);
+    let date = kept(header::LAST_MODIFIED).filter(|_| etag.is_some() || !is_private(headers));
     Validators {
-        etag: kept(header::ETAG).filter(is_quoted).map(str::to_owned),
-        last_modified: kept(header::LAST_MODIFIED).map(str::to_owned),
+        etag: etag.map(str::to_owned),
+        last_modified: date.map(str::to_owned),
     }
 }
 
@@ -54,9 +58,11 @@ pub(super) fn strong(headers: &HeaderMap) -> Validators {
         last_modified,
     } = sent(headers);
     let is_settled = modified_ago(headers).is_some_and(|age| age > UNSETTLED_SECS);
+    let etag = etag.filter(|etag| tagged_ago(headers, etag).is_none());
+    let date_counts = is_settled && (etag.is_some() || !is_private(headers));
     Validators {
-        etag: etag.filter(|etag| tagged_ago(headers, etag).is_none()),
-        last_modified: last_modified.filter(|_| is_settled),
+        etag,
+        last_modified: last_modified.filter(|_| date_counts),
     }
 }
 
@@ -69,7 +75,7 @@ pub fn settles_in(headers: &HeaderMap) -> Option<Duration> {
     let tagged = sent(headers)
         .etag
         .and_then(|etag| tagged_ago(headers, &etag));
-    let age = tagged.or_else(|| modified_ago(headers))?;
+    let age = tagged.or_else(|| modified_ago(headers).filter(|_| !is_private(headers)))?;
     Some(Duration::from_secs(UNSETTLED_SECS + 1 - age))
 }
 
@@ -186,6 +192,31 @@ mod tests {
         let mut undated = headers(None, Some(3600));
         undated.remove(header::DATE);
         assert_eq!(strong(&undated).last_modified, None);
+    }
+
+    #[test]
+    fn a_date_names_no_version_of_a_response_for_one_user() {
+        for (name, value) in [
+            (header::CACHE_CONTROL, "private"),
+            (header::VARY, "Authorization"),
+        ] {
+            let private = |etag: Option<&str>, age| {
+                let mut headers = headers(etag, Some(age));
+                headers.insert(name.clone(), value.parse().unwrap());
+                headers
+            };
+            for headers in [
+                private(None, 3600),
+                private(Some("W/\"a\""), 3600),
+                private(None, 0),
+            ] {
+                assert_eq!(sent(&headers), Validators::default());
+                assert_eq!(crate::validated_version(&headers, 10), None);
+                assert_eq!(settles_in(&headers), None);
+            }
+            assert!(!strong(&private(Some(&format!("\"{DATE}\"")), 3600)).are_strong());
+            assert!(strong(&private(Some("\"a\""), 3600)).are_strong());
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use dfnode_node::get::{
     ByteStream, Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName,
 };
 use dfnode_node::source::{is_credentialed, named_version, validated_version, varies};
-use dfnode_source::is_from_own_url;
+use dfnode_source::{is_from_own_url, is_private as is_for_one_user};
 use dfnode_tracker::{Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -298,7 +298,8 @@ fn can_be_shared(answer: &Response<Body>, wanted: RequestedRange) -> bool {
         answer.status(),
         StatusCode::OK | StatusCode::PARTIAL_CONTENT
     );
-    let has_name = strong_etag(headers).is_some() || headers.contains_key(LAST_MODIFIED);
+    let is_dated = headers.contains_key(LAST_MODIFIED) && !is_for_one_user(headers);
+    let has_name = strong_etag(headers).is_some() || is_dated;
     let is_whole = wanted == RequestedRange::All && question::length_of(answer).is_some();
     is_content && (has_name || is_whole) && !headers.contains_key(CONTENT_ENCODING)
 }
