@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use url::Url;
+use url::form_urlencoded::Serializer;
 
 use crate::signed_url::Signature;
 
@@ -120,26 +121,48 @@ impl Selector<'_> {
     /// The URL without fragment and user info. The query is sorted and keeps only parameters that select content.
     fn canonical_url(&self) -> String {
         let signature = Signature::of(self.url);
-        let mut pairs: Vec<(String, String)> = self
-            .url
-            .query_pairs()
-            .filter(|(name, _)| !self.filter.iter().any(|dropped| dropped == name.as_ref()))
-            .filter(|(name, _)| !signature.has(name))
-            .map(|(name, value)| (name.into_owned(), value.into_owned()))
-            .collect();
-        pairs.sort_unstable();
+        let query = canonical_query(self.url, |name| {
+            !self.filter.iter().any(|dropped| dropped == name) && !signature.has(name)
+        });
         let mut url = self.url.clone();
         url.set_fragment(None);
         // These fail only for URLs that cannot have user info, which then carry none.
         let _ = url.set_username("");
         let _ = url.set_password(None);
-        if pairs.is_empty() {
-            url.set_query(None);
-        } else {
-            url.query_pairs_mut().clear().extend_pairs(pairs);
-        }
+        url.set_query(Some(query.as_str()).filter(|query| !query.is_empty()));
         url.into()
     }
+}
+
+/// One spelling of the parameters of `url` whose name `selects` content. It is for comparison, and is never sent.
+///
+/// They are sorted by name only, because the order of a repeated parameter may count.
+#[doc(hidden)]
+pub fn canonical_query(url: &Url, selects: impl Fn(&str) -> bool) -> String {
+    let written = url.query().unwrap_or_default().split('&');
+    let written = written.filter(|pair| !pair.is_empty());
+    let mut pairs = Vec::new();
+    for (written, (name, value)) in written.zip(url.query_pairs()) {
+        let mut pair = Serializer::new(String::new())
+            .append_pair(&name, &value)
+            .finish();
+        if [&name, &value]
+            .iter()
+            .any(|text| text.contains(char::REPLACEMENT_CHARACTER))
+        {
+            // Decoding has lost the bytes that are not UTF-8.
+            written.clone_into(&mut pair);
+        } else if value.is_empty() && written.ends_with('=') {
+            // `a=` is taken: it is the spelling of `a`.
+            pair.push('=');
+        }
+        if selects(&name) {
+            pairs.push((name, pair));
+        }
+    }
+    pairs.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let pairs: Vec<_> = pairs.into_iter().map(|(_, pair)| pair).collect();
+    pairs.join("&")
 }
 
 /// One state of a task's bytes at the source: bytes of two versions are never mixed.

@@ -48,7 +48,7 @@ pub use events::Progress;
 pub use holds::Holds;
 pub use ids::{
     BlockDigest, BlockIndex, Digest, DigestTag, ParseDigestError, PieceIndex, Selector, TaskId,
-    TaskPrefix, VersionId,
+    TaskPrefix, VersionId, canonical_query,
 };
 pub use layout::{
     Layout, MAX_BLOCK_BYTES, MAX_BLOCKS, MAX_PIECE_BYTES, MAX_SMALL_FILE_BYTES, MIN_BLOCK_BYTES,

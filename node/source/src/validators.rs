@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use dfnode_tracker::{MAX_VALIDATOR_BYTES, Meta, Signature, SourceHead, Validators};
+use dfnode_tracker::{
+    MAX_VALIDATOR_BYTES, Meta, Signature, SourceHead, Validators, canonical_query,
+};
 use hyper::header::{self, HeaderMap, HeaderName};
 use url::Url;
 
@@ -149,12 +151,7 @@ fn resource(url: &Url) -> String {
         let lower = name.to_ascii_lowercase();
         signature.has(name) || TOKEN_MARKS.iter().any(|mark| lower.contains(mark))
     };
-    let mut query: Vec<_> = url.query_pairs().collect();
-    query.retain(|(name, _)| !grants_access(name));
-    query.sort_unstable();
-    let query = url::form_urlencoded::Serializer::new(String::new())
-        .extend_pairs(query)
-        .finish();
+    let query = canonical_query(url, |name| !grants_access(name));
     let (host, port) = (url.host_str().unwrap_or_default(), url.port().unwrap_or(0));
     format!("{host}:{port}{}?{query}", url.path())
 }
@@ -254,6 +251,10 @@ mod tests {
         for other in ["http://h/get?v=2", "http://h/got?v=1", "http://g/get?v=1"] {
             assert_ne!(one, of(nginx, other), "{other}");
         }
+        assert_ne!(
+            of(nginx, "http://h/get?v=%D6"),
+            of(nginx, "http://h/get?v=%B9")
+        );
         let s3 = "\"9e107d9d372bb6826bd81d3542a419d6-3\"";
         assert_eq!(of(s3, "http://store/object"), None);
     }

@@ -143,7 +143,7 @@ fn names_of_tasks_are_frozen() {
             "fa83b363c842b48e07cefe73ad21eda8efd5f91b09a212bf5d24d2e79d88eea4",
         ),
         (
-            "http://h.example/f?a=%2F%20x&a=+",
+            "http://h.example/f?a=+&a=%2F%20x",
             "7c86fbf0ec0abff98df9b8302a10d97f955c1cbadde228f6e3407215589aa79d",
         ),
         (
@@ -228,5 +228,31 @@ proptest! {
         let pairs: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let query = pairs.join("&");
         prop_assert_ne!(id(&with(&query)), id(&with(&format!("{query}&{more}=1"))));
+    }
+}
+
+#[test]
+fn queries_that_a_server_can_tell_apart_are_other_tasks() {
+    for (one, other) in [
+        ("n=%D6%D0", "n=%B9%FA"),
+        ("%D6=1", "%B9=1"),
+        ("c=a&c=b", "c=b&c=a"),
+        ("a", "a="),
+        ("a=", "a=="),
+    ] {
+        assert_ne!(id(&with(one)), id(&with(other)), "{one}");
+    }
+}
+
+/// Released nodes hash these spellings.
+#[test]
+fn ordinary_queries_keep_their_spelling() {
+    for (query, spelled) in [
+        ("b=1&&a=x%20y&a=z", "a=x+y&a=z&b=1"),
+        ("download", "download="),
+        ("n=%e4%b8%ad/=", "n=%E4%B8%AD%2F%3D"),
+    ] {
+        let url = with(query).parse().unwrap();
+        assert_eq!(crate::canonical_query(&url, |_| true), spelled);
     }
 }

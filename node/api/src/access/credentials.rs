@@ -158,10 +158,19 @@ impl fmt::Debug for Credential {
 /// The query parameters that the task id omits. They may grant access.
 fn unselecting_query(url: &Url, filter: &[String]) -> Vec<(String, String)> {
     let is_signed = Signature::of(url).is_there();
-    url.query_pairs()
+    let mut pairs: Vec<_> = url
+        .query_pairs()
         .filter(|(name, _)| is_signed || filter.iter().any(|dropped| dropped == name.as_ref()))
         .map(|(name, value)| (name.into_owned(), value.into_owned()))
-        .collect()
+        .collect();
+    // Decoding loses bytes that are not UTF-8, and with them the difference between two tokens.
+    if pairs
+        .iter()
+        .any(|(_, value)| value.contains(char::REPLACEMENT_CHARACTER))
+    {
+        pairs.push((String::new(), url.query().unwrap_or_default().to_owned()));
+    }
+    pairs
 }
 
 /// The task that a request belongs to. With `owner`, the private task of that credential.
@@ -340,6 +349,15 @@ mod tests {
         let hash = blake3::hash(b"one").to_string();
         let forged = request("https://h/f", &[(OWN_ROOTS, &hash)]);
         assert_ne!(one, task_of(&forged, None));
+    }
+
+    #[test]
+    fn signatures_that_are_not_utf_8_stay_apart() {
+        let of = |url: &str| Credential::of(&Fetch::new(url.parse().unwrap()), &NOTHING);
+        assert_ne!(
+            of("http://h/f?signature=%D6"),
+            of("http://h/f?signature=%B9")
+        );
     }
 
     #[test]
