@@ -62,7 +62,7 @@ pub struct SourceHead {
     /// How long the response may be used.
     pub freshness: Freshness,
     /// The serving authority (`scheme://host:port`), if the content was requested by `digest`. Without a digest, the URL
-    /// that the validators belong to, if a redirect led there.
+    /// that the validators belong to, if a redirect led there, and then any weak `ETag` that accompanies a date.
     pub authority: Option<String>,
     /// Whether the request had no credentials and the response allows sharing.
     pub public: bool,

@@ -64,8 +64,8 @@ pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> Sourc
             .is_none()
             .then(|| checksums::of_whole(headers, held))
             .flatten(),
+        authority: validators::weak_tag(headers).filter(|_| digest.is_none()),
         digest,
-        authority: None,
         public: !credentialed
             && !is_private(headers)
             && !lists(headers, header::CACHE_CONTROL, &["no-store"]),

@@ -350,8 +350,10 @@ impl RequestContext<'_> {
             return (told, Validators::default());
         }
         let sent = validators::sent(headers);
-        if told.digest.is_none() {
-            told.authority = validators::owner(&sent, &self.start.url, end);
+        if told.digest.is_none()
+            && let Some(url) = validators::owner(&sent, &self.start.url, end)
+        {
+            told.authority = Some(url + told.authority.as_deref().unwrap_or_default());
         }
         (told, sent)
     }

@@ -15,6 +15,8 @@ use super::head::{is_private, text};
 const UNSETTLED_SECS: u64 = 2;
 /// An `ETag` with this many hexadecimal digits in a row is taken for a hash of the content or a unique number.
 const UNIQUE_DIGITS: usize = 15;
+/// Stands before a weak tag in [`SourceHead::authority`]. No URL contains it.
+const TAG_MARK: char = ' ';
 /// Parts of the names of query parameters that grant access and do not select content.
 const TOKEN_MARKS: &[&str] = &[
     "auth",
@@ -116,6 +118,39 @@ fn digits(number: u64, base: u32) -> String {
         .filter_map(digit)
         .collect();
     reversed.chars().rev().collect()
+}
+
+/// What a weak or unquoted `ETag` adds to the [authority](SourceHead::authority) of a version that a date names.
+///
+/// Such a tag cannot prove that two responses are equal, but it shows that they differ. One made from the time says no
+/// more than the date.
+pub(super) fn weak_tag(headers: &HeaderMap) -> Option<String> {
+    let tag = text(headers, header::ETAG)?.trim();
+    let (sent, modified) = (sent(headers), seconds(headers, header::LAST_MODIFIED)?);
+    let is_date = |number: u64| {
+        let per_second = [1, 1_000, 1_000_000, 1_000_000_000_u64];
+        per_second
+            .into_iter()
+            .any(|units| number / units == modified)
+    };
+    let mut runs = tag.split(|letter: char| !letter.is_ascii_hexdigit());
+    let has_date = runs.any(|run| {
+        let mut bases = [10, 16].into_iter();
+        // A shorter number occurs in any tag by chance.
+        run.len() >= 6 && bases.any(|base| u64::from_str_radix(run, base).is_ok_and(is_date))
+    });
+    let says_more = !tag.is_empty() && !has_date && tagged_ago(headers, tag).is_none();
+    (says_more && sent.etag.is_none() && sent.last_modified.is_some())
+        .then(|| format!("{TAG_MARK}{tag}"))
+}
+
+/// `head` without its [`weak_tag`], if it has one.
+pub(super) fn without_weak_tag(head: &SourceHead) -> Option<SourceHead> {
+    let (url, _) = head.authority.as_ref()?.split_once(TAG_MARK)?;
+    Some(SourceHead {
+        authority: (!url.is_empty()).then(|| url.to_owned()),
+        ..head.clone()
+    })
 }
 
 /// The URL that `validators` belong to, if a request for `start` was answered by another URL, `end`.
@@ -234,6 +269,20 @@ mod tests {
         let hashed = headers(Some("\"9e107d9d372bb6826bd81d3542a419d6\""), Some(0));
         assert!(strong(&hashed).etag.is_some());
         assert_eq!(settles_in(&headers(None, None)), None);
+    }
+
+    #[test]
+    fn a_weak_tag_tells_versions_of_one_date_apart() {
+        let version =
+            |etag: Option<&str>| crate::validated_version(&headers(etag, Some(3600)), 10).unwrap();
+        for (one, other) in [("W/\"a\"", "W/\"b\""), ("a", "b")] {
+            assert_eq!(version(Some(one)), version(Some(one)));
+            assert_ne!(version(Some(one)), version(Some(other)));
+        }
+        let millis = (DATE - 3600) * 1000 + 7;
+        for timed in [format!("W/\"10-{millis}\""), format!("W/\"a-{millis:x}\"")] {
+            assert_eq!(version(Some(&timed)), version(None), "{timed}");
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use hyper::StatusCode;
 
 use super::body::Window;
 use super::held::Held;
+use super::validators::without_weak_tag;
 
 /// How a response matches the requested range and version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +28,9 @@ pub(super) fn fit(
     (status, bytes, head): (StatusCode, Held, &SourceHead),
     is_conditional: bool,
 ) -> Fit {
+    // An older release leaves the weak tag out of the version that it names.
+    let untagged = without_weak_tag(head).filter(|head| meta.is_from_url_of(head));
+    let head = untagged.as_ref().unwrap_or(head);
     // A server that sends another kind of validator cannot have checked the condition.
     let has_digest = head.digest.is_some() && head.digest == meta.digest;
     let is_checked = is_conditional && (has_digest || !head.validators.are_strong());
@@ -113,7 +117,7 @@ impl Mismatches {
             let told = &head.validators;
             // The same date and length with a different ETag indicates another server's copy.
             let is_copy = known.last_modified.is_some()
-                && known.etag != told.etag
+                && (known.etag != told.etag || without_weak_tag(head).is_some())
                 && known.last_modified == told.last_modified
                 && head.length == meta.layout.length();
             is_copy || known.are_strong() && !told.are_strong()

@@ -313,3 +313,29 @@ async fn redirects_support_cookies_and_non_ascii_locations() {
     .await;
     assert_eq!(probe(server.url("/")).await.bytes, b"there");
 }
+
+#[tokio::test]
+async fn a_version_without_its_weak_tag_is_read_but_not_confirmed() {
+    let server = Server::start(|_| {
+        let headers = [
+            "ETag: W/\"a\"",
+            "Last-Modified: Sun, 06 Nov 1994 08:49:37 GMT",
+            "Date: Mon, 07 Nov 1994 08:49:37 GMT",
+        ];
+        answer(200, &headers, b"content")
+    })
+    .await;
+    let mut head = probe(server.url("/")).await.head().clone();
+    let source = source();
+    for is_tagged in [true, false] {
+        head.authority.take_if(|_| !is_tagged);
+        let meta = Meta::of(&head, [0; 32]).unwrap();
+        let read = |extent| collect(source.read(request(server.url("/"), extent)));
+        let validation = read(Extent::Validate { meta: meta.clone() }).await;
+        assert_eq!(validation.unchanged, is_tagged);
+        assert_eq!(
+            read(Extent::Blocks { meta, run: 0..1 }).await.bytes,
+            b"content"
+        );
+    }
+}

@@ -27,6 +27,25 @@ pub(super) const ROWS: &[Row] = &[
         Downloads::of(|it| it.file_with(&[("ETag", "W/\"5f3c\""), ("Last-Modified", LONG_AGO)])),
     ),
     Row::new(
+        "etag-weak-changed",
+        "changes a file and its weak ETag, but not its date or length",
+        "the current version",
+        "RFC 9110, 8.8.1",
+        Downloads {
+            bytes: 50_000,
+            rounds: 2,
+            copies: [1.3, 3.3, 4.3],
+            ..Downloads::of(|it| {
+                let tag = format!("W/{}", it.etag());
+                it.file_with(&[
+                    ("ETag", &tag),
+                    ("Last-Modified", LONG_AGO),
+                    ("Cache-Control", "no-cache"),
+                ])
+            })
+        },
+    ),
+    Row::new(
         "etag-missing",
         "has only `Last-Modified`",
         "the file",
@@ -80,6 +99,34 @@ pub(super) const ROWS: &[Row] = &[
             ..Downloads::of(|it| {
                 let tag = format!("\"{}\"", it.turn);
                 it.ranged(&[("ETag", &tag)])
+            })
+        },
+    ),
+    Row::new(
+        "etag-weak-per-request",
+        "sends a new weak ETag each time, with one date",
+        "the file",
+        "RFC 9110, 8.8.1",
+        Downloads {
+            // At worst each client gets its own copy, after responses that were cut off for their tag.
+            copies: [3.3, 5.3, 5.3],
+            ..Downloads::of(|it| {
+                let tag = format!("W/\"{}\"", it.turn);
+                it.file_with(&[("ETag", &tag), ("Last-Modified", LONG_AGO)])
+            })
+        },
+    ),
+    Row::new(
+        "etag-weak-per-backend",
+        "has backends with different weak ETags and one date",
+        "the file",
+        "RFC 9110, 8.8.1",
+        Downloads {
+            // At worst each client gets its own copy, after responses that were cut off for their tag.
+            copies: [3.3, 5.3, 5.3],
+            ..Downloads::of(|it| {
+                let tag = format!("W/\"{}\"", it.turn % 3);
+                it.file_with(&[("ETag", &tag), ("Last-Modified", LONG_AGO)])
             })
         },
     ),
