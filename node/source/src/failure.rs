@@ -37,6 +37,9 @@ pub(super) fn of_status(status: StatusCode, headers: &HeaderMap, host: &str) -> 
             retry_after_ms: retry_after_ms(headers),
         },
         412 => SourceFailure::Changed,
+        202 => transient(format!(
+            "{host} does not have the content ready (status 202)"
+        )),
         408 | 425 | 500..=599 => transient(format!("{host} failed with status {code}")),
         _ => final_(format!(
             "{host} answered with status {code}, which gives no content"

@@ -34,7 +34,7 @@ pub enum Held {
     /// `Content-Length` that differs from the range or from another `Content-Length`. Never treat the body as the whole
     /// file.
     Unclear,
-    /// No content: a redirect, an error, or a 304.
+    /// No content: a redirect, an error, a 304, or a 202, whose body only says that the file is not ready.
     Nothing,
 }
 
@@ -73,7 +73,7 @@ pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
         let is_empty = matches!(range, One::Is(ContentRange { total: Some(0), .. }));
         return if is_empty { Held::Empty } else { Held::Nothing };
     }
-    if !status.is_success() {
+    if !status.is_success() || status == StatusCode::ACCEPTED {
         return Held::Nothing;
     }
     if matches!(status, StatusCode::NO_CONTENT | StatusCode::RESET_CONTENT) {
@@ -195,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn every_success_has_a_body_that_counts() {
+    fn every_success_but_202_has_a_body_that_counts() {
         let length = ("content-length", "7");
-        for status in [200, 201, 202, 203, 299] {
+        for status in [200, 201, 203, 299] {
             assert_eq!(of(status, &[length]), whole(Some(7)), "{status}");
         }
         assert_eq!(of(204, &[]), whole(Some(0)));
         assert_eq!(of(200, &[]), whole(None), "HTTP/1.0 ends by closing");
-        for status in [302, 304, 404, 412, 500] {
+        for status in [202, 302, 304, 404, 412, 500] {
             assert_eq!(of(status, &[length]), Held::Nothing, "{status}");
         }
     }

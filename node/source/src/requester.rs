@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dfnode_tracker::SourceFailure;
-use hyper::Method;
 use hyper::header::HeaderMap;
+use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use url::Url;
@@ -90,8 +90,8 @@ impl<'a> Requester<'a> {
         answer: FinalResponse,
     ) -> Result<FinalResponse, SourceFailure> {
         let (status, headers) = (answer.response.status(), answer.response.headers());
-        if status.is_success() || status.is_redirection() && self.backend.is_answer(method, headers)
-        {
+        let is_ready = status.is_success() && status != StatusCode::ACCEPTED;
+        if is_ready || status.is_redirection() && self.backend.is_answer(method, headers) {
             return Ok(answer);
         }
         Err(of_status(status, headers, &answer.host))

@@ -339,3 +339,14 @@ async fn a_version_without_its_weak_tag_is_read_but_not_confirmed() {
         );
     }
 }
+
+#[tokio::test]
+async fn status_202_is_neither_a_file_nor_a_change() {
+    let server = Server::start(|_| answer(202, &[], b"")).await;
+    let meta = meta(10, "\"v1\"", true);
+    for extent in [Extent::Probe, Extent::Validate { meta }, blocks(10, 0..1)] {
+        let outcome = collect(source().read(request(server.url("/"), extent))).await;
+        assert!(outcome.head.is_none());
+        assert!(matches!(outcome.failure(), SourceFailure::Transient { .. }));
+    }
+}
