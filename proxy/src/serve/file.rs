@@ -13,7 +13,7 @@ use dfnode_node::get::{
 };
 use dfnode_node::source::{is_credentialed, named_version, validated_version, varies};
 use dfnode_source::{is_from_own_url, is_private as is_for_one_user};
-use dfnode_tracker::{Signature, VersionId};
+use dfnode_tracker::{MAX_SMALL_FILE_BYTES, Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
     CONTENT_TYPE, ETAG, EXPIRES, HOST, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED, RANGE,
@@ -156,8 +156,11 @@ pub(crate) async fn serve_or_redirect(
             is_it.then_some((length, found))
         }
         // A node that is not ready can take over later only if the version is already identified.
-        (None, Some(told)) => seen.map(|_| (told, seen)),
-        (None, None) => None,
+        (None, Some(told)) if ![1, MAX_SMALL_FILE_BYTES].contains(&told) => {
+            seen.map(|_| (told, seen))
+        }
+        // A length that equals that of the first request's range may be only the range's.
+        (None, _) => None,
     };
     let Some((length, version)) = known else {
         shared.stats.fallbacks.add(1);

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::part::unchanged_headers;
 use super::{ParsedResponse, Read, range_header};
 use crate::body::{ReadError, Tail, Window};
-use crate::failure::final_;
+use crate::failure::{final_, transient};
 use crate::held::{Held, held};
 use crate::hints::Strategy;
 use crate::is_web;
@@ -61,7 +61,8 @@ impl Read<'_> {
         } else {
             PROBE_BYTES
         };
-        let asked = range_header(&(0..if parents.is_some() { 1 } else { length }));
+        let end = if parents.is_some() { 1 } else { length };
+        let asked = range_header(&(0..end));
         let mut answer = match self.context.get_part(&asked).await {
             Ok(answer) => answer,
             // Some servers close the connection on a range request.
@@ -76,6 +77,10 @@ impl Read<'_> {
             drop(answer);
             sleep(delay).await;
             answer = self.context.get(None, &asked).await?;
+        }
+        if answer.held.total() == Some(end) && self.may_be_cut(end).await {
+            drop(answer);
+            return self.plain(Strategy::Whole).await;
         }
         match (parents, answer.held) {
             (Some(parents), Held::Part { first: 0, .. }) => {
@@ -93,6 +98,14 @@ impl Read<'_> {
                 last,
                 total: Some(total),
             } => self.first_part(answer, last + 1, total).await,
+            Held::Whole { length: None } => {
+                let (host, given) = (answer.host.clone(), self.whole(answer).await?);
+                if given == end && self.may_be_cut(end).await {
+                    hints.fall_back(key, Strategy::Whole);
+                    return Err(transient(format!("{host} may have sent only a part")).into());
+                }
+                Ok(given)
+            }
             Held::Whole { .. } | Held::Empty => self.whole(answer).await,
             Held::Part { .. } | Held::Unclear | Held::Nothing => {
                 let failure = answer.failure();
@@ -116,6 +129,11 @@ impl Read<'_> {
         first: ParsedResponse,
         parents: Option<&Parents>,
     ) -> Result<Option<u64>, ReadError> {
+        if first.held.total() == Some(MAX_SMALL_FILE_BYTES)
+            && self.may_be_cut(MAX_SMALL_FILE_BYTES).await
+        {
+            return Ok(None);
+        }
         let (have, total) = match first.held {
             Held::Whole {
                 length: Some(..=MAX_SMALL_FILE_BYTES),
@@ -276,6 +294,22 @@ impl Read<'_> {
             .get(None, &range_header(&(end..end + 1)))
             .await?;
         Ok(answer.response.status() != StatusCode::RANGE_NOT_SATISFIABLE)
+    }
+
+    /// Whether a response that has exactly the `end` requested bytes, and claims to be everything, may be only a part.
+    ///
+    /// Some web servers cut the body to the range and do not say so. A digest that names the content would show that.
+    async fn may_be_cut(&self, end: u64) -> bool {
+        let request = self.context.request;
+        if request.content.is_some() || !is_web(&request.url) {
+            return false;
+        }
+        let asked = range_header(&(end..end + 1));
+        let Ok(beyond) = self.context.get(None, &asked).await else {
+            return true;
+        };
+        beyond.is_passing_error()
+            || beyond.held != Held::Nothing && beyond.held.total() != Some(end)
     }
 
     /// Reads a whole resource that has no strong validator. `first` contains `have` of its `total` bytes.

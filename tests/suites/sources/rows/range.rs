@@ -82,6 +82,38 @@ pub(super) const ROWS: &[Row] = &[
         },
     ),
     Row::new(
+        "range-as-whole",
+        "answers a range with 200 and only that range",
+        "the file, by a plain GET",
+        "RFC 9110, 15.3.1",
+        Downloads {
+            copies: [2.3, 2.3, 4.3],
+            ..Downloads::of(|it| {
+                let (etag, content) = (it.etag(), it.content());
+                let part = it.range().unwrap_or(0..content.len());
+                it.reply("200 OK", &[("ETag", &etag)], &content[part])
+            })
+        },
+    ),
+    Row::new(
+        "range-as-total",
+        "gives the length of a range as that of the file",
+        "the file, by a plain GET",
+        "RFC 9110, 14.4",
+        Downloads {
+            copies: [2.3, 2.3, 4.3],
+            ..Downloads::of(|it| {
+                let Some(part) = it.range() else {
+                    return it.file();
+                };
+                let (etag, content) = (it.etag(), it.content());
+                let told = format!("bytes {}-{}/{}", part.start, part.end - 1, part.len());
+                let headers = [("ETag", etag.as_str()), ("Content-Range", told.as_str())];
+                it.reply("206 Partial Content", &headers, &content[part])
+            })
+        },
+    ),
+    Row::new(
         "range-less",
         "shortens ranges to 1 MB",
         "the file",
