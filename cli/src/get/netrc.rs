@@ -85,7 +85,22 @@ fn entries(text: &str) -> Result<Vec<Entry>, usize> {
             is_macro = !line.trim().is_empty();
             continue;
         }
-        for word in words(line).ok_or(number + 1)? {
+        let mut rest = line.trim_start();
+        let first = rest.split_whitespace().next().unwrap_or_default();
+        if first.starts_with('#') {
+            continue;
+        }
+        // A missing value must not join two entries, or one host would get the other's password.
+        if first.eq_ignore_ascii_case("machine") || first.eq_ignore_ascii_case("default") {
+            keyword.clear();
+        }
+        while !rest.is_empty() {
+            let is_value = ["machine", "login", "password", "account"].contains(&keyword.as_str());
+            if rest.starts_with('#') && !is_value {
+                break;
+            }
+            let (word, after) = first_word(rest).ok_or(number + 1)?;
+            rest = after.trim_start();
             match (keyword.as_str(), entries.last_mut()) {
                 ("machine", _) => entries.push(Entry {
                     host: Some(word),
@@ -110,21 +125,13 @@ fn entries(text: &str) -> Result<Vec<Entry>, usize> {
     Ok(entries)
 }
 
-/// Splits a line into words, up to a comment. Quoted words may contain spaces.
-fn words(line: &str) -> Option<Vec<String>> {
-    let mut words = Vec::new();
-    let mut rest = line.trim_start();
-    while !rest.is_empty() && !rest.starts_with('#') {
-        let (word, after) = if let Some(quoted) = rest.strip_prefix('"') {
-            unquote(quoted)?
-        } else {
-            let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-            (rest[..end].to_owned(), &rest[end..])
-        };
-        words.push(word);
-        rest = after.trim_start();
+/// Splits off the first word. A quoted word may contain spaces.
+fn first_word(text: &str) -> Option<(String, &str)> {
+    if let Some(quoted) = text.strip_prefix('"') {
+        return unquote(quoted);
     }
-    Some(words)
+    let end = text.find(char::is_whitespace).unwrap_or(text.len());
+    Some((text[..end].to_owned(), &text[end..]))
 }
 
 /// Returns the unescaped text before the closing quote, and the rest after it.
@@ -202,6 +209,18 @@ mod tests {
             ask("machine ::1 login a", "http://[::1]/", None, false).as_deref(),
             Some("a:")
         );
+    }
+
+    #[test]
+    fn no_host_gets_the_password_of_the_next_entry() {
+        for (own, found) in [
+            ("login a password #b # mine", "a:#b"),
+            ("login #a", "#a:"),
+            ("login a password", "a:"),
+        ] {
+            let text = format!("machine h {own}\n# work\nmachine other login x password y");
+            assert_eq!(ask(&text, "http://h/", None, false).as_deref(), Some(found));
+        }
     }
 
     #[test]
