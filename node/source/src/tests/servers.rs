@@ -350,3 +350,35 @@ async fn status_202_is_neither_a_file_nor_a_change() {
         assert!(matches!(outcome.failure(), SourceFailure::Transient { .. }));
     }
 }
+
+#[tokio::test]
+async fn a_passing_error_of_webdav_does_not_lead_to_the_index_page() {
+    for (code, times, expected) in [
+        (503, 1, None),
+        (502, 1, Some("webdav")),
+        (502, 9, Some("index")),
+        (501, 1, Some("index")),
+    ] {
+        let turn = AtomicUsize::new(0);
+        let server = Server::start(move |request| {
+            if !request.starts_with("propfind") {
+                let page = b"<html><title>Index of /d/</title><a href=\"sub/\">sub/</a></html>";
+                answer(200, &["Content-Type: text/html"], page)
+            } else if turn.fetch_add(1, Ordering::SeqCst) < times {
+                status(code, &["Retry-After: 600"])
+            } else {
+                answer(
+                    207,
+                    &[],
+                    b"<multistatus><response><href>/d/.hidden</href></response></multistatus>",
+                )
+            }
+        })
+        .await;
+        let asked = ReadRequest::new(request(server.url("/d/"), Extent::Probe), None);
+        let source = Source::new(&SourceConfig::default()).unwrap();
+        let page = source.list(&asked, None).await.ok();
+        let way = page.and_then(|page| page.for_folders);
+        assert_eq!(way.as_deref(), expected, "{code}");
+    }
+}

@@ -19,7 +19,7 @@ use self::folder::Folder;
 use crate::backend::Backend;
 use crate::failure::{SourceFuture, final_};
 use crate::file_names;
-use crate::listing::{BY_INDEX, Page};
+use crate::listing::{BY_INDEX, Entry, Page};
 use crate::requester::Requester;
 use crate::send::FinalResponse;
 use crate::sign::HttpRules;
@@ -53,26 +53,13 @@ impl Backend for Web {
         cursor: Option<&'a str>,
     ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
-            let answer = match cursor {
-                Some(BY_WEBDAV) => Some(propfind(requester).await?),
-                Some(_) => None,
-                // Servers without WebDAV fail in every way.
-                None => propfind(requester).await.ok(),
-            };
-            let (entries, how) = if let Some(answer) = answer {
-                let listing = requester.document(answer, requester.url()).await?;
-                let folder = Folder::new(requester.url(), &listing.url, 0);
-                (
-                    webdav::entries(&folder, &file_names::text(&listing.body))?,
-                    BY_WEBDAV,
-                )
-            } else {
-                let depth = cursor.and_then(|it| it.strip_prefix(BY_INDEX)?.parse().ok());
-                let crawling = Box::pin(crawl::entries(requester, depth.unwrap_or(0)));
-                let entries = timeout(FOLDER_TIMEOUT, crawling).await;
-                let too_slow =
-                    |_| final_("the folder's pages take too long to read; download its parts");
-                (entries.map_err(too_slow)??, BY_INDEX)
+            let (entries, how) = match cursor {
+                Some(BY_WEBDAV) => by_webdav(requester, propfind(requester).await?).await?,
+                Some(cursor) => {
+                    let depth = cursor.strip_prefix(BY_INDEX).and_then(|it| it.parse().ok());
+                    by_index(requester, depth.unwrap_or(0)).await?
+                }
+                None => Box::pin(by_either(requester)).await?,
             };
             let mut page = Page::new(entries, None);
             page.for_folders = Some(how.to_owned());
@@ -81,13 +68,54 @@ impl Backend for Web {
     }
 }
 
+/// A folder's entries, and the cursor for the folders among them.
+type Listed = (Vec<Entry>, &'static str);
+
+/// Finds out whether the server speaks WebDAV. Its index pages may hide files, so one passing error does not decide that.
+async fn by_either(requester: &Requester<'_>) -> Result<Listed, SourceFailure> {
+    let mut answer = propfind(requester).await;
+    if matches!(answer, Err(SourceFailure::Transient { .. })) {
+        // Servers without WebDAV fail in every way, but they do so again while their pages work.
+        let indexed = by_index(requester, 0).await?;
+        answer = propfind(requester).await;
+        if !matches!(answer, Ok(_) | Err(SourceFailure::Busy { .. })) {
+            return Ok(indexed);
+        }
+    }
+    match answer {
+        Ok(answer) => by_webdav(requester, answer).await,
+        Err(busy @ SourceFailure::Busy { .. }) => Err(busy),
+        Err(_) => by_index(requester, 0).await,
+    }
+}
+
+async fn by_webdav(
+    requester: &Requester<'_>,
+    answer: FinalResponse,
+) -> Result<Listed, SourceFailure> {
+    let listing = requester.document(answer, requester.url()).await?;
+    let folder = Folder::new(requester.url(), &listing.url, 0);
+    let entries = webdav::entries(&folder, &file_names::text(&listing.body))?;
+    Ok((entries, BY_WEBDAV))
+}
+
+async fn by_index(requester: &Requester<'_>, depth: usize) -> Result<Listed, SourceFailure> {
+    let entries = timeout(FOLDER_TIMEOUT, Box::pin(crawl::entries(requester, depth))).await;
+    let too_slow = |_| final_("the folder's pages take too long to read; download its parts");
+    Ok((entries.map_err(too_slow)??, BY_INDEX))
+}
+
 async fn propfind(requester: &Requester<'_>) -> Result<FinalResponse, SourceFailure> {
     let method = Method::from_bytes(b"PROPFIND").expect("the name is constant");
     let depth = (HeaderName::from_static("depth"), HeaderValue::from(1));
     let headers = HeaderMap::from_iter([depth]);
     let answer = requester
-        .send(method, requester.url().clone(), &headers)
+        .ask(method.clone(), requester.url().clone(), &headers)
         .await?;
+    if answer.response.status() == StatusCode::NOT_IMPLEMENTED {
+        return Err(requester.malformed());
+    }
+    let answer = requester.accept(&method, answer)?;
     let is_listing = answer.response.status() == StatusCode::MULTI_STATUS;
     is_listing
         .then_some(answer)
