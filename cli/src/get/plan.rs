@@ -151,8 +151,7 @@ impl Plan {
         check_is_no_file(&folder.path)?;
         let missed = self.missing.len();
         let contents = self.list(shared, base, selection, &folder.path).await?;
-        let is_selected = !selection.include.is_empty() || !selection.exclude.is_empty();
-        if contents.files.is_empty() && self.missing.len() == missed && !is_selected {
+        if contents.files.is_empty() && self.missing.len() == missed && !contents.is_filtered {
             // A store has no empty folders.
             let is_there = is_web(&base.url);
             return Err(no_file(if is_there {

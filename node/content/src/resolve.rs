@@ -68,6 +68,8 @@ pub struct Contents {
     pub files: Vec<File>,
     /// The paths that cannot be written, and why.
     pub unusable: Vec<(String, &'static str)>,
+    /// Whether the selection has left out an entry of a folder, which shows that the folder exists.
+    pub is_filtered: bool,
 }
 
 /// A file of a target.
@@ -212,6 +214,7 @@ async fn folder<A: Access>(
         version: listed.commit,
         files: listed.found.into_iter().map(file).collect(),
         unusable: listed.unusable,
+        is_filtered: listed.is_filtered,
     })
 }
 
@@ -230,7 +233,7 @@ async fn image(
     Ok(Contents {
         version: parts.first().map(|named| named.digest.to_string()),
         files: parts.into_iter().map(file).collect::<Result<_, _>>()?,
-        unusable: Vec::new(),
+        ..Contents::default()
     })
 }
 

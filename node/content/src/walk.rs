@@ -35,6 +35,8 @@ pub(crate) struct Files {
     pub(crate) loops: Vec<String>,
     /// The commit of a hub's repository.
     pub(crate) commit: Option<String>,
+    /// Whether the selection has left out an entry.
+    pub(crate) is_filtered: bool,
 }
 
 /// A listing under way. It does no I/O: ask for the [next](Self::next_page) page, and [add](Self::add) it.
@@ -125,6 +127,8 @@ impl<'a> Walk<'a> {
                     self.strays.insert(listed.clone());
                 }
                 self.files.add(listed, entry);
+            } else {
+                self.files.is_filtered = true;
             }
         }
         Ok(())
@@ -310,6 +314,21 @@ mod tests {
             files.found.keys().collect::<Vec<_>>(),
             ["a.json", "all/a.bin", "x/c.json"]
         );
+    }
+
+    #[test]
+    fn a_filtered_folder_differs_from_a_missing_one() {
+        let selection = Selection {
+            exclude: vec!["*.tmp".parse().unwrap()],
+            ..Selection::default()
+        };
+        let is_filtered = |paths: &[&str]| {
+            walk(&selection, vec![page(paths, None)])
+                .unwrap()
+                .is_filtered
+        };
+        assert!(is_filtered(&["a.tmp"]));
+        assert!(!is_filtered(&[]));
     }
 
     #[test]
