@@ -229,7 +229,12 @@ impl Files {
     fn add(&mut self, listed: String, entry: Entry) {
         let parts: Vec<_> = listed.split('/').filter(|part| !part.is_empty()).collect();
         let path = parts.join("/");
-        if path.contains(char::is_control) || parts.iter().any(|part| matches!(*part, "." | "..")) {
+        if parts.last() == Some(&".") && entry.url.path().ends_with('/') {
+            self.unusable
+                .push((listed, "it has content, but its name ends in a slash"));
+        } else if path.contains(char::is_control)
+            || parts.iter().any(|part| matches!(*part, "." | ".."))
+        {
             self.unusable
                 .push((listed, "its name is not safe to write"));
         } else if let Some(other) = self.found.get_mut(&path) {

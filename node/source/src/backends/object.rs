@@ -99,6 +99,8 @@ impl Object {
     }
 
     /// The entry for the listed `key`. `None` for the mark of a folder, and for what is not below this folder.
+    ///
+    /// An object with content whose key ends in `/` gets the name `.` in that folder, which no file can have.
     pub(super) fn entry(
         &self,
         key: &str,
@@ -114,6 +116,10 @@ impl Object {
         let mut entry = Entry::new(path, object.url().ok()?);
         entry.length = length.and_then(|length| length.parse().ok());
         entry.tag = etag.map(|etag| etag.trim_matches('"').to_owned());
-        Some(entry).filter(|_| !path.is_empty() && !path.ends_with('/'))
+        if path.is_empty() || path.ends_with('/') {
+            entry.path.push('.');
+            return Some(entry).filter(|it| it.length > Some(0));
+        }
+        Some(entry)
     }
 }

@@ -75,6 +75,22 @@ async fn only_an_empty_marked_blob_is_a_folder() {
 }
 
 #[tokio::test]
+async fn an_object_with_content_is_no_mark_of_a_folder() {
+    let server = Server::start(|_| {
+        let objects = [("mark/", 0), ("full/", 1)];
+        let objects = objects
+            .map(|(key, size)| format!("<Contents><Key>{key}</Key><Size>{size}</Size></Contents>"));
+        let objects = objects.concat();
+        let text = format!(
+            "<ListBucketResult><IsTruncated>false</IsTruncated>{objects}</ListBucketResult>"
+        );
+        answer(200, &[], text.as_bytes())
+    })
+    .await;
+    assert_eq!(listed(&signed(&server, "s3://b/", "i")).await, ["full/."]);
+}
+
+#[tokio::test]
 async fn a_redirect_corrects_only_a_wrong_region() {
     let server = Server::start(|asked| match asked.split([' ', '/']).nth(2).unwrap() {
         "moved" => good(asked, b"content", "\"1\""),
