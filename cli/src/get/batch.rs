@@ -363,7 +363,12 @@ async fn fetch<'a>(
         .filter(|_| item.is_pinned && is_hub_branch(&entry.url));
     request.digest = digest.and_then(|digest| format!("sha256:{digest}").parse().ok());
     let name = lasting_name(&request, item.is_pinned);
-    let mut is_wrong = item.is_pinned && listed::is_wrong(path, entry).await;
+    let mut is_wrong = if item.is_pinned {
+        listed::is_wrong(path, entry).await
+    } else {
+        // The user does not trust the source's validators.
+        request.source == SourcePolicy::Only
+    };
     if !is_wrong && let Some((snapshot, link)) = snapshot.as_ref().zip(item.links.first()) {
         let link = snapshot.folder().join(link);
         is_wrong = Box::pin(listed::is_overwritten(path, &link, entry)).await;
@@ -373,7 +378,7 @@ async fn fetch<'a>(
         entry: (!item.is_pinned && listed::binds_length(entry)).then(|| entry.clone()),
         path: path.to_owned(),
         name,
-        is_probing: !is_validated && !item.is_pinned && path.is_file(),
+        is_probing: !is_validated && !is_wrong && !item.is_pinned && path.is_file(),
         expected: listed.filter(|_| is_validated),
         pinned: listed.filter(|_| item.is_pinned),
     };

@@ -4,10 +4,12 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::symlink;
 use std::process::Command;
+use std::sync::Arc;
 use std::{fs, thread};
 
 use dfnode_tests::binary::dfnode_path;
 use dfnode_tests::lab::{Finished, Job, Process, share_turn};
+use dfnode_tests::servers::scripted::Source;
 use dfnode_tests::wait::wait_until;
 use tempfile::TempDir;
 
@@ -110,6 +112,25 @@ fn endless_responses_end_at_their_limits() {
         exits 1 dfnode get $URL/file --digest-from endless; says 'too long'
         exits 2 dfnode get $URL/file --digest-from /dev/zero; says 'too long'",
     );
+}
+
+#[test]
+fn source_only_replaces_files_that_seem_unchanged() {
+    let Some(_turn) = share_turn(&[]) else { return };
+    let contents = [b"old", b"new"].map(|content| Arc::new(content.to_vec()));
+    let source = Source::start(
+        |it| it.file_with(&[("ETag", "\"fixed\"")]),
+        contents.into(),
+        None,
+    );
+    let (home, url) = (Home::new(), source.http());
+    let _node = home.start_node("exec dfnode run");
+    let get = format!("dfnode get {url}/a {url}/b -o out");
+    home.run(&get);
+    source.next_round();
+    home.run(&format!(
+        "{get} --source-only; [ $(cat out/a out/b) = newnew ]"
+    ));
 }
 
 #[test]
