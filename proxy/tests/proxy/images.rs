@@ -314,3 +314,29 @@ async fn a_job_reads_behind_the_own_mirror() {
     let own = request.content.as_ref().unwrap().own_task();
     assert_eq!(tasks_at(&request.url).unwrap()[1], own);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_may_read_an_empty_layer() {
+    let (world, data) = (World::start(1).await, tempfile::tempdir().unwrap());
+    let (registry, host) = (world.registry(plain()).await, world.host(0));
+    let digest = registry.put("a", &content(1, 0));
+    let mut config = Config::new(data.path().to_owned());
+    (config.listen, config.mirror_upstream) = (host.addr(), registry.url("/").parse().unwrap());
+    let name = format!("localhost:{}/a", host.addr().port())
+        .parse()
+        .unwrap();
+    let reader = ImageReader::new(
+        config.client(),
+        host.node().clone(),
+        None,
+        name,
+        RegistryLogin::Anonymous,
+    );
+    let part = Part {
+        digest: digest.parse().unwrap(),
+        length: 0,
+        is_manifest: false,
+    };
+    let (request, _) = reader.unwrap().request(&part).await.unwrap();
+    assert_eq!(request.url.as_str(), registry.blob_url("a", &digest));
+}

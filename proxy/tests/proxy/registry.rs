@@ -584,7 +584,7 @@ fn send(
         if first.is_empty() {
             return (length.saturating_sub(last.parse().unwrap()), length - 1);
         }
-        let last = last.parse().unwrap_or(length - 1).min(length - 1);
+        let last = last.parse().unwrap_or(length).min(length.saturating_sub(1));
         (first.parse::<usize>().unwrap(), last)
     });
     let (status, body) = match part {

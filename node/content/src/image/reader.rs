@@ -173,7 +173,10 @@ impl ImageReader {
                 Verdict::Noted { .. } => (SourcePolicy::Never, None),
                 Verdict::Denied(_) | Verdict::Failed(_) | Verdict::Unclear => {
                     let answer = self.send(&question::about(&request, path)).await?;
-                    if !answer.status().is_success() {
+                    // An empty layer has no first byte.
+                    let is_empty =
+                        part.length == 0 && answer.status() == StatusCode::RANGE_NOT_SATISFIABLE;
+                    if !answer.status().is_success() && !is_empty {
                         self.log_in(&request, answer, &mut has_logged_in).await?;
                         continue;
                     }
