@@ -56,7 +56,11 @@ pub(super) fn find(text: &[u8], sums: &str, path: &str) -> Result<Checksum, Sums
         let found = lines.iter().filter(|line| is_it(&line.name));
         found.map(|line| &line.digest).collect()
     };
-    let mut found = by(&is_at_end);
+    let names = lines.iter().map(|line| line.name.as_str());
+    let longest = names
+        .filter(|&full| is_at_end(full))
+        .max_by_key(|full| full.len());
+    let mut found = by(&|full| Some(full) == longest);
     if found.is_empty() {
         found = by(&|full| !name.is_empty() && full.rsplit('/').next() == Some(name));
     }
@@ -298,6 +302,8 @@ mod tests {
 
     #[test]
     fn the_file_in_the_right_folder_counts() {
+        let text = format!("{TWO}  my file.iso\n{ONE}  pub/my file.iso\n");
+        assert_eq!(found(text.as_bytes()), Ok(format!("sha256:{ONE}")));
         let text = format!("{TWO}  old/my file.iso\n{ONE}  pub/my file.iso\n");
         assert_eq!(found(text.as_bytes()), Ok(format!("sha256:{ONE}")));
         let text = format!("{TWO}  a/my file.iso\n{ONE}  b/my file.iso\n");
