@@ -79,6 +79,9 @@ pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
     if matches!(status, StatusCode::NO_CONTENT | StatusCode::RESET_CONTENT) {
         return Held::Whole { length: Some(0) };
     }
+    if is_transfer_coded(headers) {
+        return Held::Unclear;
+    }
     // Any transfer coding overrides `Content-Length`.
     let length = if headers.contains_key(header::TRANSFER_ENCODING) {
         One::Absent
@@ -105,6 +108,19 @@ pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
             One::Is(_) | One::Absent | One::Unclear => Held::Part { first, last, total },
         },
     }
+}
+
+/// Whether the body still has a coding of the connection, such as gzip. The client removes only the chunks.
+pub(super) fn is_transfer_coded(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(header::TRANSFER_ENCODING).into_iter();
+    values
+        .flat_map(|value| value.to_str().unwrap_or("?").split(','))
+        .any(|coding| {
+            !matches!(
+                coding.trim().to_ascii_lowercase().as_str(),
+                "" | "chunked" | "identity"
+            )
+        })
 }
 
 /// A header that must have one value.

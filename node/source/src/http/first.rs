@@ -12,7 +12,7 @@ use super::part::unchanged_headers;
 use super::{ParsedResponse, Read, range_header};
 use crate::body::{ReadError, Tail, Window};
 use crate::failure::{final_, transient};
-use crate::held::{Held, held};
+use crate::held::{Held, held, is_transfer_coded};
 use crate::hints::Strategy;
 use crate::is_web;
 use crate::parent::Parents;
@@ -265,6 +265,12 @@ impl Read<'_> {
             // The server caps its response size, but the rest can be requested.
             Held::Part { first: 0, last, .. } if names_version(&answer.head) => {
                 return self.begin(answer, last + 1).await;
+            }
+            Held::Unclear if is_transfer_coded(answer.response.headers()) => {
+                let what = format!(
+                    "{host} sends a Transfer-Encoding that dfnode has not asked for and cannot decode"
+                );
+                return Err(final_(what).into());
             }
             // Some servers send status 206 for every response.
             Held::Unclear if is_bare_206(&answer.response) => {

@@ -382,3 +382,17 @@ async fn a_passing_error_of_webdav_does_not_lead_to_the_index_page() {
         assert_eq!(way.as_deref(), expected, "{code}");
     }
 }
+
+#[tokio::test]
+async fn a_body_with_a_transfer_coding_is_not_the_file() {
+    let server = Server::start(|_| {
+        let coded = head(200, &["Transfer-Encoding: gzip, chunked"]);
+        vec![
+            Step::Send(coded),
+            Step::Send(b"1\r\nx\r\n0\r\n\r\n".to_vec()),
+        ]
+    })
+    .await;
+    let outcome = probe(server.url("/")).await;
+    assert!(outcome.bytes.is_empty() && outcome.says().contains("Transfer-Encoding"));
+}
