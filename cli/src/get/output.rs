@@ -8,7 +8,6 @@ mod copy;
 mod draft;
 mod hidden;
 mod pipe_reader;
-mod replaced;
 mod stream;
 mod symlinks;
 mod writeback;
@@ -20,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dfnode_content::destination::{Destination, HeldPath, real};
+use dfnode_content::replaced;
 use dfnode_content::share::Unpacker;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
 use tokio_util::sync::CancellationToken;

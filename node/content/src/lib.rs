@@ -8,6 +8,7 @@
 //! - [`local`] and [`helper`] are the two sources that the caller reads itself, with its own rights.
 //! - [`share`] has both sides of a shared folder.
 //! - [`destination`], [`hub_cache`] and [`stamp`] say where files go, and which are there already.
+//! - [`replaced`] gives a new output the owner and the permissions of the old one.
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
@@ -19,6 +20,7 @@ pub mod image;
 pub mod local;
 mod ops;
 pub mod registry;
+pub mod replaced;
 mod resolve;
 mod selection;
 pub mod share;

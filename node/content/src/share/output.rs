@@ -3,6 +3,7 @@
 //! `.NAME.dfnode/` beside the folder holds the draft, and the list of the present version. That list tells the
 //! user's files from the received ones. The user's move into the next version, or beside it if they have no place there.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
@@ -20,6 +21,7 @@ use super::names::on_disk;
 use super::received::{Received, is_intact, stamp_of};
 use super::{File, List, Unpacker, at, invalid};
 use crate::destination::{HeldPath, real};
+use crate::replaced::{OWNER_BITS, copy_permissions};
 use crate::stamp;
 
 const LIST: &str = "list";
@@ -28,8 +30,6 @@ const NEXT: &str = "next";
 const LOCK: &str = "lock";
 const DRAFT: &str = "draft";
 const OLD: &str = "old";
-/// The receiver can always enter and empty a folder.
-const OWNER_BITS: u32 = 0o700;
 
 /// A folder that this process alone writes. Dropping it removes the draft.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub struct OutputFolder {
     present: Option<List>,
     /// The draft's links to files of the present version, with their times of modification.
     linked: Vec<(PathBuf, SystemTime)>,
-    /// The permission bits that the user's umask leaves.
+    /// The permission bits that the user's umask, or the folder's default ACL, leaves.
     allowed: u32,
 }
 
@@ -96,7 +96,6 @@ impl OutputFolder {
         target.find_present()?;
         target.check_replaceable()?;
         fs::create_dir(target.draft()).map_err(at(&target.draft()))?;
-        target.allowed = fs::metadata(target.draft())?.mode() & MODE_BITS;
         Ok(Some(target))
     }
 
@@ -119,15 +118,19 @@ impl OutputFolder {
     /// Makes the draft's folders, and links the files that the present version has too. Returns the others.
     ///
     /// # Errors
-    /// If a folder cannot be made.
+    /// If a folder cannot be made, or cannot be given the permissions of the one that it replaces.
     pub fn begin<'a>(&mut self, list: &'a List) -> io::Result<Vec<&'a File>> {
-        let draft = self.draft();
+        let (draft, mut replaced) = (self.draft(), BTreeSet::new());
+        // Each folder has its group and its default ACL before anything is made in it.
+        self.keep_permissions(PathBuf::new(), &mut replaced)?;
+        self.allowed = allowed_in(&draft).map_err(at(&draft))?;
         for folder in &list.folders {
             let path = draft.join(on_disk(&folder.path));
             let made = DirBuilder::new()
                 .mode(folder.mode | OWNER_BITS)
                 .create(&path);
             made.map_err(at(&path))?;
+            self.keep_permissions(on_disk(&folder.path), &mut replaced)?;
         }
         let Some(present) = &self.present else {
             return Ok(list.files.iter().collect());
@@ -205,6 +208,12 @@ impl OutputFolder {
             let path = draft.join(on_disk(&link.path));
             symlink(on_disk(&link.target), &path).map_err(at(&path))?;
         }
+        // The user may have closed a folder during the download.
+        let mut replaced = BTreeSet::new();
+        self.keep_permissions(PathBuf::new(), &mut replaced)?;
+        for folder in &list.folders {
+            self.keep_permissions(on_disk(&folder.path), &mut replaced)?;
+        }
         // After a failure the draft has never been the user's folder.
         fs::write(&next, list.encode())
             .map_err(at(&next))
@@ -213,6 +222,21 @@ impl OutputFolder {
         let kept = self.clear()?;
         fs::rename(next, self.side.join(LIST))?;
         Ok(kept)
+    }
+
+    /// Gives the draft's folder at `below` the owner and the permissions of the one that it replaces. `replaced` has the
+    /// folders above that replace one, so that no link leads to the old folder.
+    fn keep_permissions(&self, below: PathBuf, replaced: &mut BTreeSet<PathBuf>) -> io::Result<()> {
+        let old: PathBuf = self.path.join(&below).components().collect();
+        if below.parent().is_none_or(|above| replaced.contains(above))
+            && fs::symlink_metadata(&old).is_ok_and(|it| it.is_dir())
+        {
+            fs::File::open(self.draft().join(&below))
+                .and_then(|new| copy_permissions(&new, &old))
+                .map_err(at(&old))?;
+            replaced.insert(below);
+        }
+        Ok(())
     }
 
     /// Gives each new file another second than the one that it replaces. Python would otherwise take what it has
@@ -339,7 +363,15 @@ impl Drop for OutputFolder {
     }
 }
 
-/// Makes and locks the hidden folder. NFS locks only a file that is open for writing.
+/// The permission bits that a new entry of an empty folder can get.
+fn allowed_in(folder: &Path) -> io::Result<u32> {
+    let probe = folder.join("probe");
+    fs::create_dir(&probe)?;
+    let mode = fs::metadata(&probe)?.mode();
+    fs::remove_dir(probe).map(|()| mode & MODE_BITS)
+}
+
+/// Makes and locks the hidden folder, which keeps all other users from the draft. NFS locks only a file that is open for writing.
 fn lock(side: &Path) -> io::Result<(HeldPath, fs::File)> {
     if let Err(error) = DirBuilder::new().mode(OWNER_BITS).create(side)
         && error.kind() != ErrorKind::AlreadyExists

@@ -111,6 +111,35 @@ fn a_folder_arrives_with_modes_and_links() {
 }
 
 #[test]
+fn replaced_folders_keep_their_mode_and_owner() {
+    let mut scene = Scene::new();
+    let close = |path: PathBuf, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
+    let state = |path: PathBuf| {
+        let found = fs::metadata(path).unwrap();
+        (found.mode() & 0o7777, found.uid(), found.gid())
+    };
+    fs::create_dir(scene.path("out")).unwrap();
+    // Only root can do this.
+    let _ = std::os::unix::fs::chown(scene.path("out"), Some(4321), Some(4322));
+    close(scene.path("out"), 0o2750).unwrap();
+    let top = state(scene.path("out"));
+    let first = scene.share(None).unwrap();
+    scene.receive(&first).unwrap();
+    assert_eq!(state(scene.path("out")), top);
+    assert_eq!(state(scene.path("out/sub/b")).2, top.2);
+
+    fs::remove_file(scene.path("in/z")).unwrap();
+    let second = scene.share(Some(&first)).unwrap();
+    let mut target = OutputFolder::open(&scene.path("out")).unwrap().unwrap();
+    assert!(target.begin(&second).unwrap().is_empty());
+    assert_eq!(state(scene.path(".out.dfnode")).0 & 0o077, 0);
+    close(scene.path("out/sub"), 0o710).unwrap();
+    target.switch(&second).unwrap();
+    assert_eq!(state(scene.path("out")), top);
+    assert_eq!(state(scene.path("out/sub")).0, 0o710);
+}
+
+#[test]
 fn a_version_costs_only_its_changed_files() {
     let mut scene = Scene::new();
     let first = scene.share(None).unwrap();

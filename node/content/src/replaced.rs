@@ -1,4 +1,4 @@
-//! Checks whether an existing output file may be replaced, and preserves its owner and permissions.
+//! Checks whether an existing output file or folder may be replaced, and preserves its owner and permissions.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -8,20 +8,26 @@ use std::path::Path;
 use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 
-use super::basics::folder_of;
-
 /// The extended attribute that holds the POSIX ACL.
 const ACL: &str = "system.posix_acl_access";
+/// The one with the ACL that a folder gives to its new entries.
+const DEFAULT_ACL: &str = "system.posix_acl_default";
 /// An upper bound on the size of an ACL on any file system.
 const MAX_ACL_BYTES: usize = 64 * 1024;
 const STICKY: u32 = 0o1000;
 const WRITE_BY_OTHERS: u32 = 0o022;
 const GROUP: u32 = 0o070;
+/// The receiver can always enter and empty a folder.
+pub(crate) const OWNER_BITS: u32 = 0o700;
 
 /// Fails if `found` at `path` belongs to another user in a shared sticky folder such as `/tmp`, because that user would
 /// get the download or choose its place. This mirrors `fs.protected_regular`, `_fifos` and `_symlinks` of the kernel.
-pub(super) fn check(path: &Path, found: &Metadata) -> io::Result<()> {
-    let folder = fs::metadata(folder_of(path))?;
+///
+/// # Errors
+///
+/// Also if the folder that contains `path` cannot be examined.
+pub fn check(path: &Path, found: &Metadata) -> io::Result<()> {
+    let folder = fs::metadata(Path::new(".").join(path.parent().unwrap_or(path)))?;
     let is_common = folder.mode() & STICKY != 0 && folder.mode() & WRITE_BY_OTHERS != 0;
     let me = rustix::process::geteuid().as_raw();
     let is_foreign = found.uid() != me && found.uid() != folder.uid();
@@ -34,7 +40,7 @@ pub(super) fn check(path: &Path, found: &Metadata) -> io::Result<()> {
         format!(
             "the symlink {link} belongs to user {owner}, who would choose where the download goes"
         )
-    } else if found.is_file() || found.file_type().is_fifo() {
+    } else if found.is_file() || found.is_dir() || found.file_type().is_fifo() {
         format!("it belongs to user {owner}, who would get the download")
     } else {
         return Ok(());
@@ -43,29 +49,39 @@ pub(super) fn check(path: &Path, found: &Metadata) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, what))
 }
 
-/// Copies the permissions and, if allowed, the owner of any file at `path` to `new`.
+/// Copies the permissions and, if allowed, the owner of what lies at `path` to `new`, if both are files or both folders.
 ///
 /// # Errors
 ///
 /// On I/O errors, and if [`check`] refuses the file, which may have appeared since the output was opened.
-pub(super) fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
-    let Some(old) = fs::symlink_metadata(path).ok().filter(Metadata::is_file) else {
+pub fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
+    let Ok(old) = fs::symlink_metadata(path) else {
         return Ok(());
     };
+    let fresh = new.metadata()?;
+    if old.file_type() != fresh.file_type() {
+        return Ok(());
+    }
     // There is no race after this check: in a sticky folder, other users cannot replace the file.
     check(path, &old)?;
-    remove_inherited_acl(new)?;
-    let fresh = new.metadata()?;
+    remove_inherited(new, ACL)?;
     // A group member can set the group even if it cannot set the owner.
     let has_group = old.gid() == fresh.gid() || fchown(new, None, Some(old.gid())).is_ok();
     let has_owner = old.uid() == fresh.uid() || fchown(new, Some(old.uid()), None).is_ok();
-    // Drop setuid and setgid if the ownership changes.
-    let is_kept = has_group && has_owner;
+    // Drop setuid and setgid if the ownership changes. A folder's setgid only passes on its group.
+    let is_kept = has_group && (has_owner || old.is_dir());
     let mut mode = old.mode() & if is_kept { 0o7777 } else { 0o1777 };
+    if old.is_dir() {
+        mode |= OWNER_BITS;
+        remove_inherited(new, DEFAULT_ACL)?;
+        if !copy_acl(new, path, DEFAULT_ACL)? {
+            return Err(io::Error::other("its default ACL cannot be kept"));
+        }
+    }
     if !has_group {
         // The group bits were meant for another group.
         mode &= !GROUP;
-    } else if !copy_acl(new, path)? {
+    } else if !copy_acl(new, path, ACL)? {
         // With an ACL, the group bits are the ACL mask, not the group's permissions.
         mode &= !GROUP;
     }
@@ -77,18 +93,18 @@ pub(super) fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
 }
 
 /// A new file gets its folder's default ACL, which may admit users who could not read the old file.
-fn remove_inherited_acl(new: &File) -> io::Result<()> {
-    if fgetxattr(new, ACL, &mut [0_u8; 0][..]).is_ok() {
-        fremovexattr(new, ACL)?;
+fn remove_inherited(new: &File, acl: &str) -> io::Result<()> {
+    if fgetxattr(new, acl, &mut [0_u8; 0][..]).is_ok() {
+        fremovexattr(new, acl)?;
     }
     Ok(())
 }
 
 /// Returns `false` if `path` has an ACL that cannot be set on `new`.
-fn copy_acl(new: &File, path: &Path) -> io::Result<bool> {
+fn copy_acl(new: &File, path: &Path, acl: &str) -> io::Result<bool> {
     let mut list = vec![0; MAX_ACL_BYTES];
-    match getxattr(path, ACL, &mut list[..]) {
-        Ok(length) => Ok(fsetxattr(new, ACL, &list[..length], XattrFlags::empty()).is_ok()),
+    match getxattr(path, acl, &mut list[..]) {
+        Ok(length) => Ok(fsetxattr(new, acl, &list[..length], XattrFlags::empty()).is_ok()),
         Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::NOSYS) => Ok(true),
         Err(error) => Err(error.into()),
     }
@@ -153,6 +169,28 @@ mod tests {
         copy_permissions(&new, &old).unwrap();
         assert_eq!(acl(), Err(Errno::NODATA));
         assert_eq!(new.metadata().unwrap().mode() & 0o7777, 0o640);
+    }
+
+    #[test]
+    fn a_replaced_folder_keeps_both_acls() {
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let list = list_for_one();
+        for acl in [DEFAULT_ACL, ACL] {
+            match rustix::fs::setxattr(old.path(), acl, &list, XattrFlags::empty()) {
+                Err(Errno::OPNOTSUPP) => return dfnode_testkit::skip::skip_unless_ci("needs ACLs"),
+                set => set.unwrap(),
+            }
+        }
+        fs::set_permissions(old.path(), Permissions::from_mode(0o740)).unwrap();
+        copy_permissions(&File::open(new.path()).unwrap(), old.path()).unwrap();
+        for acl in [DEFAULT_ACL, ACL] {
+            let [old, new] = [&old, &new].map(|folder| {
+                let mut found = [0_u8; 64];
+                getxattr(folder.path(), acl, &mut found[..]).unwrap();
+                found
+            });
+            assert_eq!(old, new, "{acl}");
+        }
     }
 
     /// Changing file owners requires root.
