@@ -56,7 +56,9 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
             common,
         } => {
             let done = format!("revoked the key of {name}\n");
-            let text = |kept: &Resigned| done + &lines("kept in your name", kept);
+            let text = |kept: &Resigned| {
+                done + &lines("kept in your name", &kept.entries) + &lines("undone", &kept.undone)
+            };
             Steer::of(&common)
                 .await?
                 .show(RevokeRole { name, discard }, text)
@@ -67,7 +69,7 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
                 if it.entries.is_empty() {
                     "nothing on this host needs to be signed again\n".to_owned()
                 } else {
-                    lines("signed again", it)
+                    lines("signed again", &it.entries)
                 }
             };
             Steer::of(&common).await?.show(Adopt {}, text).await
@@ -76,9 +78,8 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
     }
 }
 
-fn lines(what: &str, resigned: &Resigned) -> String {
-    resigned
-        .entries
+fn lines(what: &str, entries: &[String]) -> String {
+    entries
         .iter()
         .flat_map(|entry| [what, ": ", entry, "\n"])
         .collect()

@@ -194,6 +194,51 @@ fn ending_or_blocking_one_share_spares_the_others() {
     node.ok(&["get", &other, "-o", &output]);
 }
 
+/// Starts hosts with an admin key. Returns that key's file, and the token of the operator bob.
+fn start_with_operator(cluster: &Cluster) -> (String, String) {
+    let first = &cluster.nodes[0];
+    let admin = first.path("admin");
+    let public = first.ok(&["access", "new-key", &admin]);
+    for node in &cluster.nodes {
+        node.configure(&format!("admin-key = ['{}']", public.trim()));
+    }
+    cluster.start_first(cluster.nodes.len());
+    let grant = ["access", "grant", "bob", "--role", "operator"];
+    let token = first.ok(&[&grant[..], &["--access-key", &admin]].concat());
+    for node in &cluster.nodes {
+        node.wait_for_line(&["access", "list"], &["bob"]);
+    }
+    (admin, token.trim().to_owned())
+}
+
+/// Shares a file on `owner` as `team/model`, and moves that name on `other`. Returns both addresses.
+fn move_name(owner: &Node, other: &Node, token: &str) -> [String; 2] {
+    fs::write(owner.path("file"), "the owner's").unwrap();
+    fs::write(other.path("file"), "the operator's").unwrap();
+    let first = share(owner, &["file", "--name", "team/model"]);
+    other.wait_for_line(&["shares"], &[&first]);
+    let moved = share(other, &["file", "--name", "team/model", "--access-key", token]);
+    owner.wait_for_line(&["shares"], &[&moved]);
+    [first, moved]
+}
+
+#[test]
+fn discarding_a_key_undoes_its_moves() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [owner, other] = cluster.each();
+    let (admin, token) = start_with_operator(&cluster);
+    let [_, moved] = move_name(owner, other, &token);
+    owner.wait_for_line(&["audit"], &["with key bob", &moved]);
+    let told = owner.ok(&["access", "revoke", "bob", "--discard", "--access-key", &admin]);
+    let undone = format!("undone: moved the name team/model to {moved}");
+    assert!(told.contains(&undone), "{told}");
+    for node in [owner, other] {
+        wait_until("the owner's version", || {
+            node.run(&["get", NAME, "-o", "-"]).stdout == "the owner's"
+        });
+    }
+}
+
 #[test]
 fn a_block_covers_a_pinned_share_that_has_ended() {
     let cluster = Cluster::start(&[""; 2]);

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::actor::Actor;
 use crate::entries::grant::grants;
+use crate::entries::share::remembered;
 use crate::entries::{describe, draft, resigned};
 use crate::error::{Error, printable};
 use crate::record::RecordStore;
@@ -60,6 +61,9 @@ pub struct Adopt {}
 pub struct Resigned {
     /// Each entry, as the audit log has it.
     pub entries: Vec<String>,
+    /// The moves of shares' names that were ended with a discarded key, as the audit log has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undone: Vec<String>,
 }
 
 /// Lists this host's admin keys and the cluster's grants.
@@ -154,7 +158,7 @@ pub(crate) async fn revoke(
     actor: Actor,
     request: RevokeRole,
 ) -> Result<Resigned, Error> {
-    let (mut drafts, mut revocations) = (Vec::new(), Vec::new());
+    let (mut drafts, mut revocations, mut undone) = (Vec::new(), Vec::new(), Vec::new());
     {
         let record = record.lock();
         for (holder, grant) in
@@ -162,6 +166,13 @@ pub(crate) async fn revoke(
         {
             let is_kept = |entry: &&Arc<Entry>| entry.author == holder && !request.discard;
             drafts.extend(resigned(record.starting_with("").filter(is_kept)));
+            // A host has signed these, so they would outlast the key.
+            for (entry, share) in remembered(&record, unix_millis()) {
+                if request.discard && share.moved_by == Some(holder) {
+                    drafts.push(share.end(entry));
+                    undone.push(describe(entry));
+                }
+            }
             revocations.push(draft(
                 Grant::key(&holder),
                 Some(&Grant {
@@ -179,8 +190,11 @@ pub(crate) async fn revoke(
     }
     drafts.extend(revocations);
     let mut entries = actor.write(&record, drafts).await?;
-    entries.retain(|entry| !entry.body.key.starts_with(GRANT_PREFIX));
-    Ok(Resigned::of(&entries))
+    entries.retain(|entry| !request.discard && !entry.body.key.starts_with(GRANT_PREFIX));
+    Ok(Resigned {
+        undone,
+        ..Resigned::of(&entries)
+    })
 }
 
 pub(crate) async fn adopt(
@@ -196,6 +210,7 @@ impl Resigned {
     fn of(entries: &[Arc<Entry>]) -> Self {
         Self {
             entries: entries.iter().map(|entry| describe(entry)).collect(),
+            undone: Vec::new(),
         }
     }
 }

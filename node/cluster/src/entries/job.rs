@@ -404,6 +404,7 @@ impl Job {
             name: Some("a/b".parse().unwrap()),
             owner,
             uid: 0,
+            moved_by: None,
             replicas: 2,
             files: 1,
             created: self.spec.created,

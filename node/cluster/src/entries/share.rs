@@ -32,6 +32,9 @@ pub(crate) struct Share {
     pub(crate) owner: Owner,
     /// The user who has shared it, on the asking host.
     pub(crate) uid: u32,
+    /// The key with which an operator has moved another user's name. The host signs the entry, and vouches for this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) moved_by: Option<PublicKey>,
     /// The copies on other hosts.
     pub(crate) replicas: usize,
     pub(crate) files: usize,

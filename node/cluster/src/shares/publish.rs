@@ -8,13 +8,13 @@ use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
 use dfnode_node::hooks::ReplicaName;
-use dfnode_record::{Draft, SHARE_PREFIX, Signer as _, shares_of};
+use dfnode_record::{Draft, SHARE_PREFIX, SecretKey, Signer as _, shares_of};
 use dfnode_source::share::{Address, Name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Shares;
-use super::manage::check_owner;
+use super::manage::{check_owner, is_owner};
 use super::slots::{displaced, slot};
 use crate::actor::Actor;
 use crate::entries::draft;
@@ -22,6 +22,7 @@ use crate::entries::job::{Feed, File, Files, IDS, feed_key, new_id};
 use crate::entries::share::{MAX_REPLICAS, Owner, Share, among, claim, in_effect};
 use crate::error::Error;
 use crate::jobs::{self, Jobs, listing};
+use crate::record::audit::name_of;
 
 /// The limits on the shares of one host, and of one of its users. Each version counts.
 const MAX_SHARES: usize = 512;
@@ -132,7 +133,11 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     // A long list must be on the disk before the entry that names it.
     record.save().await?;
     let sign = |via: &str, drafts| record.sign(&record.identity, via, drafts);
-    let entries = [sign(&actor.via(&jobs.cx), drafts), sign("", ends)];
+    let mut via = actor.via(&jobs.cx);
+    if let Some(key) = &share.moved_by {
+        via = format!("{via} with key {}", name_of(&record.lock(), key));
+    }
+    let entries = [sign(&via, drafts), sign("", ends)];
     record.commit(|| Ok(entries.concat())).await?;
     jobs.refresh();
     drop(turn);
@@ -187,6 +192,7 @@ fn next_version(
             host_name: jobs.cx.config.borrow().name.clone(),
         },
         uid,
+        moved_by: None,
         replicas: request.replicas.unwrap_or(0),
         files: request.files,
         created: now,
@@ -202,6 +208,9 @@ fn next_version(
     drop(record);
     if let Some(newest) = newest {
         check_owner(jobs, actor, &newest, "move")?;
+        if !is_owner(jobs, actor, &newest) {
+            share.moved_by = actor.key().map(SecretKey::public);
+        }
         share.replicas = request.replicas.unwrap_or(newest.replicas);
         share.owner = newest.owner;
         share.created = now.max(newest.created.saturating_add(1));
