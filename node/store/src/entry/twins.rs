@@ -12,6 +12,8 @@ use super::Entry;
 use super::outside::{Look, MAX_TWINS, OutsideFile};
 use crate::files::{current_path, read_range};
 
+const WRITE_BY_OTHERS: u32 = 0o022;
+
 impl Entry {
     pub(crate) fn outside_files(&self) -> Vec<OutsideFile> {
         let state = self.lock();
@@ -35,7 +37,8 @@ impl Entry {
     }
 
     /// Adds a file with the same content to a reference. It takes the place of itself or of a changed file and, if it
-    /// `replaces_deleted`, of a deleted one. Returns `false` if it finds no place. Blocks briefly.
+    /// `replaces_deleted`, of a deleted one whose owner alone can write to it. Returns `false` if it finds no place. Blocks
+    /// briefly.
     pub(crate) fn add_twin(&self, file: File, may_grow: bool, replaces_deleted: bool) -> bool {
         // A hard link is a file of its own here, because its owner may remove it.
         let identity = |file: &File| {
@@ -45,7 +48,9 @@ impl Entry {
         // This list closes a replaced file, after the lock is released.
         let (known, own) = (self.outside_files(), identity(&file));
         let same = known.iter().find(|it| identity(&it.file) == own);
-        let is_spent = |it: &&OutsideFile| it.is_changed || replaces_deleted && it.is_deleted();
+        let is_spent = |it: &&OutsideFile| {
+            it.is_changed || replaces_deleted && it.is_deleted() && is_as_safe(&file, &it.file)
+        };
         let old = same.or_else(|| known.iter().find(is_spent));
         let mut state = self.lock();
         let Some(outside) = state
@@ -114,4 +119,10 @@ impl Entry {
             None
         })
     }
+}
+
+/// Whether only the owner of `old` can change `new`.
+fn is_as_safe(new: &File, old: &File) -> bool {
+    let both = new.metadata().ok().zip(old.metadata().ok());
+    both.is_some_and(|(new, old)| new.uid() == old.uid() && new.mode() & WRITE_BY_OTHERS == 0)
 }

@@ -1,6 +1,7 @@
 //! What a hold protects its content from.
 
 use std::fs::{self, File};
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::PathBuf;
 
 use dfnode_base::limits::Limiter;
@@ -164,6 +165,28 @@ async fn any_intact_twin_serves_the_content() {
         scene.assert_serves(task, 1).await;
         assert_eq!(scene.store.stats().used_bytes, 0);
         scene.restart("").await.assert_serves(task, 1).await;
+    }
+}
+
+#[tokio::test]
+async fn only_its_owners_twin_replaces_a_deleted_file() {
+    for (mode, owner, is_replaced) in [(0o644, None, true), (0o664, None, false), (0o644, Some(4321), false)] {
+        let scene = Scene::new();
+        let task = scene.share("a", 1, Keeping::MayRefer).await;
+        scene.store.set_limits(no_room());
+        fs::remove_file(scene.path("a")).unwrap();
+        fs::write(scene.path("b"), "").unwrap();
+        fs::set_permissions(scene.path("b"), fs::Permissions::from_mode(mode)).unwrap();
+        if chown(scene.path("b"), owner, None).is_err() {
+            return dfnode_testkit::skip::skip_unless_ci("needs root");
+        }
+        scene.share("b", 1, Keeping::MayRefer).await;
+        let entry = scene.store.inner().entry(task).unwrap();
+        assert_eq!(entry.is_outside_deleted(), !is_replaced);
+        if !is_replaced {
+            fs::write(scene.path("b"), "other").unwrap();
+        }
+        scene.assert_serves(task, 1).await;
     }
 }
 
