@@ -150,6 +150,12 @@ impl Output {
         &self.path
     }
 
+    /// Whether it is a file that can only be overwritten in place, and so not from a pipe.
+    pub(super) fn is_overwritten(&self) -> bool {
+        matches!(self.sink, Sink::File(_))
+            && rustix::fs::access(folder_of(&self.path), rustix::fs::Access::WRITE_OK).is_err()
+    }
+
     /// The output that writes the files of a pack.
     pub(super) fn of_pack(unpacker: Unpacker) -> Self {
         Self {

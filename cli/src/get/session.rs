@@ -129,6 +129,10 @@ impl<'a> Session<'a> {
 
     /// Like [`Self::run`], for any output.
     pub(super) async fn run_into(&mut self, output: Output) -> Result<Exit, Failure> {
+        // The host of a share sends it through a pipe if it may, even when the cache has room.
+        if dfnode_source::share::is_share(&self.request.url) && output.is_overwritten() {
+            self.request.pipe = false;
+        }
         self.output = Some(output);
         let Some(limit) = self.request.timeout else {
             return self.attempts().await;

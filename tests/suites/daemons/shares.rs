@@ -240,6 +240,40 @@ fn discarding_a_key_undoes_its_moves() {
 }
 
 #[test]
+fn a_reader_on_the_sharers_host_takes_no_cache() {
+    for size in ["4M", "100M"] {
+        let cluster = Cluster::start(&[format!("cache-size = '{size}'").as_str()]);
+        let [node] = cluster.each();
+        let (folder, content) = (node.path("in"), noise(1, LARGE));
+        write_folder(Path::new(&folder));
+        let address = share(node, &["in/weights"]);
+        node.ok(&["get", &address, "-o", "whole"]);
+        assert!(fs::read(node.path("whole")).unwrap() == content);
+        node.ok(&["get", &address, "-o", "part", "--range", "70000-3000000"]);
+        assert!(fs::read(node.path("part")).unwrap() == content[70_000..=3_000_000]);
+        node.ok(&["get", &share(node, &["in"]), "-o", "out"]);
+        assert_eq!(tree(Path::new(&node.path("out"))), tree(Path::new(&folder)));
+        assert!(node.figure("cache_bytes") < 1_000_000, "{size}");
+    }
+}
+
+#[test]
+fn a_reader_on_the_sharers_host_gets_no_changed_byte() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    fs::write(node.path("file"), noise(1, 600_000)).unwrap();
+    let address = share(node, &["file"]);
+    let other = format!("sha256:{}", "0".repeat(64));
+    let wrong = node.run(&["get", &address, "-o", "out", "--digest", &other]);
+    assert!(wrong.stderr.contains(&other), "{wrong:#?}");
+    let file = fs::File::options().write(true).open(node.path("file"));
+    file.unwrap().write_all_at(b"changed", 500_000).unwrap();
+    let failed = node.run(&["get", &address, "-o", "out"]);
+    assert_eq!(failed.code, NO_COPY, "{failed:#?}");
+    assert!(!Path::new(&node.path("out")).exists());
+}
+
+#[test]
 fn a_block_covers_a_pinned_share_that_has_ended() {
     let cluster = Cluster::start(&[""; 2]);
     let [sharer, other] = cluster.each();

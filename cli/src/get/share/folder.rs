@@ -70,8 +70,7 @@ pub(super) async fn download(
         &path,
     );
     let (mut report, mut counts) = (Report::new(&url, &path), None);
-    let mut template = request::template(args, &options)?;
-    template.pipe = false;
+    let template = request::template(args, &options)?;
     let version = Version {
         shared: &shared,
         args,
@@ -223,7 +222,9 @@ impl Version<'_> {
         for ((part, _), files) in &downloads {
             let base = bases.get(*part).copied().flatten();
             let base = base.map(|digest| self.address.part(digest));
-            let request = self.request(self.address.part(list.parts[*part].digest), base);
+            let mut request = self.request(self.address.part(list.parts[*part].digest), base);
+            // The files of a pack are read by their offsets.
+            request.pipe = !files.iter().any(|it| it.is_packed());
             let session = Session::new(self.shared, request, Path::new(""), self.progress.part());
             parts.push(write(session, target, list, files).boxed());
         }

@@ -1,4 +1,4 @@
-//! The destination of a direct download: an unlinked file, or a pipe to the caller.
+//! The destination of a download that bypasses the cache: an unlinked file, or a pipe to the caller.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -9,6 +9,7 @@ mod guests;
 mod hub_check;
 mod job;
 mod patience;
+mod referenced;
 mod register;
 mod replica;
 mod report;

@@ -2,7 +2,7 @@
 
 use dfnode_api::access::{CallerId, Destination};
 use dfnode_api::get::GetError;
-use dfnode_tracker::{BlockIndex, TaskId, VersionId};
+use dfnode_tracker::{BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -48,6 +48,8 @@ pub(in crate::driver) enum Stage {
     Route(Option<(TaskId, Destination)>),
     /// Reads a task in the cache.
     Cached(Box<Session>),
+    /// Reads this version of a share from its sharer's file.
+    Referenced(TaskId, Box<Meta>),
     /// Waits for free space for a file of this length.
     WaitForSpace(u64),
     /// Reads the source alone. If it `may_return`, only until the cache has free space.

@@ -20,7 +20,7 @@ use super::reported::LastReported;
 use super::runs::clip;
 use super::session::Session;
 use super::wait_reason::Stall;
-use super::{Callers, Waiting, guests, serve};
+use super::{Callers, Waiting, guests, referenced, serve};
 use crate::driver::compat;
 use crate::driver::context::Machines;
 use crate::driver::stats::Bypass;
@@ -119,6 +119,9 @@ impl Callers {
                 why: Bypass::SourceOnly,
                 may_return: false,
             };
+        }
+        if let Some(meta) = referenced::find(&self.context, &job) {
+            return Stage::Referenced(task, Box::new(meta));
         }
         let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
         machines.access.enter(caller, applicant, owner);

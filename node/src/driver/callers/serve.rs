@@ -12,7 +12,7 @@ use tracing::{Instrument as _, debug, debug_span};
 
 use super::report::{Context, Report, Stage};
 use super::session::{Exit, Session};
-use super::{DownloadJob, direct, hub_check};
+use super::{DownloadJob, direct, hub_check, referenced};
 use crate::driver::tasks::{part_of, wanted};
 
 /// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
@@ -67,6 +67,10 @@ impl Serving {
                     .await
             }
             Stage::Cached(session) => self.read_cache(session).await,
+            Stage::Referenced(task, meta) => {
+                let is_lost = Box::pin(referenced::run(context, job, task, &meta)).await;
+                is_lost.then_some(Stage::Route(None))
+            }
             Stage::WaitForSpace(length) => self.wait_for_space(length).await,
             Stage::Direct {
                 caller,

@@ -284,6 +284,15 @@ impl Store {
         is_added
     }
 
+    /// The version of a whole task whose blocks must be read from referenced files.
+    #[doc(hidden)]
+    pub fn referenced(&self, task: TaskId) -> Option<Meta> {
+        let entry = self.inner().outside.entry(task)?;
+        let is_copied = entry.progress.borrow().is_whole();
+        let is_whole = entry.is_complete() && entry.held().is_whole();
+        (entry.reference_count() > 0 && is_whole && !is_copied).then(|| entry.meta())
+    }
+
     /// The tasks that lie in referenced files.
     #[doc(hidden)]
     pub fn references(&self) -> Vec<TaskId> {
