@@ -274,6 +274,20 @@ fn a_reader_on_the_sharers_host_gets_no_changed_byte() {
 }
 
 #[test]
+fn a_blocked_name_spares_an_earlier_equal_share() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    fs::write(node.path("file"), "content").unwrap();
+    let address = share(node, &["file"]);
+    share(node, &["file", "--name", "team/model"]);
+    node.ok(&["block", NAME]);
+    wait_until("the block", || {
+        node.run(&["get", NAME, "--dry-run"]).code == REFUSED
+    });
+    assert_eq!(node.ok(&["get", &address, "-o", "-"]), "content");
+}
+
+#[test]
 fn a_block_covers_a_pinned_share_that_has_ended() {
     let cluster = Cluster::start(&[""; 2]);
     let [sharer, other] = cluster.each();

@@ -117,8 +117,11 @@ async fn versions_from(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Sh
             found.ok_or_else(|| not_found(target))
         }
         Target::Address(address) => {
-            let Some((job, share)) = all(jobs).into_iter().find(|(job, _)| is_at(job, address))
-            else {
+            // The block of a name does not cover the other shares of the same content.
+            let policy = jobs.cx.node.hooks().policy();
+            let equal = all(jobs).into_iter().filter(|(job, _)| is_at(job, address));
+            let found = equal.min_by_key(|(_, share)| check_blocks(policy, share).is_err());
+            let Some((job, share)) = found else {
                 if super::keeping::has_expired(jobs, address.task()) {
                     return Err(Error::NotFound(format!(
                         "{} has expired, by this host's clock",
