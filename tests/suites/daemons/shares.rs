@@ -288,6 +288,18 @@ fn a_blocked_name_spares_an_earlier_equal_share() {
 }
 
 #[test]
+fn has_knows_a_secret_share_by_its_whole_address() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [sharer, other] = cluster.each();
+    fs::write(sharer.path("file"), "content").unwrap();
+    let address = share(sharer, &["file", "--secret"]);
+    other.wait_for_line(&["shares"], &["dfnode://blake3/"]);
+    assert!(sharer.has(&address) && !other.has(&address));
+    other.ok(&["get", &address, "-o", "out"]);
+    assert!(other.has(&address));
+}
+
+#[test]
 fn a_block_covers_a_pinned_share_that_has_ended() {
     let cluster = Cluster::start(&[""; 2]);
     let [sharer, other] = cluster.each();

@@ -8,13 +8,14 @@ use dfnode_content::registry::tasks_at;
 use dfnode_content::{Selection, Target, resolve};
 use dfnode_node::get::GetError;
 use dfnode_node::ops::OpError;
+use dfnode_source::share::Address;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalogue::enter_jobs;
 use super::names::named;
 use super::resolve::JobAccess;
-use super::{Jobs, here};
+use super::{Jobs, here, shares};
 use crate::actor::Actor;
 use crate::entries::job::Job;
 use crate::error::Error;
@@ -45,6 +46,12 @@ pub(crate) async fn has(jobs: Arc<Jobs>, actor: Actor, request: Has) -> Result<H
 
 async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Result<bool, Error> {
     let (node, who) = (&jobs.cx.node, actor.sight(&jobs.record));
+    // Whoever knows the key of a secret share may read it.
+    if let Ok(address @ Address { key: Some(_), .. }) = name.parse::<Address>()
+        && let Some(job) = jobs.all().values().find(|it| shares::is_at(it, &address))
+    {
+        return Ok(here::here(jobs, job).is_ready);
+    }
     let is_id = name.parse::<u32>().is_ok();
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
     let mut found = named(jobs, &name);

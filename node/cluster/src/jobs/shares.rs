@@ -42,7 +42,7 @@ pub(crate) fn is_meant(jobs: &Jobs, share: &Share, target: &Target) -> bool {
     }
 }
 
-fn is_at(job: &Job, address: &Address) -> bool {
+pub(super) fn is_at(job: &Job, address: &Address) -> bool {
     job.files
         .first()
         .is_some_and(|it| it.task == address.task())
