@@ -300,6 +300,20 @@ fn has_knows_a_secret_share_by_its_whole_address() {
 }
 
 #[test]
+fn a_version_on_another_host_needs_an_operator_to_end() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [owner, other] = cluster.each();
+    let (_, token) = start_with_operator(&cluster);
+    let [own, _] = move_name(owner, other, &token);
+    let refused = owner.run(&["unshare", NAME]);
+    let is_told = refused.stderr.contains("shared a version on another host");
+    assert!(refused.code == REFUSED && is_told, "{refused:#?}");
+    owner.ok(&["unshare", &own]);
+    owner.ok(&["unshare", NAME, "--access-key", &token]);
+    assert_eq!(owner.run(&["shares", NAME]).code, NOT_FOUND);
+}
+
+#[test]
 fn a_block_covers_a_pinned_share_that_has_ended() {
     let cluster = Cluster::start(&[""; 2]);
     let [sharer, other] = cluster.each();

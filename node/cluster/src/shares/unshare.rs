@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
-use dfnode_record::{Entry, Signer as _, shares_of};
+use dfnode_record::{Entry, Role, Signer as _, shares_of};
 use dfnode_source::share::{Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,15 @@ pub(crate) async fn unshare(
     let ends = found.iter().map(|(entry, share)| share.end(entry));
     let (own, others): (Vec<_>, _) = ends.partition(|end| end.key.starts_with(&here));
     let is_logged = !others.is_empty();
+    // With an admin key, no member accepts this host's signature for a share of another.
+    if is_logged && !record.lock().admins().is_empty() {
+        let allowed = actor.require(record, Role::Operator, "end a share of another host");
+        allowed.map_err(|why| {
+            Error::Forbidden(format!(
+                "nothing was ended, because an operator has shared a version on another host; to end that, {why}"
+            ))
+        })?;
+    }
     let ends = [
         record.sign(&record.identity, &via, own),
         actor.sign(record, others),
