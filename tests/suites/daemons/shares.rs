@@ -217,7 +217,10 @@ fn move_name(owner: &Node, other: &Node, token: &str) -> [String; 2] {
     fs::write(other.path("file"), "the operator's").unwrap();
     let first = share(owner, &["file", "--name", "team/model"]);
     other.wait_for_line(&["shares"], &[&first]);
-    let moved = share(other, &["file", "--name", "team/model", "--access-key", token]);
+    let moved = share(
+        other,
+        &["file", "--name", "team/model", "--access-key", token],
+    );
     owner.wait_for_line(&["shares"], &[&moved]);
     [first, moved]
 }
@@ -229,7 +232,14 @@ fn discarding_a_key_undoes_its_moves() {
     let (admin, token) = start_with_operator(&cluster);
     let [_, moved] = move_name(owner, other, &token);
     owner.wait_for_line(&["audit"], &["with key bob", &moved]);
-    let told = owner.ok(&["access", "revoke", "bob", "--discard", "--access-key", &admin]);
+    let told = owner.ok(&[
+        "access",
+        "revoke",
+        "bob",
+        "--discard",
+        "--access-key",
+        &admin,
+    ]);
     let undone = format!("undone: moved the name team/model to {moved}");
     assert!(told.contains(&undone), "{told}");
     for node in [owner, other] {

@@ -91,7 +91,10 @@ async fn serve(
             Err(ReadError::Absent | ReadError::Damaged(_)) => return Ok(None),
         };
         let index = |at: u64| usize::try_from(at - place.start).unwrap_or(usize::MAX);
-        let (at, part) = (fresh.start, read.slice(index(fresh.start)..index(fresh.end)));
+        let (at, part) = (
+            fresh.start,
+            read.slice(index(fresh.start)..index(fresh.end)),
+        );
         let progress = GetEvent::Progress(GetProgress {
             done_bytes: fresh.end - wanted.start,
             length: Some(bytes),

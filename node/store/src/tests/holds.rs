@@ -170,7 +170,11 @@ async fn any_intact_twin_serves_the_content() {
 
 #[tokio::test]
 async fn only_its_owners_twin_replaces_a_deleted_file() {
-    for (mode, owner, is_replaced) in [(0o644, None, true), (0o664, None, false), (0o644, Some(4321), false)] {
+    for (mode, owner, is_replaced) in [
+        (0o644, None, true),
+        (0o664, None, false),
+        (0o644, Some(4321), false),
+    ] {
         let scene = Scene::new();
         let task = scene.share("a", 1, Keeping::MayRefer).await;
         scene.store.set_limits(no_room());

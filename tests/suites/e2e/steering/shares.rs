@@ -134,6 +134,7 @@ fn users_share_and_move_only_their_own() {
 
     let secret = host.ask("alice", "dfnode share diary --secret");
     let (bare, key) = secret.split_once("?key=").unwrap();
+    assert_eq!(host.ask("alice", &format!("dfnode has '{secret}'")), "yes");
     assert_eq!(
         host.ask("alice", &format!("dfnode get -o - '{secret}'")),
         "private"
