@@ -157,7 +157,7 @@ impl Progress {
         event: impl Future<Output = T>,
     ) -> T {
         self.waits_for(Awaited::Data {
-            host: url.host_str().unwrap_or_default().to_owned(),
+            host: stall::server_of(url),
             cell: cell.clone(),
         });
         let (mut event, mut attempt) = (pin!(event), None);

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 use dfnode_node::get::{Retry, SourceWait, WaitReason, WaitReasonCell};
+use dfnode_source::hubs::Place;
+use url::Url;
 
 use super::figures::Figures;
 
@@ -97,6 +99,21 @@ fn trying_again(Retry { attempt, of, .. }: &Retry) -> String {
     }
 }
 
+/// Names the server of `url`. The URL of a hub or store has an owner or a bucket in that place, and the node may choose
+/// the endpoint.
+pub(super) fn server_of(url: &Url) -> String {
+    let host = |url: &Url| url.host_str().unwrap_or_default().to_owned();
+    let kind = match url.scheme() {
+        "http" | "https" | "hdfs" | "webhdfs" | "swebhdfs" => return host(url),
+        _ if Place::of(url).is_some() => "the hub",
+        _ => "the store",
+    };
+    let endpoint = url.query_pairs().find(|(name, _)| name == "endpoint");
+    let endpoint = endpoint.and_then(|(_, it)| Url::parse(&it).ok());
+    let endpoint = endpoint.filter(Url::has_host);
+    endpoint.map_or_else(|| kind.to_owned(), |it| host(&it))
+}
+
 /// Says why no block has arrived for `seconds`.
 fn explain(
     host: &str,
@@ -133,6 +150,21 @@ fn explain(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_owner_or_a_bucket_is_no_server() {
+        for (url, server) in [
+            ("https://files.example/a?endpoint=http://b", "files.example"),
+            (
+                "hf://team/model/a?endpoint=http://hub.example",
+                "hub.example",
+            ),
+            ("hf://team/model/a", "the hub"),
+            ("s3://bucket/a", "the store"),
+        ] {
+            assert_eq!(server_of(&url.parse().unwrap()), server);
+        }
+    }
 
     #[test]
     fn messages_come_with_bounded_backoff() {
