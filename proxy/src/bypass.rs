@@ -65,6 +65,8 @@ pub(crate) enum Bypass {
     /// A `Response` that redirects to something that is not shared in its place.
     Redirect,
     NodeFailed,
+    /// A `NodeFailed` for want of space, in a response that the upstream then continues.
+    NoSpace,
     MirrorLogin,
     /// The request changes an object or a file, which is no loss.
     Write,
@@ -161,6 +163,7 @@ impl Bypass {
                 "mirror-login",
                 "the mirror wants a login, which the engine does not give to the node",
             ),
+            Self::NoSpace => ("node-failed", "the node's cache has no room for the file"),
             Self::NodeFailed => ("node-failed", "the node could not serve the content"),
         };
         (label, Some(why))

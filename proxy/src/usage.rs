@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use dfnode_content::upstream::body;
 use dfnode_http::Body;
@@ -102,6 +102,8 @@ pub(crate) struct Origins {
     from_source: AtomicU64,
     /// What the upstream sent during failover.
     direct: AtomicU64,
+    /// Whether the bytes go past the cluster for now, because the cache has no room.
+    lacks_space: AtomicBool,
 }
 
 impl Origins {
@@ -111,7 +113,13 @@ impl Origins {
     }
 
     pub(crate) fn note_direct(&self, bytes: u64) {
-        self.direct.fetch_add(bytes, Relaxed);
+        if !self.lacks_space.load(Relaxed) {
+            self.direct.fetch_add(bytes, Relaxed);
+        }
+    }
+
+    pub(crate) fn set_lacks_space(&self, lacks_space: bool) {
+        self.lacks_space.store(lacks_space, Relaxed);
     }
 }
 
@@ -174,10 +182,16 @@ impl Account {
     /// Counts the body of a response from `host` while it is sent.
     pub(crate) fn count(&self, host: &Authority, mut answer: Response<Body>) -> Response<Body> {
         if let Some(origins) = answer.extensions_mut().remove::<Arc<Origins>>() {
-            let (account, mut tally) = (self.clone(), self.tally(origins));
+            let (account, mut tally) = (self.clone(), self.tally(Arc::clone(&origins)));
+            let (host, mut passed) = (host.clone(), None);
             return answer.map(|content| {
                 body::counting(content, move |bytes| {
-                    account.0.shared.fetch_add(bytes, Relaxed);
+                    if origins.lacks_space.load(Relaxed) {
+                        let row = passed.get_or_insert_with(|| account.row(&host, Bypass::NoSpace));
+                        row.bytes.fetch_add(bytes, Relaxed);
+                    } else {
+                        account.0.shared.fetch_add(bytes, Relaxed);
+                    }
                     tally();
                 })
             });

@@ -237,3 +237,23 @@ fn a_refused_shares_files_are_not_listed() {
     let (status, listed) = node.api("/api/v1/tasks", &[]);
     assert!(status == 200 && !listed.contains("dfnode://"), "{listed}");
 }
+
+#[test]
+fn exec_tells_of_a_file_that_the_cache_has_no_room_for() {
+    let cluster = Cluster::start(&["cache-size = '4M'"]);
+    let [node] = cluster.each();
+    let weights = vec![1; 6 << 20];
+    cluster
+        .source
+        .hub
+        .commit("team/model", &[("weights", &weights)]);
+    let load = "curl -fso /dev/null --noproxy '*' $HF_ENDPOINT/team/model/resolve/main/weights";
+    let mut exec = node.command(&["exec", "--", "sh", "-c", load]);
+    let done = exec.env_remove("HF_ENDPOINT").output().unwrap();
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success(), "{said}");
+    assert!(
+        said.contains("past the cluster: the node's cache has no room"),
+        "{said}"
+    );
+}

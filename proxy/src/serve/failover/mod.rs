@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::{Body, BodyError};
-use dfnode_node::get::{ByteStream, Fetch, SourcePolicy, StreamError};
+use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::store::WORTH_BYTES;
 use dfnode_tracker::VersionId;
 use futures::stream;
@@ -235,6 +235,7 @@ impl FailoverBody {
                         self.source.shared.advancing.insert(task, ());
                     }
                 }
+                self.source.origins.set_lacks_space(false);
                 self.node_bytes += bytes.len() as u64;
                 Ok(Some(bytes))
             }
@@ -301,6 +302,8 @@ impl FailoverBody {
         }
         info!(host = %self.source.origin.authority, at, %error, "the upstream itself goes on with the response");
         self.source.shared.stats.fallbacks.add(1);
+        let lacks_space = matches!(error, StreamError::Get(GetError::NoSpace));
+        self.source.origins.set_lacks_space(lacks_space);
         let mut until = self.end;
         if is_stalled {
             until = until.min(at.saturating_add(self.failover_bytes));
