@@ -102,6 +102,8 @@ impl Jobs {
     /// Gives the node the notes of the listed jobs, before this host can call one of them ready.
     fn carry_notes(&self, before: &AllJobs, after: &AllJobs, are_news: bool) {
         let book = self.cx.node.hooks().notes();
+        let pins = after.values().filter(|it| it.spec.is_pin && it.is_active());
+        book.set_pins(pins.map(|it| it.id).collect());
         let has_notes =
             |job: &Arc<Job>| job.is_listed && job.feed.notes.is_some() && job.spec.share.is_none();
         let lacks = |other: &AllJobs, job: &Arc<Job>| {

@@ -224,23 +224,19 @@ impl Catalogue {
             .collect()
     }
 
-    /// The paths of the files of a commit that callers have asked for, and that the cache lacks.
-    pub(super) async fn lacking_files(&self, top: Place) -> BTreeSet<String> {
-        self.with_disk(move |shelf, store| {
-            let mut held = BTreeMap::<_, bool>::new();
+    /// The paths of the files of a commit that callers have asked for.
+    pub(super) async fn asked_files(&self, top: Place) -> BTreeSet<String> {
+        self.with_disk(move |shelf, _| {
+            let mut keys = BTreeSet::new();
             for entry in shelf.named(&key_of_place(&top)) {
                 if entry.head.form == Form::Asked
                     && entry.head.witness.source.as_ref() == Some(&top.endpoint)
                 {
-                    for item in entry.items() {
-                        *held.entry(entry.key_of(&item.path)).or_default() |=
-                            holder(store, &entry, &item).is_some();
-                    }
+                    keys.extend(entry.items().map(|item| entry.key_of(&item.path)));
                 }
             }
-            let lacking = held.into_iter().filter(|(_, is_held)| !is_held);
-            lacking
-                .filter_map(|(key, _)| Some(key.parse::<Target>().ok()?.place()?.path))
+            keys.into_iter()
+                .filter_map(|key| Some(key.parse::<Target>().ok()?.place()?.path))
                 .collect()
         })
         .await

@@ -85,6 +85,13 @@ impl Catalogue {
         self.saw_page(Form::Paths, None, request, None, page).await;
     }
 
+    /// Whether the cache has all that a pinned `request` for a hub's file names.
+    pub(super) async fn is_cached(&self, mut request: Fetch) -> bool {
+        self.local.localise(&mut request).await;
+        let (store, tasks) = (self.local.store(), tasks_of(&request));
+        store.is_some_and(|store| tasks.into_iter().any(|task| store.has_all(task)))
+    }
+
     /// Runs a `listing` of `target` that only answers a question, so that its branch does not count as cached content.
     pub async fn only_looking<T>(&self, target: &Target, listing: impl Future<Output = T>) -> T {
         if target.place().is_none() {

@@ -211,7 +211,7 @@ async fn recall(
         && let Some(of_job) = replaced(&found, &content)
         && accepts(request.headers(), &of_job.media_type)
         && let Ok(later) = tag.join(&format!("./{}", content.digest))
-        && Box::pin(has_lost(node, &topic, request, later)).await
+        && Box::pin(has_lost(node, &topic, request, later, &found)).await
     {
         content = of_job;
     }
@@ -247,17 +247,25 @@ async fn recall(
     Some(content)
 }
 
-/// The job's public image for a tag, if this host has resolved the tag to a `later` one.
+/// The public image of a tag's pin, or else of its preheat, if this host has since learned of a `later` one.
 fn replaced(found: &Found, later: &Content) -> Option<Content> {
-    let record = Record::of(found.of_job.as_ref()?)?;
+    let of_pin = found.of_pins.iter().min_by_key(|it| it.age);
+    let record = Record::of(of_pin.or(found.of_job.as_ref())?)?;
     let of_job = record.public_in.and(record.content)?;
     let own = Record::of(found.own.as_ref()?)?.content?;
     (of_job.digest != later.digest && own == *later).then_some(of_job)
 }
 
 /// Whether the cache lacks a `manifest`, or a part of it that this host has asked for and that no job holds.
-/// Other parts prove nothing, because an engine does not ask for the layers that it has.
-async fn has_lost(node: &Handle, topic: &Topic, request: &Request<()>, manifest: Url) -> bool {
+/// Other parts prove nothing, because an engine does not ask for the layers that it has. If the `tag` is pinned, a
+/// preheat does not count as holding a part, because its files may be evicted.
+async fn has_lost(
+    node: &Handle,
+    topic: &Topic,
+    request: &Request<()>,
+    manifest: Url,
+    tag: &Found,
+) -> bool {
     let is_cached = |task| node.hooks().store().is_some_and(|it| it.has_all(task));
     if !tasks_at(&manifest).into_iter().flatten().any(is_cached) {
         return true;
@@ -267,7 +275,9 @@ async fn has_lost(node: &Handle, topic: &Topic, request: &Request<()>, manifest:
         let url = manifest.join(&format!("../{part}")).ok();
         if let Some(place) = url.and_then(|it| Place::of(request, ContentPath::of(it.path())?)) {
             let found = topic.find(&place.name, Reach::Here).await;
-            if found.own.is_some() && found.of_job.is_none() {
+            let is_held =
+                !found.of_pins.is_empty() || tag.of_pins.is_empty() && found.of_job.is_some();
+            if found.own.is_some() && !is_held {
                 return true;
             }
         }

@@ -1,6 +1,6 @@
 //! The notes on this host, in memory and in a file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -56,6 +56,8 @@ struct Pages {
     kept: BTreeMap<Id, Entry>,
     /// By their ids and jobs. The cluster's record stores and bounds these.
     carried: BTreeMap<(Id, u32), Entry>,
+    /// The jobs that are pins.
+    pins: BTreeSet<u32>,
     is_changed: bool,
 }
 
@@ -196,6 +198,11 @@ impl Book {
         });
     }
 
+    /// Says which of the jobs keep their files from eviction.
+    pub fn set_pins(&self, jobs: BTreeSet<u32>) {
+        self.lock().pins = jobs;
+    }
+
     /// Ends the protection of a job's notes.
     pub fn release(&self, job: u32) {
         self.lock().carried.retain(|(_, of), _| *of != job);
@@ -215,6 +222,13 @@ impl Book {
                 .chain(kept)
                 .for_each(|note| found.add(note));
             found.own = found.own.or(own);
+            for ((_, job), entry) in pages.carried.range((id, 0)..=(id, u32::MAX)) {
+                if pages.pins.contains(job) {
+                    found.of_pins.push(entry.note());
+                } else {
+                    found.of_preheats.push(entry.note());
+                }
+            }
         }
         found
     }

@@ -46,6 +46,10 @@ pub struct Found {
     pub own: Option<Note>,
     /// The youngest that a preheat or pin carries.
     pub of_job: Option<Note>,
+    /// Those of all pins.
+    pub of_pins: Vec<Note>,
+    /// Those of all other jobs.
+    pub of_preheats: Vec<Note>,
     /// The youngest of all.
     pub youngest: Option<Note>,
 }

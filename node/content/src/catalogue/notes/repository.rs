@@ -2,6 +2,7 @@
 //!
 //! A response to a caller with a login is noted only after the hub has shown that it needs none.
 
+mod branch;
 mod later;
 
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Found, Note, Reach};
-use dfnode_source::hubs::{File, Hub, Place, Question, is_hash, may_be_on_display};
+use dfnode_source::hubs::{File, Place, Question, is_hash, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +71,8 @@ pub struct Recalled {
 pub struct Repository {
     notes: Arc<Notes>,
     topic: Topic,
+    /// The caller's own roots.
+    roots: Option<Arc<[u8]>>,
     pub(super) place: Place,
 }
 
@@ -88,18 +91,25 @@ impl Repository {
     /// A caller's own `roots` may vouch for another server, so they have their own notes. Returns `None` if this host
     /// does not stand in for sources.
     pub fn of(notes: &Arc<Notes>, place: &Place, roots: Option<&[u8]>) -> Option<Self> {
-        let roots = roots.map(|pem| format!("?{}", blake3::hash(pem)));
+        let query = roots.map(|pem| format!("?{}", blake3::hash(pem)));
         let url = format!(
             "{}/{}{}",
             place.endpoint,
             place.name(),
-            roots.unwrap_or_default()
+            query.unwrap_or_default()
         );
         Some(Self {
             topic: Topic::of(&notes.node, url.parse().ok()?)?,
             notes: Arc::clone(notes),
+            roots: roots.map(Arc::from),
             place: place.clone(),
         })
+    }
+
+    fn with_path(&self, path: &str) -> Self {
+        let mut other = self.clone();
+        path.clone_into(&mut other.place.path);
+        other
     }
 
     /// Whether callers' requests are noted. The many files of data sets would push out the notes of models and images.
@@ -161,6 +171,11 @@ impl Repository {
             name == self.branch_name() && branch.as_ref().is_some_and(|it| it.text != text)
         };
         texts.retain(|(name, text)| self.is_news(name, text) || moves(name, text));
+        let name = self.branch_name();
+        if let Some(at) = texts.iter().position(|it| it.0 == name) {
+            let past = Box::pin(self.past(&texts[at].1)).await;
+            texts.insert(at, past);
+        }
         self.topic.write(texts).await;
     }
 
@@ -179,7 +194,9 @@ impl Repository {
     /// Notes all that lies in the place's folder.
     pub async fn write_tree(&self, commit: &str, tree: &Tree) {
         let name = format!("{LISTING} {commit} {}", self.place.path);
-        self.write(self.at(Some(commit), text(name, tree))).await;
+        let mut texts = Box::pin(self.unchanged(commit, tree)).await;
+        texts.extend(self.at(Some(commit), text(name, tree)));
+        self.write(texts).await;
     }
 
     pub(super) async fn write_full_name(&self, name: String) {
@@ -289,33 +306,6 @@ impl Repository {
     async fn record(&self, note: Option<Note>, closure: Closure) -> Option<Record> {
         let note = note.filter(|note| closure.spares(note))?;
         serde_json::from_str(&self.topic.whole(&note, 2 * MAX_PAGE_BYTES).await?).ok()
-    }
-
-    /// The commit of the revision: a job's, unless this host has since loaded the same files of another. The job's then
-    /// comes second.
-    async fn commits(&self, closure: Closure, reach: Reach) -> Vec<String> {
-        if self.place.hub != Hub::HuggingFace || is_hash(&self.place.revision) {
-            return vec![self.place.revision.clone()];
-        }
-        let (branches, mut commits) = (self.branches().await, Vec::new());
-        let of_job = branches.iter().find_map(|it| it.of_job.clone());
-        let own = branches.into_iter().find_map(|it| it.own);
-        let latest = match &of_job {
-            Some(of_job) => own.filter(|own| own.age < of_job.age),
-            None => self.topic.current(&self.branch_name(), reach).await.or(own),
-        };
-        for note in [latest, of_job] {
-            if let Some(Record::Commit(commit)) = self.record(note, closure).await {
-                commits.extend(is_hash(&commit).then_some(commit));
-            }
-        }
-        commits.dedup();
-        if let [later, pinned] = &commits[..]
-            && !Box::pin(self.has_replaced(pinned, later, closure)).await
-        {
-            commits.remove(0);
-        }
-        commits
     }
 
     /// Whether a current job has a tree of `commit` around the place.

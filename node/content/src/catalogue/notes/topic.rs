@@ -47,6 +47,11 @@ impl Topic {
         found.pop().unwrap_or_default()
     }
 
+    /// The notes of each name.
+    pub(super) async fn find_all(&self, names: &[String], reach: Reach) -> Vec<Found> {
+        Box::pin(self.node.find_notes(&self.url, names, reach)).await
+    }
+
     /// Looks for the refusal with this name.
     pub(crate) async fn closure(&self, name: &str, reach: Reach) -> Closure {
         let note = self.find(name, reach).await.youngest;
