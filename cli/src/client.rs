@@ -203,7 +203,7 @@ pub(crate) async fn node_of(
         })
         .collect();
     let what = format!(
-        "no node runs here (looked in {}); start one with `dfnode run`",
+        "no node runs here (looked in {}); start one with `systemctl start dfnode`, or `dfnode run`",
         looked.join(", ")
     );
     Err(Failure::new(Exit::Other, anyhow!(what)))

@@ -18,7 +18,10 @@ const MAX_ANSWER_BYTES: u64 = 4096;
 pub fn check(proxy: SocketAddr) -> Result<(), Finding> {
     let answer = ask(proxy, "/self-test").map_err(|error| {
         let what = format!("nothing answers on {proxy} ({error})");
-        Finding::new(what, "start `dfnode run` first")
+        Finding::new(
+            what,
+            "start the node first: `systemctl start dfnode`, or `dfnode run`",
+        )
     })?;
     if answer.starts_with("HTTP/1.1 404 dfnode:") {
         return Ok(());

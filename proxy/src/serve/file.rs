@@ -149,18 +149,15 @@ pub(crate) async fn serve_or_redirect(
     };
     get.seen = None;
     let found = started.stream.version();
-    let known = match (started.length, told) {
-        (Some(length), told) => {
-            let is_it = told.is_none_or(|told| told == length)
-                && is_version(&about, length, (named, found), is_private);
-            is_it.then_some((length, found))
-        }
-        // A node that is not ready can take over later only if the version is already identified.
-        (None, Some(told)) if ![1, MAX_SMALL_FILE_BYTES].contains(&told) => {
-            seen.map(|_| (told, seen))
-        }
-        // A length that equals that of the first request's range may be only the range's.
-        (None, _) => None,
+    let known = if let Some(length) = started.length {
+        let is_it = told.is_none_or(|told| told == length)
+            && is_version(&about, length, (named, found), is_private);
+        is_it.then_some((length, found))
+    } else {
+        // A node that is not ready can take over later only if the version is already identified. A length that equals
+        // that of the first request's range may be only the range's.
+        let told = told.filter(|told| ![1, MAX_SMALL_FILE_BYTES].contains(told));
+        told.zip(seen.map(Some))
     };
     let Some((length, version)) = known else {
         shared.stats.fallbacks.add(1);

@@ -46,7 +46,7 @@ fn prepared(lab: &Lab) -> Cluster<'_> {
     for (engine, path, _) in ENGINES {
         let refused = setup(node, engine, &["--write"]);
         assert_eq!(refused.code, Some(1), "{engine}: {refused:#?}");
-        let told = "start `dfnode run` first";
+        let told = "start the node first";
         assert!(refused.stderr.contains(told), "{engine}: {refused:#?}");
         assert!(!exists(node.host(), path), "{engine}: written all the same");
     }
