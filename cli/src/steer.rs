@@ -41,7 +41,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
         SteerCommand::Preheat(job) => Box::pin(jobs::start(&job, None)).await,
         SteerCommand::Pin { job, export } => Box::pin(jobs::start(&job, Some(export))).await,
         SteerCommand::Unpin { job, common } => {
-            let only_pins = true;
+            let (job, only_pins) = (Box::pin(located(job)).await, true);
             Steer::of(&common)
                 .await?
                 .write(CancelJob { job, only_pins })

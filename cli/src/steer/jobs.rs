@@ -8,7 +8,7 @@ use dfnode_node::ops::Operation;
 
 use super::format::{table_or, time};
 use super::logins::Logins;
-use super::{progress, share};
+use super::{located, progress, share};
 use crate::args::{JobArgs, JobsArgs};
 use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
@@ -104,7 +104,7 @@ pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(&args.common).await?;
     match args.job {
         Some(job) if args.cancel => {
-            let only_pins = false;
+            let (job, only_pins) = (Box::pin(located(job)).await, false);
             steer.write(CancelJob { job, only_pins }).await
         }
         Some(job) if args.wait => progress::wait(&steer, steer.call(ShowJob { job }).await?).await,

@@ -199,3 +199,37 @@ fn the_end_of_a_pin_is_told_truly() {
     let said = node.ok(&["unpin", &file]);
     assert!(said.contains("none of its hosts"), "{said}");
 }
+
+#[test]
+fn names_that_are_printed_alike_have_their_own_pins() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    let count = || node.json(&["jobs"]).as_array().unwrap().len();
+    let file = source.publish("download", b"text");
+    let by_query = [1, 2, 3].map(|id| format!("{file}?id={id}"));
+    let long = [1, 2, 3].map(|id| source.publish(&format!("{}{id}", "x/".repeat(150)), b"text"));
+    for [first, second, unread] in [by_query, long] {
+        for (name, replaces) in [(&first, false), (&second, false), (&second, true)] {
+            let done = node.run(&["pin", name, "--hosts", "1", "--wait"]);
+            done.expect_success(name);
+            assert_eq!(done.stderr.contains("replaces"), replaces, "{done:#?}");
+        }
+        wait_until("the replacement", || count() == 2);
+        assert!(node.has(&first) && !node.has(&unread) && !node.has(&file));
+        assert_eq!(node.run(&["unpin", &unread]).code, Some(4));
+        for (name, left) in [(&first, 1), (&second, 0)] {
+            node.ok(&["unpin", name]);
+            assert_eq!(count(), left);
+        }
+    }
+}
+
+#[test]
+fn a_job_of_another_revision_does_not_answer_for_the_default() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    let old = hub.commit("team/model", &[("a", b"old")]);
+    hub.commit("team/model", &[("a", b"new")]);
+    node.ok(&["preheat", "hf://team/model", "--revision", &old, "--wait"]);
+    assert!(node.has(&format!("hf://team/model@{old}")) && !node.has("hf://team/model"));
+}

@@ -39,6 +39,9 @@ pub(crate) struct Spec {
     /// Those of them that were typed without their revision or owner, as they were typed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) typed: Vec<String>,
+    /// What else selects the content of each name. The last one stands for all further names. Release 2059bc71 writes none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) variants: Vec<Variant>,
     pub(crate) is_pin: bool,
     /// Whether other clusters may have the files.
     pub(crate) is_exported: bool,
@@ -59,6 +62,21 @@ pub(crate) struct Spec {
     /// The user's share that this pin keeps. Then no operator has written it.
     #[serde(skip)]
     pub(crate) share: Option<Box<Share>>,
+}
+
+/// What selects the content of a name, although the name does not show it. Each field is a hash, or empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Variant {
+    /// The query without its signature, the version of an object, and the end of a long name.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) rest: String,
+    /// The server of a store or hub.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) endpoint: String,
+    /// The headers and options that give the request a task of its own.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) request: String,
 }
 
 /// Which hosts hold the files.
@@ -268,6 +286,21 @@ impl Spec {
         } else {
             Against::Eviction
         }
+    }
+
+    /// Each name with its variant, if that is known.
+    pub(crate) fn with_variants(&self) -> impl Iterator<Item = (&String, Option<&Variant>)> {
+        let variant = |at: usize| self.variants.get(at).or_else(|| self.variants.last());
+        let names = self.names.iter().enumerate();
+        names.map(move |(at, name)| (name, variant(at)))
+    }
+
+    /// Gives each name its variant.
+    pub(crate) fn set_variants(&mut self, mut variants: Vec<Variant>) {
+        while matches!(&variants[..], [.., one, other] if one == other) {
+            variants.pop();
+        }
+        self.variants = variants;
     }
 
     /// The first name, and the number of further ones.

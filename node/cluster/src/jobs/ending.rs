@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::names::key;
 use super::view::{JobState, JobView};
-use crate::entries::job::{AllJobs, End, Feed, Job, PREFIX, Spec};
+use crate::entries::job::{AllJobs, End, Feed, Job, PREFIX, Spec, Variant};
 use crate::entries::share::Share;
 
 /// A preheat fails if all is read and its hosts gain nothing for this long.
@@ -70,14 +70,18 @@ pub(super) fn may_replace(new: &JobView, old: &JobView) -> bool {
     new.state == JobState::Ready || new.state == JobState::Short && new.ready >= needed
 }
 
-/// Whether a new job replaces an old one: both are pins of the same names, labels and zone, and made by hand.
+/// Whether a new job replaces an old one: both are pins of the same names, variants, labels and zone, and made by hand.
 pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
-    let keys = |it: &Spec| {
-        it.names
-            .iter()
-            .map(|name| key(name))
-            .collect::<BTreeSet<_>>()
+    // A pin without variants is taken for one of the plain names, at any endpoint.
+    let knows_endpoints = !new.variants.is_empty() && !old.variants.is_empty();
+    let identity = |(name, variant): (&String, Option<&Variant>)| {
+        let mut variant = variant.cloned().unwrap_or_default();
+        if !knows_endpoints {
+            variant.endpoint.clear();
+        }
+        (key(name), variant)
     };
+    let keys = |it: &Spec| it.with_variants().map(identity).collect::<BTreeSet<_>>();
     [new, old]
         .iter()
         .all(|it| it.is_pin && it.share.is_none() && it.wish.is_none())
@@ -194,6 +198,24 @@ mod tests {
         ] {
             assert_eq!(replaces(&pin(|_| {}), &other), expected, "{other:?}");
             assert_eq!(replaces(&other, &pin(|_| {})), expected, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn a_pin_replaces_only_its_variant() {
+        let pin = |variants: &str| -> Spec {
+            let text = format!(r#"{{"names":["s3://b/k"],"is_pin":true,"variants":[{variants}]}}"#);
+            serde_json::from_str(&text).unwrap()
+        };
+        for (new, old, expected) in [
+            (r#"{"rest":"1"}"#, r#"{"rest":"1"}"#, true),
+            (r#"{"rest":"1"}"#, r#"{"rest":"2"}"#, false),
+            (r#"{"endpoint":"1"}"#, r#"{"endpoint":"2"}"#, false),
+            (r#"{"request":"1"}"#, "{}", false),
+            (r#"{"endpoint":"1"}"#, "", true),
+            (r#"{"rest":"1"}"#, "", false),
+        ] {
+            assert_eq!(replaces(&pin(new), &pin(old)), expected, "{new} {old}");
         }
     }
 

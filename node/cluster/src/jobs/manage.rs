@@ -77,7 +77,7 @@ async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -
     let Ok(target) = text.parse::<Target>() else {
         return Vec::new();
     };
-    let wanted = Wanted { target };
+    let wanted = Wanted::new(jobs, target).await;
     let found = wanted.closest(jobs, Relation::SameVersion, takes);
     // The question for a model's owner has no allowlist, so a request over HTTP must not cause it.
     let may_ask = found.is_empty() && !actor.is_remote();
@@ -85,15 +85,20 @@ async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -
         return found;
     };
     let target = Target::of_url(&jobs.cx.node.hooks().with_owner(url).await, false);
-    Wanted { target }.closest(jobs, Relation::SameVersion, takes)
+    let wanted = Wanted::new(jobs, target).await;
+    wanted.closest(jobs, Relation::SameVersion, takes)
 }
 
 /// Says that `text` means no job of this kind, and names the closest one.
-fn nothing_matches(jobs: &Jobs, text: &str, kind: &str) -> Error {
+async fn nothing_matches(jobs: &Jobs, text: &str, kind: &str) -> Error {
     let is_open = |job: &Job| job.is_active() || job.spec.is_pin;
-    let near = |target| Wanted { target }.closest(jobs, Relation::Near, is_open);
-    let near = text.parse().map(near).unwrap_or_default();
-    let Some(job) = near.into_iter().chain(named(jobs, text)).next() else {
+    let mut near = Vec::new();
+    if let Ok(target) = text.parse() {
+        let wanted = Wanted::new(jobs, target).await;
+        near = wanted.closest(jobs, Relation::Near, is_open);
+    }
+    near.extend(named(jobs, text).await);
+    let Some(job) = near.first() else {
         return no_such(kind);
     };
     let (id, name) = (job.id, job.spec.name());
@@ -177,11 +182,10 @@ pub(crate) async fn show(
         }
         return Ok(view);
     }
-    let id = found
-        .first()
-        .ok_or_else(|| nothing_matches(&jobs, &request.job, "job"))?
-        .id;
-    view_of(&jobs, id).await
+    match found.first() {
+        Some(job) => view_of(&jobs, job.id).await,
+        None => Err(nothing_matches(&jobs, &request.job, "job").await),
+    }
 }
 
 pub(crate) async fn cancel(
@@ -209,7 +213,7 @@ pub(crate) async fn cancel(
         (found, "job")
     };
     if found.is_empty() {
-        return Err(nothing_matches(&jobs, &request.job, kind));
+        return Err(nothing_matches(&jobs, &request.job, kind).await);
     }
     let pins: Vec<_> = found.iter().filter(|job| is_pin(job)).cloned().collect();
     let (views, mut drafts) = (survey::views(&jobs, pins.clone()).await, Vec::new());

@@ -34,6 +34,7 @@ pub(crate) mod shares;
 mod source;
 mod state;
 mod survey;
+mod variant;
 mod view;
 
 use std::sync::Arc;

@@ -4,17 +4,20 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use dfnode_content::Target;
+use dfnode_node::get::Fetch;
 
-use super::Jobs;
-use crate::entries::job::Job;
+use super::{Jobs, variant};
+use crate::entries::job::{Job, Variant};
 use crate::error::printable;
 
 /// How a name relates to a job, the closest first. A name means only its closest jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Relation {
     Same,
-    /// It lacks what a flag or the hub has added: a revision, an owner, or the final slash.
+    /// It lacks what a flag or the hub has added: an endpoint, an owner, or the final slash.
     AsTyped,
+    /// It lacks what selects the job's content: a query, a revision or a header. By itself it means other content.
+    Broader,
     /// It has the digest or commit that the job's tag or branch stood for.
     SameVersion,
     /// One is a part of the other, or they are different versions. Only errors mention such a job.
@@ -24,6 +27,7 @@ pub(super) enum Relation {
 /// A name that a command was given.
 pub(super) struct Wanted {
     pub(super) target: Target,
+    variant: Variant,
 }
 
 /// The one spelling of a job's name. Released members write names as they were typed.
@@ -54,6 +58,15 @@ pub(crate) fn without_version(name: &str) -> String {
 }
 
 impl Wanted {
+    pub(super) async fn new(jobs: &Jobs, target: Target) -> Self {
+        let mut request = None;
+        if let Some(url) = target.url() {
+            request = Some(Fetch::new(jobs.cx.node.hooks().normalized(url).await));
+        }
+        let variant = variant::of(&target, request.as_ref());
+        Self { target, variant }
+    }
+
     /// The closest of the jobs that `takes` accepts, the newest first, unless they are further than `limit`.
     pub(super) fn closest(
         &self,
@@ -88,8 +101,46 @@ impl Wanted {
             _ => self.by_version(job, name),
         };
         let is_typed = job.spec.typed.contains(&wanted) && !self.has_revision();
-        let typed = is_typed.then_some(Relation::AsTyped);
-        job.spec.names.iter().filter_map(of_name).chain(typed).min()
+        let has_other_revision = |name: &String| {
+            let place = name.parse().ok().and_then(|it: Target| it.place());
+            place.is_some_and(|it| it.revision != it.hub.default_revision())
+        };
+        let typed = is_typed.then(|| {
+            if job.spec.names.iter().any(has_other_revision) {
+                Relation::Broader
+            } else {
+                Relation::AsTyped
+            }
+        });
+        let related = job.spec.with_variants().filter_map(|(name, variant)| {
+            let by_name = of_name(name).into_iter().chain(typed).min()?;
+            Some(by_name.max(self.by_variant(variant)))
+        });
+        related.min()
+    }
+
+    /// The closest that it can be to a name with this variant.
+    fn by_variant(&self, other: Option<&Variant>) -> Relation {
+        let own = &self.variant;
+        let Some(other) = other else {
+            // An older release has not noted what the job selects.
+            return if own.rest.is_empty() {
+                Relation::Same
+            } else {
+                Relation::Broader
+            };
+        };
+        let names_endpoint = self.target.url().and_then(variant::endpoint_of).is_some();
+        let (same_rest, same_endpoint) = (own.rest == other.rest, own.endpoint == other.endpoint);
+        if !same_rest && !own.rest.is_empty() || !same_endpoint && names_endpoint {
+            Relation::Near
+        } else if !same_rest || own.request != other.request {
+            Relation::Broader
+        } else if same_endpoint {
+            Relation::Same
+        } else {
+            Relation::AsTyped
+        }
     }
 
     fn by_version(&self, job: &Job, name: &str) -> Option<Relation> {
@@ -121,12 +172,13 @@ impl Wanted {
 }
 
 /// The jobs with this id, or that were started with this name, the newest first.
-pub(super) fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
+pub(super) async fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     if let Ok(id) = text.parse() {
         return Vec::from_iter(jobs.get(id));
     }
-    let found = text
-        .parse()
-        .map(|target| Wanted { target }.closest(jobs, Relation::AsTyped, |_| true));
-    found.unwrap_or_default()
+    let Ok(target) = text.parse() else {
+        return Vec::new();
+    };
+    let wanted = Wanted::new(jobs, target).await;
+    wanted.closest(jobs, Relation::AsTyped, |_| true)
 }

@@ -54,14 +54,14 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
     }
     let is_id = name.parse::<u32>().is_ok();
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
-    let mut found = named(jobs, &name);
+    let mut found = named(jobs, &name).await;
     // A client of the API may not choose the hub that is asked.
     if let Some(url) = target
         .url()
         .filter(|url| !actor.is_remote() || url.query().is_none())
     {
         let full = node.hooks().with_owner(url).await;
-        found.extend(named(jobs, full.as_str()));
+        found.extend(named(jobs, full.as_str()).await);
         target = Target::of_url(&full, false);
     }
     let asker = (who, actor.caller().uid);

@@ -235,12 +235,14 @@ pub(crate) async fn start_job(
     })?;
     let Found {
         names,
+        variants,
         files,
         skipped,
     } = Box::pin(resolve(&jobs, &actor, &mut request)).await?;
     spec.typed = std::mem::replace(&mut spec.names, names);
     spec.typed
         .retain(|it| !spec.names.contains(it) && !spec.names.contains(&format!("{it}/")));
+    spec.set_variants(variants);
     check_length(&spec).map_err(Error::Invalid)?;
     let resolved = super::describe::describe(&jobs, actor.caller(), &request, &files).await;
     let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;

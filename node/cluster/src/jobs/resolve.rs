@@ -15,8 +15,9 @@ use dfnode_tracker::Digest;
 use url::Url;
 
 use super::request::{Prepared, StartJob};
-use super::{Jobs, region};
+use super::{Jobs, region, variant};
 use crate::actor::Actor;
+use crate::entries::job::Variant;
 use crate::error::{Error, printable};
 
 /// The limit on the files of a job.
@@ -29,6 +30,7 @@ const MAX_SKIPPED: usize = 20;
 pub(super) struct Found {
     /// Each name in its one spelling.
     pub(super) names: Vec<String>,
+    pub(super) variants: Vec<Variant>,
     pub(super) files: Vec<File>,
     /// The listed files that `get` could not write either, each with the reason.
     pub(super) skipped: Vec<String>,
@@ -137,6 +139,12 @@ async fn add(
         found.files.extend(files);
     }
     found.names.push(key);
+    if let Some(fetch) = &mut access.fetch {
+        fetch.url = jobs.cx.node.hooks().normalized(&fetch.url).await;
+    }
+    found
+        .variants
+        .push(variant::of(&target, access.fetch.as_ref()));
     Ok(())
 }
 
