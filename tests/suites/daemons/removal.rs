@@ -181,3 +181,15 @@ fn an_emptied_cache_mentions_references_only_if_it_has_some() {
     let said = node.ok(&["rm", "--all"]);
     assert!(said.contains("shared by reference"), "{said}");
 }
+
+#[test]
+fn the_other_files_of_a_preheat_stay() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let [kept, removed] = ["kept", "removed"].map(|it| cluster.source.publish(it, b"content"));
+    node.ok(&["preheat", &kept, &removed, "--wait"]);
+    wait_until("the removal", || {
+        node.run(&["rm", &removed]).code == Some(0)
+    });
+    assert!(node.has(&kept) && !node.has(&removed));
+}

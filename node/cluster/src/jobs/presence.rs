@@ -17,7 +17,7 @@ use super::names::named;
 use super::resolve::JobAccess;
 use super::{Jobs, here, shares};
 use crate::actor::Actor;
-use crate::entries::job::Job;
+use crate::entries::job::{File, Job};
 use crate::error::Error;
 
 /// Says whether the asked host has all of something. A job of that name says what the name means.
@@ -77,6 +77,9 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
         }
         if is_ready || is_id {
             return Ok(is_ready);
+        }
+        if has_file_of(jobs, &job, &target) {
+            return Ok(true);
         }
         // This host may have another version by now. A listing does not show which files a running job has yet to renew.
         let is_version = matches!(target, Target::Image(_) | Target::Model(_));
@@ -140,6 +143,23 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
              `dfnode ls` shows the files, and `dfnode has` takes each of them"
         ))),
     }
+}
+
+/// Whether `target` is one file of `job`, and this host has the job's version of it.
+fn has_file_of(jobs: &Jobs, job: &Job, target: &Target) -> bool {
+    let (Target::File(_), true, Some(store)) =
+        (target, job.is_listed, jobs.cx.node.hooks().store())
+    else {
+        return false;
+    };
+    let url = target.stored_url();
+    let is_named = |file: &&File| file.url.split(['?', '#']).next() == Some(url.as_str());
+    let mut own = job.files.iter().filter(is_named).peekable();
+    own.peek().is_some()
+        && own.all(|file| {
+            let stored = store.summary(file.task);
+            stored.is_some_and(|it| it.is_whole() && it.meta.version == file.version)
+        })
 }
 
 /// Whether `target` is an image of which `job` has only what this host cannot run.
