@@ -210,3 +210,16 @@ fn an_ended_preheat_does_not_speak_for_the_cache() {
     node.pull(&image, &[]).unwrap();
     wait_until("the later image", || node.has(&image));
 }
+
+#[test]
+fn files_that_differ_in_the_query_are_all_counted() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([node, _], file) = (cluster.each(), cluster.source.publish("download", b"text"));
+    let [one, other] = [1, 2].map(|id| format!("{file}?id={id}"));
+    node.ok(&["preheat", &one, &other, "--wait"]);
+    let all = &node.json(&["ls", "--all"])["content"];
+    assert!(
+        all[0]["files"] == 2 && all[0]["holders"]["count"] == 2 && all[1].is_null(),
+        "{all:#}"
+    );
+}

@@ -168,13 +168,17 @@ impl TaskUrl {
     }
 }
 
-/// Marks the [`plain`] URL of a job's file for the hosts that copy it, if this host knows that the URL is public.
+/// Marks the [`plain`] URL of a job's file for the hosts that copy it, if this host knows that the URL is public,
+/// or that it had a query.
 pub fn url_for_replicas(url: &str, stored: &TaskSummary) -> String {
     let known = TaskUrl::restore(stored.task, &stored.about, &stored.meta);
-    if known.privacy == Privacy::Public && known.url.is_some_and(|known| plain(&known) == url) {
-        return format!("{url}#{PUBLIC}");
+    match (known.url.filter(|known| plain(known) == url), known.privacy) {
+        (Some(_), Privacy::Public) => format!("{url}#{PUBLIC}"),
+        (Some(known), Privacy::OfVersion) if known.query().is_some() => {
+            format!("{url}?{HIDDEN_QUERY}")
+        }
+        _ => url.to_owned(),
     }
-    url.to_owned()
 }
 
 /// Marks the URL of a replica of content whose digest this host does not know, unless it is marked as public.

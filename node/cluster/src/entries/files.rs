@@ -23,7 +23,7 @@ pub(crate) struct Facts {
     pub(crate) task: TaskId,
     pub(crate) version: VersionId,
     pub(crate) length: u64,
-    /// Without login and query. It is for lists and blocks, and is never requested. Its fragment may mark it as public.
+    /// Without login, and with `…` for a query. It is for lists and blocks, and is never requested. Its fragment may mark it as public.
     pub(crate) url: String,
     /// The shared file of which it is the next version.
     pub(crate) base: Option<Address>,

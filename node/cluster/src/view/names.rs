@@ -29,7 +29,7 @@ pub(super) const fn kind_of(target: &Target) -> Kind {
 pub(super) struct Address {
     /// It has no login and no query.
     url: Url,
-    has_query: bool,
+    pub(super) has_query: bool,
     /// The manifest or layer that it is, and whether it is a manifest.
     pub(super) part: Option<(ImageName, bool)>,
 }

@@ -14,6 +14,8 @@ pub struct File {
     pub kind: Kind,
     /// Its own name.
     pub name: Text,
+    /// Tells apart the files whose names hide a query. No page has it.
+    pub variant: Option<[u8; 8]>,
     /// Its length.
     pub bytes: u64,
     /// Whether the host has all of it.

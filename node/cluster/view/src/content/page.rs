@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::file::{File, Unnamed};
 use super::item::{Item, Kind, merge_items};
 use super::query::Query;
-use super::row::{FEW_FILES, Row};
+use super::row::{FEW_FILES, Row, by_name};
 use crate::text::{Text, add, merge_rows};
 
 /// The limit on the rows of a page.
@@ -35,8 +35,8 @@ pub struct Page {
     hidden: Hidden,
 }
 
-/// Files by the name of their row, and by whether they are private. Each row has one file of each name.
-type Groups<'a> = BTreeMap<(&'a Text, bool), BTreeMap<&'a Text, &'a File>>;
+/// Files by the name of their row, and by whether they are private. Each row has one file of each name and variant.
+type Groups<'a> = BTreeMap<(&'a Text, bool), BTreeMap<(&'a Text, Option<[u8; 8]>), &'a File>>;
 
 impl Page {
     /// The page of one host. Unnamed files are counted, unless their aliases are `known`.
@@ -59,7 +59,7 @@ impl Page {
             };
             if !is_named || query.takes(file) && *name > query.after {
                 let row = groups.entry((name, file.is_private)).or_default();
-                let kept = row.entry(&file.name).or_insert(file);
+                let kept = row.entry((&file.name, file.variant)).or_insert(file);
                 if (file.is_complete, file.last_used_unix_ms)
                     > (kept.is_complete, kept.last_used_unix_ms)
                 {
@@ -85,7 +85,7 @@ impl Page {
         for ((name, _), files) in unseen {
             let mut files: Vec<_> = files.into_values().collect();
             let whole = row_of(name, &files).item;
-            files.retain(|&it| counted.insert(&it.name));
+            files.retain(|&it| counted.insert((&it.name, it.variant)));
             page.hide(host, whole, &files, known);
         }
         page.cut(limit);
@@ -103,8 +103,8 @@ impl Page {
         if reveal(whole) {
             return;
         }
-        for file in files {
-            if !(is_folder && reveal(Row::of_file(host, file))) && file.is_complete {
+        for alike in by_name(files).filter(|it| !(is_folder && reveal(Row::of_file(host, it)))) {
+            for file in alike.iter().filter(|it| it.is_complete) {
                 add(&mut self.hidden.files, 1);
                 add(&mut self.hidden.bytes, file.bytes);
             }
@@ -169,6 +169,7 @@ mod tests {
             group: format!("http://h/{folder}/").into(),
             kind: Kind::Folder,
             name: format!("http://h/{folder}/{name}").into(),
+            variant: None,
             bytes: 10,
             aliases: Vec::new(),
             is_group_whole: None,

@@ -50,7 +50,7 @@ impl Row {
         };
         let is_listed = kind != Kind::File && files.iter().all(|it| it.is_group_whole.is_some());
         let is_small = kind == Kind::Folder && files.len() <= FEW_FILES;
-        let files = is_small.then(|| files.iter().map(|it| Self::of_file(host, it)).collect());
+        let files = is_small.then(|| by_name(files).map(|it| Self::of_file(host, it)).collect());
         Self {
             item,
             files,
@@ -58,8 +58,9 @@ impl Row {
         }
     }
 
-    pub(super) fn of_file(host: &Text, file: &File) -> Item {
-        Self::of(host, &file.name, Kind::File, &[file]).item
+    /// The row of the files that have one name.
+    pub(super) fn of_file(host: &Text, files: &[&File]) -> Item {
+        Self::of(host, &files[0].name, Kind::File, files).item
     }
 
     pub(super) fn merge(&mut self, other: Self) {
@@ -80,4 +81,9 @@ impl Row {
             .as_deref()
             .unwrap_or_else(|| std::slice::from_ref(&self.item))
     }
+}
+
+/// Divides sorted files into those of each name.
+pub(super) fn by_name<'a, 'b>(files: &'a [&'b File]) -> impl Iterator<Item = &'a [&'b File]> {
+    files.chunk_by(|one, other| one.name == other.name)
 }
