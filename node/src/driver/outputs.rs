@@ -27,8 +27,10 @@ impl Driver {
             } else if let Some(event) = self.mesh.poll_event(now, tracker) {
                 if event.kind == EventKind::FileRemove {
                     let task = TaskId::from_bytes(*event.subject.as_bytes());
-                    let policy = &self.context.policy;
-                    if policy.removals_need_role() || self.context.store.is_kept(task) {
+                    let (policy, store) = (&self.context.policy, &self.context.store);
+                    // After a restart, gossip repeats the removals that this host may have obeyed already.
+                    let is_newer = store.has_outlived(task, event.clock);
+                    if policy.removals_need_role() || store.is_kept(task) || is_newer {
                         continue;
                     }
                     self.tasks.remove(now, &mut self.machines, task);

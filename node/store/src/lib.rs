@@ -203,6 +203,12 @@ impl Store {
         catalog.peek(task, |entry| summary(&catalog, entry))
     }
 
+    /// Whether `unix_ms` is before both the opening of the store and the last use of a task.
+    pub fn has_outlived(&self, task: TaskId, unix_ms: u64) -> bool {
+        let opened_ms = self.inner().catalog().opened_ms;
+        unix_ms < opened_ms && self.summary(task).is_some_and(|it| unix_ms < it.used_at_ms)
+    }
+
     /// Returns a task's origin metadata.
     pub fn about(&self, task: TaskId) -> Option<About> {
         self.inner().entry(task).map(|entry| entry.about())

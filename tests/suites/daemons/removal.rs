@@ -193,3 +193,23 @@ fn the_other_files_of_a_preheat_stay() {
     });
     assert!(node.has(&kept) && !node.has(&removed));
 }
+
+#[test]
+fn a_restart_repeats_no_removal() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [first, second] = cluster.each();
+    let [again, missed] = ["again", "missed"].map(|it| cluster.source.publish(it, b"content"));
+    let remove_while_down = |url: &str| {
+        second.wait_until_idle();
+        second.stop();
+        first.ok(&["rm", "--cluster", url]);
+        second.start();
+        wait_until("the missed removal", || !second.has(url));
+    };
+    second.get(&again);
+    second.get(&missed);
+    remove_while_down(&again);
+    second.get(&again);
+    remove_while_down(&missed);
+    assert!(second.has(&again));
+}
