@@ -20,6 +20,10 @@ use crate::print;
 
 const PIN_ADVICE: &str = "`dfnode unpin` ends a pin, `dfnode unshare` ends a share, and `dfnode block` removes even those; the files of a volume stay until its pods are deleted";
 
+/// A node of this version announces a removal before it asks the hosts, which then have nothing left to count.
+const UNCOUNTING_VERSION: &str = "0.2.";
+const UNCOUNTED: &str = "removal announced to the cluster; this host's node is too old to count what the other hosts removed";
+
 /// What a removal did.
 pub(super) struct Removal {
     outcome: RemoveOutcome,
@@ -28,6 +32,8 @@ pub(super) struct Removal {
     /// The part of each host, this one first.
     report: Vec<HostRemoval>,
     needed_by: Vec<String>,
+    /// Whether the report lacks what the other hosts removed.
+    is_uncounted: bool,
 }
 
 /// Removes a task from the node, or from the cluster.
@@ -37,8 +43,16 @@ pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal
         // A node without a daemon knows no names.
         let steer = Steer::of_anybody(&args.data_dir, None).await?;
         let known = steer.call(ListHosts {}).await.unwrap_or_default();
-        let report = HostRemoval::all(&removal.hosts, |it| it, &known, FOLLOWS_ANNOUNCEMENT);
-        return Ok(Removal::of_cluster(removal, report));
+        let mut report = HostRemoval::all(&removal.hosts, |it| it, &known, FOLLOWS_ANNOUNCEMENT);
+        if let Some(own) = report.first_mut() {
+            own.freed_bytes = removal.outcome.freed_bytes;
+        }
+        let (_, mut client) = node(&args.data_dir).await?;
+        let version = client.status().await?.version;
+        return Ok(Removal {
+            is_uncounted: version.starts_with(UNCOUNTING_VERSION),
+            ..Removal::of_cluster(removal, report)
+        });
     }
     let (_, mut client) = node(&args.data_dir).await?;
     let outcome = client
@@ -55,6 +69,7 @@ pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal
         hosts: None,
         report: vec![own],
         needed_by: Vec::new(),
+        is_uncounted: false,
     })
 }
 
@@ -152,6 +167,7 @@ pub(super) async fn remove_here(
         hosts: None,
         report: vec![own],
         needed_by: reply.needed_by,
+        is_uncounted: false,
     };
     removal.unless_pinned().map(Some)
 }
@@ -229,6 +245,7 @@ impl Removal {
             hosts: Some(removal.hosts),
             report,
             needed_by: Vec::new(),
+            is_uncounted: false,
         }
     }
 
@@ -237,7 +254,11 @@ impl Removal {
     }
 
     pub(super) fn has_matched(&self) -> bool {
-        self.has_pinned() || self.report.iter().any(|it| it.files > 0 || it.needed > 0)
+        self.has_pinned()
+            || self
+                .report
+                .iter()
+                .any(|it| it.has_removed() || it.needed > 0)
     }
 
     /// Fails unless every host has confirmed. For a single file, scripts rely on success regardless.
@@ -252,7 +273,7 @@ impl Removal {
 
     /// Fails if pins and downloads have kept all files.
     fn unless_pinned(self) -> Result<Self, Failure> {
-        if self.has_pinned() && self.report.iter().all(|it| it.files == 0) {
+        if self.has_pinned() && !self.report.iter().any(HostRemoval::has_removed) {
             return Err(anyhow!(self.text()).into());
         }
         Ok(self)
@@ -299,7 +320,13 @@ impl Removal {
 
     pub(super) fn text(&self) -> String {
         let mut text = match (&self.hosts, self.report.first()) {
-            (Some(_), _) => lines(&self.report).join("\n"),
+            (Some(_), _) => {
+                let mut lines = lines(&self.report);
+                if self.is_uncounted {
+                    UNCOUNTED.clone_into(&mut lines[0]);
+                }
+                lines.join("\n")
+            }
             (None, Some(own)) if self.outcome.was_here => format!("this host {}", own.text()),
             (None, _) => "not cached on this host".to_owned(),
         };
@@ -352,6 +379,7 @@ mod tests {
             hosts: Some(hosts),
             report,
             needed_by: Vec::new(),
+            is_uncounted: false,
         };
         assert_eq!(
             removal.text().lines().collect::<Vec<_>>(),
@@ -372,5 +400,10 @@ mod tests {
             .map(|host| &host["reason"])
             .collect::<Vec<_>>();
         assert_eq!(reasons, ["in-use", "silent", "too-old", "failed"]);
+        let uncounted = Removal {
+            is_uncounted: true,
+            ..removal
+        };
+        assert_eq!(uncounted.text().lines().next(), Some(UNCOUNTED));
     }
 }

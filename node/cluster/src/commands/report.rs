@@ -149,6 +149,11 @@ impl HostRemoval {
         all
     }
 
+    /// Whether it has removed anything. A node of release 2059bc71 reports only the bytes.
+    pub const fn has_removed(&self) -> bool {
+        self.files > 0 || self.freed_bytes > 0
+    }
+
     /// Whether it has rejected the entry, so that it will not obey it later either.
     pub fn has_refused(&self) -> bool {
         self.problem
@@ -160,8 +165,8 @@ impl HostRemoval {
     pub fn text(&self) -> String {
         let files = |count: u32| counted(count.into(), "file");
         let parts = [
-            (self.files > 0)
-                .then(|| format!("removed {} ({})", files(self.files), size(self.freed_bytes))),
+            self.has_removed()
+                .then(|| format!("removed {}", amount(self.files.into(), self.freed_bytes))),
             (self.in_use > 0).then(|| format!("kept {} pinned or in use", files(self.in_use))),
             (self.needed > 0).then(|| {
                 format!(
@@ -175,12 +180,20 @@ impl HostRemoval {
     }
 }
 
+/// The files and their size, or only the size if they were not counted.
+fn amount(files: u64, bytes: u64) -> String {
+    match files {
+        0 => size(bytes),
+        _ => format!("{} ({})", counted(files, "file"), size(bytes)),
+    }
+}
+
 /// Says how to name a folder, if `target` is one file and no host had it.
 pub fn folder_hint(target: &Target, hosts: &[HostRemoval]) -> Option<String> {
     let is_file = matches!(target, Target::File(url) if !url.path().ends_with('/'));
     let has_matched = hosts
         .iter()
-        .any(|it| it.files > 0 || it.needed > 0 || it.in_use > 0);
+        .any(|it| it.has_removed() || it.needed > 0 || it.in_use > 0);
     (is_file && !has_matched)
         .then(|| format!("the name means one file; for a folder, write {target}/"))
 }
@@ -190,21 +203,15 @@ pub fn lines(hosts: &[HostRemoval]) -> Vec<String> {
     let count = |is: fn(&HostRemoval) -> bool| hosts.iter().filter(|it| is(it)).count() as u64;
     let sum = |of: fn(&HostRemoval) -> u64| hosts.iter().map(of).fold(0, u64::saturating_add);
     let (all, answered) = (hosts.len() as u64, count(|it| it.problem.is_none()));
-    let first = match count(|it| it.files > 0) {
+    let first = match count(HostRemoval::has_removed) {
         0 if count(|it| it.in_use > 0 || it.needed > 0) > 0 => "removed no file".to_owned(),
         0 => format!(
             "nothing matched in the caches of {answered} of {}",
             counted(all, "host")
         ),
         some => {
-            let (files, bytes) = (
-                counted(sum(|it| it.files.into()), "file"),
-                size(sum(|it| it.freed_bytes)),
-            );
-            format!(
-                "removed {files} ({bytes}) on {some} of {}",
-                counted(all, "host")
-            )
+            let removed = amount(sum(|it| it.files.into()), sum(|it| it.freed_bytes));
+            format!("removed {removed} on {some} of {}", counted(all, "host"))
         }
     };
     let mut alike = BTreeMap::<_, Vec<_>>::new();
@@ -229,4 +236,26 @@ pub fn lines(hosts: &[HostRemoval]) -> Vec<String> {
         .into_iter()
         .chain(alike.into_iter().map(line))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_without_a_count_has_matched() {
+        let reply = r#"{"in_use":0,"freed_bytes":2000,"tasks":[]}"#;
+        let host = HostRemoval {
+            name: "a".to_owned(),
+            ..HostRemoval::of(&serde_json::from_str(reply).unwrap())
+        };
+        let removed = format!("removed {}", size(2000));
+        assert_eq!(
+            lines(&[host]),
+            [
+                format!("{removed} on 1 of 1 host"),
+                format!("  a: {removed}")
+            ]
+        );
+    }
 }
