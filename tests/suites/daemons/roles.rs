@@ -287,3 +287,35 @@ fn a_users_refused_look_is_not_logged() {
         assert_eq!(node.log().contains("refused: "), is_logged, "{args:?}");
     }
 }
+
+/// Starts one host, on which bob is an operator and has blocked `files.example`. Returns the admin's key and bob's public one.
+fn start_with_bob(cluster: &Cluster, is_admin_too: bool) -> (String, String) {
+    let [node] = cluster.each();
+    let [(admin, anchored), (bob, public)] = ["admin", "bob"].map(|name| new_key(node, name));
+    let second = if is_admin_too { &public } else { &anchored };
+    node.configure(&format!("admin-key = ['{anchored}', '{second}']"));
+    cluster.start_first(1);
+    let grant = [
+        "access",
+        "grant",
+        "bob",
+        "--role",
+        "operator",
+        "--public-key",
+        &public,
+    ];
+    with_key(node, &admin, &grant);
+    with_key(node, &bob, &["block", "files.example"]);
+    (admin, public)
+}
+
+#[test]
+fn an_admin_key_is_not_called_revoked() {
+    let cluster = Cluster::prepare(&[""]);
+    let (admin, _) = start_with_bob(&cluster, true);
+    let done = cluster.nodes[0].run(&["access", "revoke", "bob", "--access-key", &admin]);
+    assert!(
+        done.code == Some(2) && done.stderr.contains("admin-key"),
+        "{done:#?}"
+    );
+}

@@ -164,6 +164,11 @@ pub(crate) async fn revoke(
         for (holder, grant) in
             grants(&record).filter(|(_, it)| it.name == request.name && !it.is_revoked)
         {
+            if record.admins().contains(&holder) {
+                return Err(Error::Invalid(
+                    "that key is also an admin key, and would go on working; remove it from `admin-key` on every host, and then revoke it".to_owned(),
+                ));
+            }
             let is_kept = |entry: &&Arc<Entry>| entry.author == holder && !request.discard;
             drafts.extend(resigned(record.starting_with("").filter(is_kept)));
             // A host has signed these, so they would outlast the key.
