@@ -14,6 +14,8 @@ use crate::config::absolute;
 use crate::exit::{Exit, Failure};
 use crate::print;
 
+const KEPT: &str = "kept in your name";
+
 pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
     match command {
         AccessCommand::NewKey { file } => new_key(&file),
@@ -46,7 +48,7 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
                     print::note(format!("{done}; no node keeps this token, so store it now"));
                     format!("{}\n", token.reveal())
                 }
-                None => format!("{done}\n"),
+                None => format!("{done}\n{}", lines(KEPT, &granted.kept)),
             });
             shown.await
         }
@@ -56,8 +58,8 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
             common,
         } => {
             let done = format!("revoked the key of {name}\n");
-            let text = |kept: &Resigned| {
-                done + &lines("kept in your name", &kept.entries) + &lines("undone", &kept.undone)
+            let text = |it: &Resigned| {
+                done + &lines(KEPT, &it.entries) + &lines("discarded", &it.discarded)
             };
             Steer::of(&common)
                 .await?

@@ -319,3 +319,22 @@ fn an_admin_key_is_not_called_revoked() {
         "{done:#?}"
     );
 }
+
+#[test]
+fn the_admin_is_told_what_becomes_of_a_keys_entries() {
+    for (command, expected) in [
+        ("revoke bob --discard", "discarded"),
+        (
+            "grant bob --role viewer --public-key KEY",
+            "kept in your name",
+        ),
+    ] {
+        let cluster = Cluster::prepare(&[""]);
+        let ([node], (admin, public)) = (cluster.each(), start_with_bob(&cluster, false));
+        let command = format!("access {}", command.replace("KEY", &public));
+        let said = with_key(node, &admin, &command.split(' ').collect::<Vec<_>>());
+        let line = format!("{expected}: blocked the host files.example");
+        assert!(said.contains(&line), "{said}");
+        assert_eq!(blocked(node).is_empty(), expected == "discarded");
+    }
+}

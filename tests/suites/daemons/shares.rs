@@ -240,7 +240,7 @@ fn discarding_a_key_undoes_its_moves() {
         "--access-key",
         &admin,
     ]);
-    let undone = format!("undone: moved the name team/model to {moved}");
+    let undone = format!("discarded: moved the name team/model to {moved}");
     assert!(told.contains(&undone), "{told}");
     for node in [owner, other] {
         wait_until("the owner's version", || {

@@ -8,9 +8,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::actor::Actor;
+use crate::entries::block::Block;
 use crate::entries::grant::grants;
 use crate::entries::share::remembered;
-use crate::entries::{describe, draft, resigned};
+use crate::entries::{describe, draft, is_worth_adopting, resigned};
 use crate::error::{Error, printable};
 use crate::record::RecordStore;
 
@@ -38,6 +39,9 @@ pub struct Granted {
     /// The new token. No node keeps it.
     #[schemars(with = "Option<String>")]
     pub token: Option<SecretKey>,
+    /// What a key that gets a lower role had created. It is in the admin's name now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<String>,
 }
 
 /// Ends a role.
@@ -61,9 +65,9 @@ pub struct Adopt {}
 pub struct Resigned {
     /// Each entry, as the audit log has it.
     pub entries: Vec<String>,
-    /// The moves of shares' names that were ended with a discarded key, as the audit log has them.
+    /// What has ended with a discarded key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub undone: Vec<String>,
+    pub discarded: Vec<String>,
 }
 
 /// Lists this host's admin keys and the cluster's grants.
@@ -147,8 +151,10 @@ pub(crate) async fn grant(
             is_revoked: false,
         }),
     )?);
-    actor.write(&record, drafts).await?;
+    let mut entries = actor.write(&record, drafts).await?;
+    entries.retain(|entry| !entry.body.key.starts_with(GRANT_PREFIX));
     Ok(Granted {
+        kept: Resigned::of(&entries).entries,
         token: public_key.is_none().then_some(token),
     })
 }
@@ -158,7 +164,7 @@ pub(crate) async fn revoke(
     actor: Actor,
     request: RevokeRole,
 ) -> Result<Resigned, Error> {
-    let (mut drafts, mut revocations, mut undone) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut drafts, mut revocations, mut discarded) = (Vec::new(), Vec::new(), Vec::new());
     {
         let record = record.lock();
         for (holder, grant) in
@@ -169,14 +175,18 @@ pub(crate) async fn revoke(
                     "that key is also an admin key, and would go on working; remove it from `admin-key` on every host, and then revoke it".to_owned(),
                 ));
             }
-            let is_kept = |entry: &&Arc<Entry>| entry.author == holder && !request.discard;
-            drafts.extend(resigned(record.starting_with("").filter(is_kept)));
-            // A host has signed these, so they would outlast the key.
-            for (entry, share) in remembered(&record, unix_millis()) {
-                if request.discard && share.moved_by == Some(holder) {
-                    drafts.push(share.end(entry));
-                    undone.push(describe(entry));
+            let own = record.starting_with("").filter(|it| it.author == holder);
+            if request.discard {
+                discarded.extend(own.filter(|it| is_in_effect(it)).map(|it| describe(it)));
+                // A host has signed these moves of names, so they would outlast the key.
+                for (entry, share) in remembered(&record, unix_millis()) {
+                    if share.moved_by == Some(holder) {
+                        drafts.push(share.end(entry));
+                        discarded.push(describe(entry));
+                    }
                 }
+            } else {
+                drafts.extend(resigned(own));
             }
             revocations.push(draft(
                 Grant::key(&holder),
@@ -197,9 +207,15 @@ pub(crate) async fn revoke(
     let mut entries = actor.write(&record, drafts).await?;
     entries.retain(|entry| !request.discard && !entry.body.key.starts_with(GRANT_PREFIX));
     Ok(Resigned {
-        undone,
+        discarded,
         ..Resigned::of(&entries)
     })
+}
+
+/// Whether an entry is a job, block or setting, and not the end of one.
+fn is_in_effect(entry: &Entry) -> bool {
+    let is_unblock = entry.value::<Block>().is_some_and(|it| it.reason.is_none());
+    is_worth_adopting(entry) && entry.body.value.is_some() && !is_unblock
 }
 
 pub(crate) async fn adopt(
@@ -215,7 +231,7 @@ impl Resigned {
     fn of(entries: &[Arc<Entry>]) -> Self {
         Self {
             entries: entries.iter().map(|entry| describe(entry)).collect(),
-            undone: Vec::new(),
+            discarded: Vec::new(),
         }
     }
 }

@@ -28,7 +28,7 @@ declare namespace Api {
   type DownloadList = { asked: Asked; downloads: Array<Download>; more: boolean; private: number; running: number };
   type Explained = { asked: Asked; cells: number; copies: Array<number>; download: Download; host_count: number; hosts: Array<Run>; others: Array<Other> };
   type Forecast = { limit: string; seconds: number };
-  type Granted = { token: string | null };
+  type Granted = { kept?: Array<string>; token: string | null };
   type HasReply = { has: boolean };
   type Hidden = { bytes: number; files: number };
   type Host = { address: string; down_since_unix_ms: number | null; labels: Record<string, string>; load: Load | null; name: string; peer: string; state: HostState; version: string | null; zone: string };
@@ -52,7 +52,7 @@ declare namespace Api {
   type Problem = { download: string | null; hosts: Names; kind: ProblemKind; problem: string; remedy: string; severity: Severity; since_unix_ms: number | null; subject: string };
   type ProblemKind = "host-down" | "cannot-join" | "disk-full" | "failed-pulls" | "pin-lost" | "wrong-clock" | "unsafe-key" | "unshared-pulls" | "parent-unused" | "host-silent" | "upstream-down" | "pin-short" | "failed-downloads" | "no-room" | "setting-overridden" | "slow-source" | "bypass" | "too-old" | "warning";
   type Rates = { from_cache: number; from_peers: number; from_source: number; to_peers: number };
-  type Resigned = { entries: Array<string>; undone?: Array<string> };
+  type Resigned = { discarded?: Array<string>; entries: Array<string> };
   type Run = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; ended_unix_ms: number | null; errors: Array<Trouble>; map: string; name: string; peers: number; rate_limit: number | null; rates: Origins; state: State; waited_seconds: Record<string, number>; waiting_for: Wait | null; wanted_bytes: number };
   type RunCounts = { done: number; failed: number; running: number };
   type Saving = { delivered: number; from_source: number; saved: number };
