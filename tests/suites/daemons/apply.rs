@@ -158,3 +158,20 @@ fn changes_need_a_role_and_owners_survive_adoption() {
         "unset max-age for the cluster\n"
     );
 }
+
+#[test]
+fn what_two_files_list_stays_until_both_drop_it() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let wishes = json!({"blocks": [{"name": "a.example"}], "settings": {"max-age": "5s"}});
+    let apply = |owner, wishes: &Value| node.ok(&["apply", &file(node, owner, wishes.clone())]);
+    for order in [["web", "security"], ["security", "web"]] {
+        apply("web", &wishes);
+        apply("security", &wishes);
+        assert_eq!(apply("security", &wishes), "nothing has to change\n");
+        for (owner, left) in order.into_iter().zip([1, 0]) {
+            apply(owner, &json!({}));
+            assert_eq!(record(node).map(|it| it.len()), [0, left, left], "{owner}");
+        }
+    }
+}

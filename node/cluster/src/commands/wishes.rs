@@ -12,7 +12,7 @@ use dfnode_base::ambient::seed;
 use dfnode_node::WarningKind;
 use dfnode_node::control::Service as _;
 use dfnode_node::ops::Principal;
-use dfnode_record::{Entry, Role};
+use dfnode_record::{Draft, Entry, Record, Role};
 use dfnode_view::counted;
 use futures::future::join_all;
 use schemars::JsonSchema;
@@ -24,6 +24,7 @@ use super::blocks::{self, AddBlock};
 use super::settings::{self, SetSetting};
 use crate::actor::Actor;
 use crate::entries::block::{self, Block};
+use crate::entries::listing::{self, Listing};
 use crate::entries::{draft, job, owner, setting};
 use crate::error::{Error, printable};
 use crate::jobs::{JobView, Jobs, StartJob, start_job, views, without_version};
@@ -84,6 +85,10 @@ enum Change {
     Delete(String),
     /// Ends the pin with this id and description.
     Unpin(u32, String),
+    /// Notes, under this key, that the file lists another owner's entry too.
+    List(String, Listing),
+    /// Writes these drafts for another owner, and then says this.
+    HandOver(String, Vec<Draft>, String),
 }
 
 /// The changes, each after its words, and the reply so far.
@@ -93,6 +98,8 @@ struct Plan {
     reply: Applied,
     /// What the list of problems says about the command.
     causes: Vec<String>,
+    /// The keys of the [`Listing`]s that the file needs.
+    listings: BTreeSet<String>,
 }
 
 impl Apply {
@@ -169,6 +176,7 @@ pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Resu
         changes,
         mut reply,
         mut causes,
+        ..
     } = plan;
     let actor = actor.for_owner(&request.owner);
     reply.warnings.extend(risks);
@@ -181,7 +189,7 @@ pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Resu
         if lacks_block && matches!(change, Change::Unblock(_)) {
             continue;
         }
-        let is_block = matches!(change, Change::Block(_));
+        let is_block = matches!(change, Change::Block(_) | Change::List(..));
         match Box::pin(change.make(record, actor.clone())).await {
             Ok(lines) => reply.changes.extend(lines),
             Err(error) => {
@@ -228,7 +236,53 @@ impl Plan {
         plan.add_pins(jobs, request).await?;
         plan.add_settings(&jobs.record, request)?;
         plan.add_blocks(&jobs.record, request)?;
+        for (entry, Listing { what, .. }) in listing::all(&jobs.record.lock()) {
+            if request.owns(entry) && !plan.listings.contains(&entry.body.key) {
+                let end = Change::Delete(entry.body.key.clone());
+                plan.changes.push((format!("stop sharing {what}"), end));
+            }
+        }
         Ok(plan)
+    }
+
+    /// If another file has made the `foreign` entry, asks that it stays when that file drops it.
+    fn share(&mut self, record: &Record, request: &Apply, foreign: &Entry, what: String) {
+        let Some(other) = owner::of(&foreign.body) else {
+            return;
+        };
+        let key = foreign.body.key.clone();
+        let own = listing::key_of(&key, &request.owner);
+        let is_there = record.get(&own).is_some_and(|it| it.body.value.is_some());
+        if self.listings.insert(own.clone()) && !is_there {
+            let words = format!("share {what} with {}", printable(other));
+            self.changes
+                .push((words, Change::List(own, Listing { key, what })));
+        }
+    }
+
+    /// Gives an entry that the file has dropped to another owner whose file lists it. Without one, makes the change `end`.
+    fn drop_entry(
+        &mut self,
+        record: &Record,
+        request: &Apply,
+        entry: &Entry,
+        end: (String, Change),
+    ) {
+        let mut others =
+            listing::all(record).filter(|it| it.1.key == entry.body.key && !request.owns(it.0));
+        let handed = others.find_map(|(listed, Listing { what, .. })| {
+            let heir = owner::of(&listed.body)?;
+            let drafts =
+                [(entry, entry.body.value.clone()), (listed, None)].map(|(of, value)| Draft {
+                    key: of.body.key.clone(),
+                    value,
+                    ..Draft::default()
+                });
+            let words = printable(&format!("{what} to {heir}, whose file lists it too"));
+            let change = Change::HandOver(heir.to_owned(), drafts.into(), format!("left {words}"));
+            Some((format!("leave {words}"), change))
+        });
+        self.changes.push(handed.unwrap_or(end));
     }
 
     async fn add_pins(&mut self, jobs: &Jobs, request: &Apply) -> Result<(), Error> {
@@ -285,8 +339,10 @@ impl Plan {
         for (key, value) in &request.settings {
             let stored = setting::key_of(key, None)?;
             let foreign = record.newest(&stored).filter(|it| !request.owns(it));
-            if let Some(other) = foreign.and_then(|it| it.value::<String>()) {
-                if other != *value {
+            if let Some((entry, other)) = foreign.and_then(|it| Some((it, it.value::<String>()?))) {
+                if other == *value {
+                    self.share(&record, request, entry, format!("the setting {key}"));
+                } else {
                     self.causes
                         .push(format!("leaves {key} as somebody else has set it"));
                     self.reply.warnings.push(format!(
@@ -311,10 +367,13 @@ impl Plan {
         }
         for unlisted in setting::all(&record).filter(|it| !request.settings.contains_key(&it.key)) {
             if let Ok(stored) = setting::key_of(&unlisted.key, unlisted.zone.as_deref())
-                && record.get(&stored).is_some_and(|it| request.owns(it))
+                && let Some(entry) = record.get(&stored).filter(|it| request.owns(it))
             {
-                self.changes
-                    .push((format!("unset {}", unlisted.key), Change::Delete(stored)));
+                let end = (
+                    format!("unset {}", unlisted.key),
+                    Change::Delete(stored.clone()),
+                );
+                self.drop_entry(&record, request, entry, end);
             }
         }
         Ok(())
@@ -330,6 +389,9 @@ impl Plan {
             let foreign = record.newest(&key).filter(|it| !request.owns(it));
             let is_there = foreign.and_then(reason_of).is_some()
                 || record.get(&key).and_then(reason_of) == Some(printable(reason));
+            if let Some(entry) = foreign.filter(|it| reason_of(it).is_some()) {
+                self.share(&record, request, entry, format!("the block of {rule}"));
+            }
             if listed.insert(key) && !is_there {
                 let add = AddBlock {
                     rule: name.clone(),
@@ -341,8 +403,8 @@ impl Plan {
         }
         for (entry, Block { rule, .. }) in block::blocks(&record) {
             if request.owns(entry) && !listed.contains(&entry.body.key) {
-                self.changes
-                    .push((format!("unblock {rule}"), Change::Unblock(rule)));
+                let end = (format!("unblock {rule}"), Change::Unblock(rule));
+                self.drop_entry(&record, request, entry, end);
             }
         }
         Ok(())
@@ -377,6 +439,14 @@ impl Change {
                 let end = draft(job::key_of(id), None::<&()>)?;
                 actor.write(record, vec![end]).await?;
                 return Ok(vec![format!("ended {pin}")]);
+            }
+            Self::List(key, listing) => {
+                let note = draft(key, Some(&listing))?;
+                actor.write(record, vec![note]).await?
+            }
+            Self::HandOver(heir, drafts, done) => {
+                actor.for_owner(&heir).write(record, drafts).await?;
+                return Ok(vec![done]);
             }
             Self::Delete(key) => actor.write(record, vec![draft(key, None::<&()>)?]).await?,
         };
