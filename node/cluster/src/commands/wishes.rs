@@ -27,6 +27,7 @@ use crate::entries::block::{self, Block};
 use crate::entries::listing::{self, Listing};
 use crate::entries::{draft, job, owner, setting};
 use crate::error::{Error, printable};
+use crate::jobs::ending::copies_to_replace;
 use crate::jobs::{JobView, Jobs, StartJob, start_job, views, without_version};
 use crate::members::roster::is_word;
 use crate::record::{RecordStore, sync};
@@ -304,6 +305,7 @@ impl Plan {
                 .collect(),
             state: view.state,
             ready: view.ready,
+            needed: copies_to_replace(view),
         });
         let mut wished = Vec::new();
         for (hash, pin) in &request.pins {

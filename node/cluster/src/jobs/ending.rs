@@ -66,8 +66,17 @@ pub(super) fn due_ends(new: &Spec, all: &AllJobs) -> Vec<(Arc<Job>, Arc<Entry>)>
 
 /// Whether a pin has come far enough to end the one that it replaces. One that is short must have as many copies.
 pub(super) fn may_replace(new: &JobView, old: &JobView) -> bool {
-    let needed = old.ready.max(usize::from(old.wanted > 0));
-    new.state == JobState::Ready || new.state == JobState::Short && new.ready >= needed
+    has_settled(new.state, new.ready, copies_to_replace(old))
+}
+
+/// How many copies a short pin needs to end this one.
+pub(crate) fn copies_to_replace(old: &JobView) -> usize {
+    old.ready.max(usize::from(old.wanted > 0))
+}
+
+/// Whether a pin is ready, or is short and has the `needed` copies.
+pub(crate) fn has_settled(state: JobState, ready: usize, needed: usize) -> bool {
+    state == JobState::Ready || state == JobState::Short && ready >= needed
 }
 
 /// Whether a new job replaces an old one: both are pins of the same names, variants, labels and zone, and made by hand.

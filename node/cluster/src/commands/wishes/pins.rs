@@ -1,6 +1,7 @@
 //! Decides which pins `dfnode apply` starts and ends. It does no I/O.
 
 use crate::jobs::JobState;
+use crate::jobs::ending::has_settled;
 
 /// A pin that the file lists.
 pub(super) struct Wished<'a> {
@@ -18,6 +19,8 @@ pub(super) struct Made<'a> {
     pub(super) state: JobState,
     /// The number of hosts that have it.
     pub(super) ready: usize,
+    /// The number of copies with which a short successor ends it.
+    pub(super) needed: usize,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -32,11 +35,6 @@ pub(super) struct Plan {
 impl Made<'_> {
     const fn works(&self) -> bool {
         !matches!(self.state, JobState::Failed | JobState::Lost)
-    }
-
-    /// Whether all hosts that can have it do. A short pin may need the room of its predecessor.
-    const fn has_settled(&self) -> bool {
-        matches!(self.state, JobState::Ready | JobState::Short)
     }
 }
 
@@ -68,8 +66,9 @@ pub(super) fn plan(wished: &[Wished<'_>], made: &[Made<'_>]) -> Plan {
             let mut successors = wished
                 .iter()
                 .filter(|wish| wish.names.iter().any(|it| pin.names.contains(it)));
+            let replaces = |new: &Made<'_>| has_settled(new.state, new.ready, pin.needed);
             pin.state != JobState::Failed
-                && !successors.all(|wish| best(wish.hash).is_some_and(Made::has_settled))
+                && !successors.all(|wish| best(wish.hash).is_some_and(replaces))
         };
         if has_to_wait {
             plan.waiting.push(pin.id);
@@ -95,10 +94,11 @@ mod tests {
             ("b1", &[("a1", Ready)], "[0] [0] []"),
             ("a2", &[("a1", Ready)], "[0] [] [0]"),
             ("a2", &[("a1", Ready), ("a2", Running)], "[] [] [0]"),
-            ("a2", &[("a1", Ready), ("a2", Short)], "[] [0] []"),
+            ("a2", &[("a1", Ready), ("a2", Short)], "[] [] [0]"),
+            ("a2", &[("a1", Short), ("a2", Short)], "[] [0] []"),
             ("a2", &[("a1", Ready), ("a2", Ready)], "[] [0] []"),
             ("a1", &[("a1", Ready), ("a2", Running)], "[] [1] []"),
-            ("a1", &[("a1", Short), ("a2", Ready)], "[] [1] []"),
+            ("a1", &[("a1", Short), ("a2", Ready)], "[] [] [1]"),
             ("a1 a2", &[("a1", Ready), ("a2", Ready)], "[] [] []"),
             ("a1", &[("a1", Lost)], "[0] [] []"),
             ("a1", &[("a1", Lost), ("a1", Running)], "[] [] [0]"),
@@ -118,6 +118,7 @@ mod tests {
                 names: names(hash),
                 state,
                 ready: usize::from(state == Ready),
+                needed: usize::from(state == Ready),
             });
             let Plan {
                 start,
