@@ -134,3 +134,13 @@ fn blocks_are_listed_by_the_names_that_end_them() {
         node.ok(&["unblock", name]);
     }
 }
+
+#[test]
+fn bare_digits_are_no_host() {
+    let cluster = Cluster::start(&[""]);
+    let done = cluster.nodes[0].run(&["block", &"ab".repeat(32)]);
+    assert!(
+        done.code == Some(2) && done.stderr.contains("sha256:HEX"),
+        "{done:#?}"
+    );
+}

@@ -14,6 +14,7 @@ use super::removal::with_owner;
 use super::report::{self, HostRemoval, ObeyEntry};
 use crate::actor::Actor;
 use crate::entries::block::{Block, MAX_ALSO, blocks, check_name, key_of};
+use crate::entries::job::bytes_of;
 use crate::entries::{draft, owner};
 use crate::error::{Error, printable};
 use crate::record::blocks::update_policy;
@@ -83,6 +84,11 @@ pub(crate) async fn add(
     request: AddBlock,
 ) -> Result<BlockChange, Error> {
     let scope = Scope::of(&request.rule)?;
+    // No label of a host's name is that long.
+    if bytes_of(&scope.rule).is_some() {
+        let what = "write sha256:HEX for a digest; a block cannot name a task's id";
+        return Err(Error::Invalid(what.to_owned()));
+    }
     let earlier = blocks(&record.lock())
         .map(|it| it.1)
         .find(|it| it.rule == scope.rule);
