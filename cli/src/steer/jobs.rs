@@ -69,6 +69,16 @@ where
             job.id
         )]);
     }
+    let asked = args
+        .hosts
+        .as_deref()
+        .and_then(|it| it.trim().parse::<usize>().ok());
+    if let Some(asked) = asked.filter(|it| !job.pin && job.wanted < *it) {
+        print::warnings([format!(
+            "the preheat goes to {} of the {asked} hosts that you asked for, because no more match",
+            job.wanted
+        )]);
+    }
     Ok((job, logins))
 }
 

@@ -223,3 +223,14 @@ fn files_that_differ_in_the_query_are_all_counted() {
         "{all:#}"
     );
 }
+
+#[test]
+fn a_preheat_says_that_it_has_fewer_hosts() {
+    let cluster = Cluster::start(&[""]);
+    let file = cluster.source.publish("file", b"text");
+    let done = cluster.nodes[0].run(&["preheat", &file, "--hosts", "9", "--wait"]);
+    assert!(
+        done.code == Some(0) && done.stderr.contains("1 of the 9 hosts"),
+        "{done:#?}"
+    );
+}
