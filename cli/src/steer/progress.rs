@@ -153,11 +153,18 @@ pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
         Lines::of_people()
     };
     let show = async || {
-        steer
-            .call(ShowJob {
-                job: id.to_string(),
-            })
-            .await
+        let job = id.to_string();
+        steer.call(ShowJob { job }).await.map_err(|it| {
+            if it.exit == Exit::NotFound {
+                return it;
+            }
+            let advice = format!("`dfnode jobs {id}` shows its state on any host whose node runs");
+            let error = anyhow!(
+                "cannot ask this host's node about job {id} any more: {:#}; {advice}",
+                it.error
+            );
+            Failure::new(it.exit, error)
+        })
     };
     let job = tokio::select! {
         outcome = follow(job, show, lines) => outcome?,
