@@ -1,5 +1,6 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
+mod checks;
 mod small_files;
 
 use std::fs::File;
@@ -7,16 +8,13 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::anyhow;
 use dfnode_content::destination::{Destination, HeldPath};
 use dfnode_content::stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError, RemoteDownload};
 use dfnode_node::disk::is_full;
-use dfnode_node::get::{
-    CacheFile, Fetch, GetError, GetEvent, GetProgress, GetSummary, SourcePolicy,
-};
+use dfnode_node::get::{Fetch, GetError, GetEvent, GetProgress, GetSummary};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -31,7 +29,7 @@ use super::progress::Progress;
 use super::report::Report;
 use super::shared::Shared;
 use super::sums_place::SumsPlace;
-use super::{listed, pause, request};
+use super::{pause, request};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::interrupted;
@@ -355,63 +353,6 @@ impl<'a> Session<'a> {
         }
         self.report.set_unchanged(length);
         Ok(())
-    }
-
-    /// Compares the length of a complete download with the listing's. Returns any warning for the user.
-    async fn check_listed_length(
-        &mut self,
-        summary: &GetSummary,
-    ) -> Result<Option<String>, Attempt> {
-        let entry = self.keep.as_ref().and_then(|keep| keep.entry.clone());
-        let Some(entry) = entry.filter(|entry| entry.length != Some(summary.bytes)) else {
-            return Ok(None);
-        };
-        if self.request.source == SourcePolicy::Never {
-            // The caller accepts whichever version the cluster has.
-            return Ok(None);
-        }
-        if self.request.max_age != Some(Duration::ZERO) {
-            self.write(0, |output| {
-                output.restart();
-                Ok(())
-            })
-            .await?;
-            return Err(Attempt::Outdated);
-        }
-        let checking = listed::check_change(self.shared, self.request.clone(), &entry, summary);
-        let checked = self.stop.run_until_cancelled(checking).await;
-        checked
-            .unwrap_or_else(|| Err(interrupted()))
-            .map_err(Attempt::Failed)
-    }
-
-    /// The digest that this process checks.
-    fn own_checksum(&self) -> Option<&Checksum> {
-        self.checksum
-            .as_ref()
-            .filter(|_| self.request.digest.is_none())
-    }
-
-    /// Checks the complete `file` against the checksum, if there is one.
-    async fn verify(&mut self, file: Option<CacheFile>, length: u64) -> Result<(), Failure> {
-        let Some(checksum) = self.own_checksum().cloned() else {
-            return Ok(());
-        };
-        let file = file.ok_or_else(|| anyhow!("the node delivered no file to verify"))?;
-        let stop = self.stop.clone();
-        spawn_blocking(move || checksum.verify(&file.0, length, &stop)).await?
-    }
-
-    /// Rejects a range that starts past the end of the file.
-    fn check_range(&self, length: Option<u64>) -> Result<(), Failure> {
-        match (self.request.range, length) {
-            (Some((first, _)), Some(length)) if first >= length && first > 0 => {
-                Err(Failure::usage(format!(
-                    "the file ends before the range begins: it has {length} bytes"
-                )))
-            }
-            _ => Ok(()),
-        }
     }
 
     async fn advance(&mut self, progress: GetProgress) -> Result<(), Attempt> {

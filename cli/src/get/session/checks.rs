@@ -1,0 +1,76 @@
+//! Compares a download with what was expected of it: the listing's length, a checksum, and the requested range.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use dfnode_node::get::{CacheFile, GetSummary, SourcePolicy};
+use tokio::task::spawn_blocking;
+
+use super::{Attempt, Session};
+use crate::checksum::Checksum;
+use crate::exit::Failure;
+use crate::get::listed;
+use crate::interrupt::interrupted;
+
+impl Session<'_> {
+    /// Compares the length of a complete download with the listing's. Returns any warning for the user.
+    pub(super) async fn check_listed_length(
+        &mut self,
+        summary: &GetSummary,
+    ) -> Result<Option<String>, Attempt> {
+        let entry = self.keep.as_ref().and_then(|keep| keep.entry.clone());
+        let Some(entry) = entry.filter(|entry| entry.length != Some(summary.bytes)) else {
+            return Ok(None);
+        };
+        if self.request.source == SourcePolicy::Never {
+            // The caller accepts whichever version the cluster has.
+            return Ok(None);
+        }
+        if self.request.max_age != Some(Duration::ZERO) {
+            self.write(0, |output| {
+                output.restart();
+                Ok(())
+            })
+            .await?;
+            return Err(Attempt::Outdated);
+        }
+        let checking = listed::check_change(self.shared, self.request.clone(), &entry, summary);
+        let checked = self.stop.run_until_cancelled(checking).await;
+        checked
+            .unwrap_or_else(|| Err(interrupted()))
+            .map_err(Attempt::Failed)
+    }
+
+    /// The digest that this process checks.
+    pub(super) fn own_checksum(&self) -> Option<&Checksum> {
+        self.checksum
+            .as_ref()
+            .filter(|_| self.request.digest.is_none())
+    }
+
+    /// Checks the complete `file` against the checksum, if there is one.
+    pub(super) async fn verify(
+        &mut self,
+        file: Option<CacheFile>,
+        length: u64,
+    ) -> Result<(), Failure> {
+        let Some(checksum) = self.own_checksum().cloned() else {
+            return Ok(());
+        };
+        let file = file.ok_or_else(|| anyhow!("the node delivered no file to verify"))?;
+        let stop = self.stop.clone();
+        spawn_blocking(move || checksum.verify(&file.0, length, &stop)).await?
+    }
+
+    /// Rejects a range that starts past the end of the file.
+    pub(super) fn check_range(&self, length: Option<u64>) -> Result<(), Failure> {
+        match (self.request.range, length) {
+            (Some((first, _)), Some(length)) if first >= length && first > 0 => {
+                Err(Failure::usage(format!(
+                    "the file ends before the range begins: it has {length} bytes"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
