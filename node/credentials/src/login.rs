@@ -1,6 +1,7 @@
 //! The endpoint and the current credential for the URLs of one scheme.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -232,7 +233,7 @@ impl Login {
             } else {
                 Duration::MAX
             };
-            let found = timeout(limit, Box::pin(self.look_up())).await;
+            let found = timeout(limit, self.boxed_look_up()).await;
             let found = found.unwrap_or_else(|_| Err("its source is busy or slow".to_owned()));
             let now = Instant::now();
             let trouble = found
@@ -261,6 +262,11 @@ impl Login {
                 .or_else(|| self.place.region.clone());
         }
         Ok(auth)
+    }
+
+    /// Hides the vendors' futures. Nested in those of the proxy, they exceed the compiler's limit on recursion.
+    fn boxed_look_up(&self) -> Pin<Box<dyn Future<Output = Result<Current, String>> + Send + '_>> {
+        Box::pin(self.look_up())
     }
 
     async fn look_up(&self) -> Result<Current, String> {
