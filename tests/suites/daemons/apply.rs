@@ -160,18 +160,19 @@ fn changes_need_a_role_and_owners_survive_adoption() {
 }
 
 #[test]
-fn what_two_files_list_stays_until_both_drop_it() {
+fn a_second_owner_is_told_whose_entries_it_relies_on() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
     let wishes = json!({"blocks": [{"name": "a.example"}], "settings": {"max-age": "5s"}});
-    let apply = |owner, wishes: &Value| node.ok(&["apply", &file(node, owner, wishes.clone())]);
-    for order in [["web", "security"], ["security", "web"]] {
-        apply("web", &wishes);
-        apply("security", &wishes);
-        assert_eq!(apply("security", &wishes), "nothing has to change\n");
-        for (owner, left) in order.into_iter().zip([1, 0]) {
-            apply(owner, &json!({}));
-            assert_eq!(record(node).map(|it| it.len()), [0, left, left], "{owner}");
-        }
-    }
+    let apply = |owner, wishes: &Value| node.run(&["apply", &file(node, owner, wishes.clone())]);
+    apply("web", &wishes);
+    let told = apply("security", &wishes).stderr;
+    assert_eq!(
+        told.matches("belongs to the file of web").count(),
+        2,
+        "{told}"
+    );
+    apply("web", &json!({}));
+    apply("security", &wishes);
+    assert_eq!(record(node).map(|it| it.len()), [0, 1, 1]);
 }

@@ -12,7 +12,7 @@ use dfnode_base::ambient::seed;
 use dfnode_node::WarningKind;
 use dfnode_node::control::Service as _;
 use dfnode_node::ops::Principal;
-use dfnode_record::{Draft, Entry, Record, Role};
+use dfnode_record::{Entry, Role};
 use dfnode_view::counted;
 use futures::future::join_all;
 use schemars::JsonSchema;
@@ -24,7 +24,6 @@ use super::blocks::{self, AddBlock};
 use super::settings::{self, SetSetting};
 use crate::actor::Actor;
 use crate::entries::block::{self, Block};
-use crate::entries::listing::{self, Listing};
 use crate::entries::{draft, job, owner, setting};
 use crate::error::{Error, printable};
 use crate::jobs::ending::copies_to_replace;
@@ -86,10 +85,6 @@ enum Change {
     Delete(String),
     /// Ends the pin with this id and description.
     Unpin(u32, String),
-    /// Notes, under this key, that the file lists another owner's entry too.
-    List(String, Listing),
-    /// Writes these drafts for another owner, and then says this.
-    HandOver(String, Vec<Draft>, String),
 }
 
 /// The changes, each after its words, and the reply so far.
@@ -99,8 +94,6 @@ struct Plan {
     reply: Applied,
     /// What the list of problems says about the command.
     causes: Vec<String>,
-    /// The keys of the [`Listing`]s that the file needs.
-    listings: BTreeSet<String>,
 }
 
 impl Apply {
@@ -177,7 +170,6 @@ pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Resu
         changes,
         mut reply,
         mut causes,
-        ..
     } = plan;
     let actor = actor.for_owner(&request.owner);
     reply.warnings.extend(risks);
@@ -190,7 +182,7 @@ pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Resu
         if lacks_block && matches!(change, Change::Unblock(_)) {
             continue;
         }
-        let is_block = matches!(change, Change::Block(_) | Change::List(..));
+        let is_block = matches!(change, Change::Block(_));
         match Box::pin(change.make(record, actor.clone())).await {
             Ok(lines) => reply.changes.extend(lines),
             Err(error) => {
@@ -237,53 +229,7 @@ impl Plan {
         plan.add_pins(jobs, request).await?;
         plan.add_settings(&jobs.record, request)?;
         plan.add_blocks(&jobs.record, request)?;
-        for (entry, Listing { what, .. }) in listing::all(&jobs.record.lock()) {
-            if request.owns(entry) && !plan.listings.contains(&entry.body.key) {
-                let end = Change::Delete(entry.body.key.clone());
-                plan.changes.push((format!("stop sharing {what}"), end));
-            }
-        }
         Ok(plan)
-    }
-
-    /// If another file has made the `foreign` entry, asks that it stays when that file drops it.
-    fn share(&mut self, record: &Record, request: &Apply, foreign: &Entry, what: String) {
-        let Some(other) = owner::of(&foreign.body) else {
-            return;
-        };
-        let key = foreign.body.key.clone();
-        let own = listing::key_of(&key, &request.owner);
-        let is_there = record.get(&own).is_some_and(|it| it.body.value.is_some());
-        if self.listings.insert(own.clone()) && !is_there {
-            let words = format!("share {what} with {}", printable(other));
-            self.changes
-                .push((words, Change::List(own, Listing { key, what })));
-        }
-    }
-
-    /// Gives an entry that the file has dropped to another owner whose file lists it. Without one, makes the change `end`.
-    fn drop_entry(
-        &mut self,
-        record: &Record,
-        request: &Apply,
-        entry: &Entry,
-        end: (String, Change),
-    ) {
-        let mut others =
-            listing::all(record).filter(|it| it.1.key == entry.body.key && !request.owns(it.0));
-        let handed = others.find_map(|(listed, Listing { what, .. })| {
-            let heir = owner::of(&listed.body)?;
-            let drafts =
-                [(entry, entry.body.value.clone()), (listed, None)].map(|(of, value)| Draft {
-                    key: of.body.key.clone(),
-                    value,
-                    ..Draft::default()
-                });
-            let words = printable(&format!("{what} to {heir}, whose file lists it too"));
-            let change = Change::HandOver(heir.to_owned(), drafts.into(), format!("left {words}"));
-            Some((format!("leave {words}"), change))
-        });
-        self.changes.push(handed.unwrap_or(end));
     }
 
     async fn add_pins(&mut self, jobs: &Jobs, request: &Apply) -> Result<(), Error> {
@@ -336,6 +282,15 @@ impl Plan {
         Ok(())
     }
 
+    /// Says that what the file lists is in effect only through the `foreign` entry, if another file has made that.
+    fn warn_of_owner(&mut self, foreign: &Entry, what: &str) {
+        if let Some(other) = owner::of(&foreign.body) {
+            self.reply.warnings.push(printable(&format!(
+                "{what} belongs to the file of {other}, and ends when that file drops it; apply this file again then"
+            )));
+        }
+    }
+
     fn add_settings(&mut self, record: &RecordStore, request: &Apply) -> Result<(), Error> {
         let record = record.lock();
         for (key, value) in &request.settings {
@@ -343,7 +298,7 @@ impl Plan {
             let foreign = record.newest(&stored).filter(|it| !request.owns(it));
             if let Some((entry, other)) = foreign.and_then(|it| Some((it, it.value::<String>()?))) {
                 if other == *value {
-                    self.share(&record, request, entry, format!("the setting {key}"));
+                    self.warn_of_owner(entry, &format!("the setting {key}"));
                 } else {
                     self.causes
                         .push(format!("leaves {key} as somebody else has set it"));
@@ -369,13 +324,10 @@ impl Plan {
         }
         for unlisted in setting::all(&record).filter(|it| !request.settings.contains_key(&it.key)) {
             if let Ok(stored) = setting::key_of(&unlisted.key, unlisted.zone.as_deref())
-                && let Some(entry) = record.get(&stored).filter(|it| request.owns(it))
+                && record.get(&stored).is_some_and(|it| request.owns(it))
             {
-                let end = (
-                    format!("unset {}", unlisted.key),
-                    Change::Delete(stored.clone()),
-                );
-                self.drop_entry(&record, request, entry, end);
+                self.changes
+                    .push((format!("unset {}", unlisted.key), Change::Delete(stored)));
             }
         }
         Ok(())
@@ -392,7 +344,7 @@ impl Plan {
             let is_there = foreign.and_then(reason_of).is_some()
                 || record.get(&key).and_then(reason_of) == Some(printable(reason));
             if let Some(entry) = foreign.filter(|it| reason_of(it).is_some()) {
-                self.share(&record, request, entry, format!("the block of {rule}"));
+                self.warn_of_owner(entry, &format!("the block of {rule}"));
             }
             if listed.insert(key) && !is_there {
                 let add = AddBlock {
@@ -405,8 +357,8 @@ impl Plan {
         }
         for (entry, Block { rule, .. }) in block::blocks(&record) {
             if request.owns(entry) && !listed.contains(&entry.body.key) {
-                let end = (format!("unblock {rule}"), Change::Unblock(rule));
-                self.drop_entry(&record, request, entry, end);
+                self.changes
+                    .push((format!("unblock {rule}"), Change::Unblock(rule)));
             }
         }
         Ok(())
@@ -441,14 +393,6 @@ impl Change {
                 let end = draft(job::key_of(id), None::<&()>)?;
                 actor.write(record, vec![end]).await?;
                 return Ok(vec![format!("ended {pin}")]);
-            }
-            Self::List(key, listing) => {
-                let note = draft(key, Some(&listing))?;
-                actor.write(record, vec![note]).await?
-            }
-            Self::HandOver(heir, drafts, done) => {
-                actor.for_owner(&heir).write(record, drafts).await?;
-                return Ok(vec![done]);
             }
             Self::Delete(key) => actor.write(record, vec![draft(key, None::<&()>)?]).await?,
         };

@@ -6,7 +6,6 @@ mod files;
 pub(crate) mod grant;
 pub(crate) mod job;
 pub(crate) mod list;
-pub(crate) mod listing;
 pub(crate) mod owner;
 pub(crate) mod removal;
 pub(crate) mod setting;
@@ -42,7 +41,6 @@ pub(crate) fn describe(entry: &Entry) -> String {
         GRANT_PREFIX => grant::describe(entry),
         block::PREFIX => block::describe(entry),
         setting::PREFIX => setting::describe(entry),
-        listing::PREFIX => Some(listing::describe(entry)),
         removal::PREFIX => removal::describe(entry),
         job::PREFIX => job::describe(entry),
         SHARE_PREFIX => Some(share::describe(entry)),
