@@ -176,3 +176,15 @@ fn a_second_owner_is_told_whose_entries_it_relies_on() {
     apply("security", &wishes);
     assert_eq!(record(node).map(|it| it.len()), [0, 1, 1]);
 }
+
+#[test]
+fn a_block_of_bare_digits_refuses_the_whole_file() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let wishes = json!({"blocks": [{"name": "ab".repeat(32)}], "settings": {"max-age": "5s"}});
+    assert_eq!(
+        node.run(&["apply", &file(node, "web", wishes)]).code,
+        Some(2)
+    );
+    assert_eq!(record(node).map(|it| it.len()), [0, 0, 0]);
+}

@@ -78,17 +78,23 @@ pub struct BlockChange {
     pub notes: Vec<String>,
 }
 
-pub(crate) async fn add(
-    record: Arc<RecordStore>,
-    actor: Actor,
-    request: AddBlock,
-) -> Result<BlockChange, Error> {
-    let scope = Scope::of(&request.rule)?;
+/// The scope of a rule that is to be added. Older releases have stored rules that this refuses, which can still be lifted.
+pub(super) fn new_scope(rule: &str) -> Result<Scope, Error> {
+    let scope = Scope::of(rule)?;
     // No label of a host's name is that long.
     if bytes_of(&scope.rule).is_some() {
         let what = "write sha256:HEX for a digest; a block cannot name a task's id";
         return Err(Error::Invalid(what.to_owned()));
     }
+    Ok(scope)
+}
+
+pub(crate) async fn add(
+    record: Arc<RecordStore>,
+    actor: Actor,
+    request: AddBlock,
+) -> Result<BlockChange, Error> {
+    let scope = new_scope(&request.rule)?;
     let earlier = blocks(&record.lock())
         .map(|it| it.1)
         .find(|it| it.rule == scope.rule);

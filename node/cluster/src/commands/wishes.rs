@@ -110,7 +110,7 @@ impl Apply {
             pin.spec().map_err(|why| format!("pin {number}: {why}"))?;
         }
         for (number, (rule, _)) in (1..).zip(&self.blocks) {
-            Scope::of(rule).map_err(|why| format!("block {number}: {why}"))?;
+            blocks::new_scope(rule).map_err(|why| format!("block {number}: {why}"))?;
         }
         let mut risks = Vec::new();
         for (key, value) in &self.settings {
