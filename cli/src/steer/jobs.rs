@@ -73,7 +73,7 @@ where
         .hosts
         .as_deref()
         .and_then(|it| it.trim().parse::<usize>().ok());
-    if let Some(asked) = asked.filter(|it| !job.pin && job.wanted < *it) {
+    if let Some(asked) = asked.filter(|it| !job.pin && !args.every_zone && job.wanted < *it) {
         print::warnings([format!(
             "the preheat goes to {} of the {asked} hosts that you asked for, because no more match",
             job.wanted
@@ -112,9 +112,13 @@ pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Fai
 
 pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(&args.common).await?;
-    match args.job {
+    let job = match args.job {
+        Some(job) => Some(Box::pin(located(job)).await),
+        None => None,
+    };
+    match job {
         Some(job) if args.cancel => {
-            let (job, only_pins) = (Box::pin(located(job)).await, false);
+            let only_pins = false;
             steer.write(CancelJob { job, only_pins }).await
         }
         Some(job) if args.wait => progress::wait(&steer, steer.call(ShowJob { job }).await?).await,
