@@ -152,9 +152,6 @@ pub fn canonical_query(url: &Url, selects: impl Fn(&str) -> bool) -> String {
         {
             // Decoding has lost the bytes that are not UTF-8.
             written.clone_into(&mut pair);
-        } else if value.is_empty() && written.ends_with('=') {
-            // `a=` is taken: it is the spelling of `a`.
-            pair.push('=');
         }
         if selects(&name) {
             pairs.push((name, pair));

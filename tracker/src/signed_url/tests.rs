@@ -237,7 +237,6 @@ fn queries_that_a_server_can_tell_apart_are_other_tasks() {
         ("n=%D6%D0", "n=%B9%FA"),
         ("%D6=1", "%B9=1"),
         ("c=a&c=b", "c=b&c=a"),
-        ("a", "a="),
         ("a=", "a=="),
     ] {
         assert_ne!(id(&with(one)), id(&with(other)), "{one}");
@@ -250,6 +249,7 @@ fn ordinary_queries_keep_their_spelling() {
     for (query, spelled) in [
         ("b=1&&a=x%20y&a=z", "a=x+y&a=z&b=1"),
         ("download", "download="),
+        ("raw=", "raw="),
         ("n=%e4%b8%ad/=", "n=%E4%B8%AD%2F%3D"),
     ] {
         let url = with(query).parse().unwrap();
