@@ -66,9 +66,7 @@ pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> Sourc
             .flatten(),
         authority: validators::weak_tag(headers).filter(|_| digest.is_none()),
         digest,
-        public: !credentialed
-            && !is_private(headers)
-            && !lists(headers, header::CACHE_CONTROL, &["no-store"]),
+        public: !credentialed && !is_for_one_user(headers),
         freshness: freshness(headers),
     }
 }
@@ -157,9 +155,14 @@ pub fn validated_version(headers: &HeaderMap, length: u64) -> Option<VersionId> 
 }
 
 /// Whether the response says that it is for one user.
-pub fn is_private(headers: &HeaderMap) -> bool {
+fn is_private(headers: &HeaderMap) -> bool {
     lists(headers, header::CACHE_CONTROL, &["private"])
         || lists(headers, header::VARY, &["authorization", "cookie", "*"])
+}
+
+/// Whether another user may get other bytes under the same date. Pages behind a session often say only `no-store`.
+pub fn is_for_one_user(headers: &HeaderMap) -> bool {
+    is_private(headers) || lists(headers, header::CACHE_CONTROL, &["no-store"])
 }
 
 /// Whether the list in the header `name` has one of `words`.

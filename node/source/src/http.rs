@@ -31,7 +31,7 @@ use super::client::{Client, Clients};
 use super::config::SourceConfig;
 use super::events::{HeadAt, Redirects, SourceEvent};
 use super::failure::of_status;
-use super::head::{ContentRange, read as read_head, restrict, varies};
+use super::head::{ContentRange, is_for_one_user, read as read_head, restrict, varies};
 use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
@@ -311,11 +311,18 @@ impl RequestContext<'_> {
         } = last;
         let held = held(response.status(), response.headers());
         let end = &redirect.as_ref().unwrap_or(start).url;
-        let (mut told, sent) = self.head(held, response.headers(), end);
+        let (mut told, mut sent) = self.head(held, response.headers(), end);
         let mut any_hop_varies = false;
         if self.request.content.is_none() {
             for hop in &hops {
                 restrict(&mut told, &hop.headers);
+            }
+            if hops.iter().any(|hop| is_for_one_user(&hop.headers)) {
+                for validators in [&mut told.validators, &mut sent] {
+                    validators
+                        .last_modified
+                        .take_if(|_| validators.etag.is_none());
+                }
             }
             let redirects = hops.iter().map(|hop| &hop.headers);
             let mut all = redirects.chain([response.headers()]);

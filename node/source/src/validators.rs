@@ -8,7 +8,7 @@ use dfnode_tracker::{
 use hyper::header::{self, HeaderMap, HeaderName};
 use url::Url;
 
-use super::head::{is_private, text};
+use super::head::{is_for_one_user, text};
 
 /// A validator that is made from the time is weak until that time lies more than this many seconds before `Date`. A
 /// file can change twice within a second, and is often written a moment before it is published.
@@ -48,7 +48,7 @@ pub(super) fn sent(headers: &HeaderMap) -> Validators {
     };
     let is_quoted = |etag: &&str| etag.len() >= 2 && etag.starts_with('"') && etag.ends_with('"');
     let etag = kept(header::ETAG).filter(is_quoted);
-    let date = kept(header::LAST_MODIFIED).filter(|_| etag.is_some() || !is_private(headers));
+    let date = kept(header::LAST_MODIFIED).filter(|_| etag.is_some() || !is_for_one_user(headers));
     Validators {
         etag: etag.map(str::to_owned),
         last_modified: date.map(str::to_owned),
@@ -63,7 +63,7 @@ pub(super) fn strong(headers: &HeaderMap) -> Validators {
     } = sent(headers);
     let is_settled = modified_ago(headers).is_some_and(|age| age > UNSETTLED_SECS);
     let etag = etag.filter(|etag| tagged_ago(headers, etag).is_none());
-    let date_counts = is_settled && (etag.is_some() || !is_private(headers));
+    let date_counts = is_settled && (etag.is_some() || !is_for_one_user(headers));
     Validators {
         etag,
         last_modified: last_modified.filter(|_| date_counts),
@@ -79,7 +79,7 @@ pub fn settles_in(headers: &HeaderMap) -> Option<Duration> {
     let tagged = sent(headers)
         .etag
         .and_then(|etag| tagged_ago(headers, &etag));
-    let age = tagged.or_else(|| modified_ago(headers).filter(|_| !is_private(headers)))?;
+    let age = tagged.or_else(|| modified_ago(headers).filter(|_| !is_for_one_user(headers)))?;
     Some(Duration::from_secs(UNSETTLED_SECS + 1 - age))
 }
 
@@ -230,6 +230,7 @@ mod tests {
     fn a_date_names_no_version_of_a_response_for_one_user() {
         for (name, value) in [
             (header::CACHE_CONTROL, "private"),
+            (header::CACHE_CONTROL, "no-store"),
             (header::VARY, "Authorization"),
         ] {
             let private = |etag: Option<&str>, age| {

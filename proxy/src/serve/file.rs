@@ -12,7 +12,7 @@ use dfnode_node::get::{
     ByteStream, Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName,
 };
 use dfnode_node::source::{is_credentialed, named_version, validated_version, varies};
-use dfnode_source::{is_from_own_url, is_private as is_for_one_user};
+use dfnode_source::{is_for_one_user, is_from_own_url};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,

@@ -396,3 +396,25 @@ async fn a_body_with_a_transfer_coding_is_not_the_file() {
     let outcome = probe(server.url("/")).await;
     assert!(outcome.bytes.is_empty() && outcome.says().contains("Transfer-Encoding"));
 }
+
+#[tokio::test]
+async fn a_date_names_no_version_behind_a_redirect_for_one_user() {
+    for (control, is_single) in [
+        ("Cache-Control: private", true),
+        ("Cache-Control: public", false),
+    ] {
+        let server = Server::start(move |request| {
+            if request.starts_with("get / ") {
+                return status(302, &["Location: /file", control]);
+            }
+            let dates = [
+                "Last-Modified: Sun, 06 Nov 1994 08:49:37 GMT",
+                "Date: Mon, 07 Nov 1994 08:49:37 GMT",
+            ];
+            answer(200, &dates, b"content")
+        })
+        .await;
+        let meta = Meta::of(probe(server.url("/")).await.head(), [0; 32]).unwrap();
+        assert_eq!(meta.single, is_single, "{control}");
+    }
+}
