@@ -354,7 +354,9 @@ async fn status_202_is_neither_a_file_nor_a_change() {
 #[tokio::test]
 async fn a_passing_error_of_webdav_does_not_lead_to_the_index_page() {
     for (code, times, expected) in [
-        (503, 1, None),
+        (429, 1, None),
+        (503, 1, Some("webdav")),
+        (503, 9, Some("index")),
         (502, 1, Some("webdav")),
         (502, 9, Some("index")),
         (501, 1, Some("index")),

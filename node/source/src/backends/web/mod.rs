@@ -74,11 +74,14 @@ type Listed = (Vec<Entry>, &'static str);
 /// Finds out whether the server speaks WebDAV. Its index pages may hide files, so one passing error does not decide that.
 async fn by_either(requester: &Requester<'_>) -> Result<Listed, SourceFailure> {
     let mut answer = propfind(requester).await;
-    if matches!(answer, Err(SourceFailure::Transient { .. })) {
+    if matches!(
+        answer,
+        Err(SourceFailure::Transient { .. } | SourceFailure::Busy { status: 503, .. })
+    ) {
         // Servers without WebDAV fail in every way, but they do so again while their pages work.
         let indexed = by_index(requester, 0).await?;
         answer = propfind(requester).await;
-        if !matches!(answer, Ok(_) | Err(SourceFailure::Busy { .. })) {
+        if !matches!(answer, Ok(_) | Err(SourceFailure::Busy { status: 429, .. })) {
             return Ok(indexed);
         }
     }
