@@ -30,13 +30,20 @@ impl About {
         unless_future(self.validated_at_ms)
     }
 
+    /// Notes a confirmation, unless its time is unknown. A time in the future stays until then, since the clock may be behind.
+    pub(super) fn confirm(&mut self, unix_ms: u64) {
+        if unix_ms > 0 {
+            self.validated_at_ms = self.confirmed_ms().max(unix_ms);
+        }
+    }
+
     /// Adds the information in `newer`, keeping an existing URL or digest.
     pub(super) fn merge(&mut self, newer: Self) {
         self.url = self.url.take().or(newer.url);
         self.digest = self.digest.take().or(newer.digest);
         self.authorities.extend(newer.authorities);
         self.bound();
-        self.validated_at_ms = self.confirmed_ms().max(newer.validated_at_ms);
+        self.confirm(newer.validated_at_ms);
     }
 
     /// Drops authorities beyond the limit. A dropped authority has to repeat its content proof.
@@ -60,6 +67,8 @@ mod tests {
         let now = dfnode_base::ambient::unix_millis();
         let mut about = at(now + 3_600_000);
         assert_eq!(about.confirmed_ms(), 0);
+        about.merge(at(0));
+        assert!(about.validated_at_ms > now);
         about.merge(at(now));
         assert_eq!(about.confirmed_ms(), now);
     }

@@ -50,11 +50,12 @@ mod view;
 pub mod whole_digest;
 mod writer;
 
-use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::{Duration, UNIX_EPOCH};
+use std::{fs, io};
 
 use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
@@ -203,10 +204,15 @@ impl Store {
         catalog.peek(task, |entry| summary(&catalog, entry))
     }
 
-    /// Whether `unix_ms` is before both the opening of the store and the last use of a task.
+    /// Whether `unix_ms` is before both the opening of the store and the last write to a task's file. Blocks briefly.
+    #[doc(hidden)]
     pub fn has_outlived(&self, task: TaskId, unix_ms: u64) -> bool {
-        let opened_ms = self.inner().catalog().opened_ms;
-        unix_ms < opened_ms && self.summary(task).is_some_and(|it| unix_ms < it.used_at_ms)
+        let catalog = self.inner().catalog();
+        let path = catalog.peek(task, |entry| entry.path.clone());
+        let path = path.filter(|_| unix_ms < catalog.opened_ms);
+        drop(catalog);
+        let written = path.and_then(|path| fs::metadata(path).ok()?.modified().ok());
+        written.is_some_and(|it| it > UNIX_EPOCH + Duration::from_millis(unix_ms))
     }
 
     /// Returns a task's origin metadata.

@@ -141,9 +141,7 @@ impl Store {
     #[doc(hidden)]
     pub fn note_confirmed(&self, task: TaskId, version: Option<VersionId>, unix_ms: u64) {
         if version.is_some_and(|version| self.inner().version(task, version).is_some()) {
-            self.update_about(task, |about| {
-                about.validated_at_ms = about.confirmed_ms().max(unix_ms);
-            });
+            self.update_about(task, |about| about.confirm(unix_ms));
         }
     }
 
