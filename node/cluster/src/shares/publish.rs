@@ -208,7 +208,7 @@ fn next_version(
     drop(record);
     if let Some(newest) = newest {
         check_owner(jobs, actor, &newest, "move")?;
-        if !is_owner(jobs, actor, &newest) {
+        if !is_owner(jobs, actor, &newest) || newest.owner.uid != actor.caller().uid {
             share.moved_by = actor.key().map(SecretKey::public);
         }
         share.replicas = request.replicas.unwrap_or(newest.replicas);

@@ -45,7 +45,10 @@ pub(super) fn displaced<'a>(
     all.retain(|(entry, old)| {
         let (is_here, has_expired) = (entry.body.key.starts_with(here), old.expires <= passed);
         if new.follows(old) && new.owner.is(&old.owner) {
-            let is_spare = is_here && (old.address == new.address || has_expired);
+            // An operator's version ends with that key, so it cannot stand in for the owner's.
+            let is_renewed = old.address == new.address
+                && new.moved_by.is_none_or(|key| old.moved_by == Some(key));
+            let is_spare = is_here && (is_renewed || has_expired);
             versions += usize::from(!is_spare);
             return is_spare || is_here && versions > KEPT_VERSIONS;
         }
@@ -58,7 +61,7 @@ pub(super) fn displaced<'a>(
 
 #[cfg(test)]
 mod tests {
-    use dfnode_record::SecretKey;
+    use dfnode_record::{SecretKey, Signer as _};
 
     use super::*;
     use crate::entries::end::has_ended;
@@ -85,6 +88,25 @@ mod tests {
         let entries = ends.chain([Arc::clone(&own)]).collect();
         assert_eq!(record.apply(0, entries).refused, []);
         share.end(&own).sign(&HOST)
+    }
+
+    #[test]
+    fn an_operators_renewal_leaves_the_owners_version() {
+        let mut record = Record::new([].into());
+        publish(&mut record, "share/a", "a/b", 1);
+        let (_, old) = among(record.stored()).remove(0);
+        for (moved_by, ended) in [(None, 1), (Some(HOST.public()), 0)] {
+            let new = Share {
+                moved_by,
+                id: 2,
+                created: old.created + 1,
+                ..old.clone()
+            };
+            assert_eq!(
+                displaced(among(record.stored()), "share/", &new, 0).len(),
+                ended
+            );
+        }
     }
 
     #[test]
