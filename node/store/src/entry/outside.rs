@@ -30,6 +30,8 @@ pub(crate) struct OutsideFile {
     /// How it looked when its content was last known to be right, and at the last check.
     pub(crate) verified: Option<Look>,
     pub(crate) seen: Option<Look>,
+    /// The blocks that have not been verified since somebody wrote to it.
+    pub(crate) doubted: Range<u32>,
 }
 
 /// A file's length and time of modification. A new name or mode changes neither.
@@ -48,6 +50,7 @@ impl OutsideFile {
         Self {
             verified: Look::of(&file),
             seen: None,
+            doubted: 0..0,
             file: Arc::new(file),
             is_changed: false,
             synced_as: None,

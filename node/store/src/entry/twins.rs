@@ -1,6 +1,7 @@
 //! The outside files of one task. A reference has several if users share equal files, and any of them can give a block.
 
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
@@ -81,19 +82,30 @@ impl Entry {
         files.find(|it| Arc::ptr_eq(&it.file, file)).map(change)
     }
 
-    /// The number of blocks to verify, if somebody has written to an outside file and has stopped since the last call.
-    /// Blocks briefly.
-    pub(crate) fn take_rewritten(&self) -> Option<u32> {
-        let mut is_rewritten = false;
+    /// Has the outside files verified as if somebody had written to them.
+    pub(crate) fn doubt_outside(&self) {
+        for OutsideFile { file, .. } in self.outside_files() {
+            self.update_outside(&file, |it| it.verified = None);
+        }
+    }
+
+    /// The next blocks to verify, at most `limit`, of an outside file to which somebody has written. They are due once the
+    /// file has not changed between two calls. Blocks briefly.
+    pub(crate) fn take_doubted(&self, limit: u32) -> Range<u32> {
+        let (blocks, mut due) = (self.meta().layout.blocks().unwrap_or(0), 0..0);
         for OutsideFile { file, .. } in self.outside_files() {
             let look = Look::of(&file);
             self.update_outside(&file, |it| {
                 if std::mem::replace(&mut it.seen, look) == look && it.verified != look {
-                    (it.verified, is_rewritten) = (look, true);
+                    (it.verified, it.doubted) = (look, 0..blocks);
+                }
+                if due.is_empty() {
+                    let end = it.doubted.end.min(it.doubted.start.saturating_add(limit));
+                    due = std::mem::replace(&mut it.doubted.start, end)..end;
                 }
             });
         }
-        self.meta().layout.blocks().filter(|_| is_rewritten)
+        due
     }
 
     /// Reads an outside block from a file in which it matches its digest. Blocking.

@@ -144,7 +144,7 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
     let Some(entry) = inner.entry(found.task) else {
         return true;
     };
-    let (mut is_reference, mut failure) = (false, None);
+    let (mut is_reference, mut is_modified, mut failure) = (false, false, None);
     for record in all_of(&entry.path).take_while(|it| it[0].exists()) {
         let text = fs::read(&record[0]).unwrap_or_default();
         let (path, custody, beside) = match text.strip_prefix(REFERENCE_MARK) {
@@ -153,13 +153,21 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
         };
         is_reference |= custody.is_reference();
         let (path, length) = (OsString::from_vec(path.to_vec()), entry.whole_bytes());
-        match in_time(move || open_regular(path.as_ref(), beside.as_deref(), length, &record)) {
+        let known = Identity::decode(&fs::read(&record[1]).unwrap_or_default());
+        let opened =
+            in_time(move || open_regular(path.as_ref(), beside.as_deref(), length, &record));
+        let now = opened.as_ref().ok().and_then(|it| Identity::of(it).ok());
+        is_modified |= known.zip(now).is_some_and(|(known, now)| known != now);
+        match opened {
             Ok(file) if entry.has_outside() => _ = entry.add_twin(file, true, false),
             Ok(file) => {
                 _ = entry.adopt_outside(file, Digests::of(&found.batches).undisputed(), custody);
             }
             Err(error) => failure = Some(error),
         }
+    }
+    if is_modified {
+        entry.doubt_outside();
     }
     let is_only_reference = is_reference && found.have.is_empty();
     if failure.is_some() && inner.catalog().is_held(found.task) {

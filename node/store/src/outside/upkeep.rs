@@ -19,6 +19,8 @@ use crate::{About, Store, WriteFailure};
 
 /// How often the outside files are looked at, if there are any.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How many blocks of a rewritten file one check verifies, so that the other files need not wait.
+const BLOCKS_PER_CHECK: u32 = 256;
 /// How long a stopping node copies from drafts. `get` waits only 20 s for its successor.
 const MAX_STOP_TIME: Duration = Duration::from_secs(10);
 
@@ -153,9 +155,10 @@ impl Inner {
     /// Verifies a held reference that somebody has written to, so that it counts as lost before a reader finds that out.
     /// Blocking.
     fn check_rewritten(&self, entry: &Arc<Entry>) {
-        let is_held = self.catalog().is_held(entry.task);
-        let blocks = is_held.then(|| entry.take_rewritten()).flatten();
-        for block in (0..blocks.unwrap_or(0)).map(BlockIndex) {
+        if !self.catalog().is_held(entry.task) {
+            return;
+        }
+        for block in entry.take_doubted(BLOCKS_PER_CHECK).map(BlockIndex) {
             if self.read_outside(entry, block).is_none() {
                 return;
             }

@@ -299,6 +299,10 @@ async fn an_overwritten_reference_is_lost_without_a_reader() {
     }
     let has = |task| scene.store.has_whole(task, Keeping::MayRefer);
     assert_eq!([touched, overwritten].map(has), [true, false]);
+
+    let scene = scene.restart("printf other 1<>a").await;
+    scene.store.tend_outside_once().await;
+    assert!(!scene.store.has_whole(touched, Keeping::MayRefer));
 }
 
 #[tokio::test]
