@@ -74,16 +74,19 @@ pub fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
     if old.is_dir() {
         mode |= OWNER_BITS;
         remove_inherited(new, DEFAULT_ACL)?;
-        if !copy_acl(new, path, DEFAULT_ACL)? {
+        if !copy_acl(new, path, DEFAULT_ACL, has_group)? {
             return Err(io::Error::other("its default ACL cannot be kept"));
         }
     }
-    if !has_group {
+    if !has_group && !old.is_dir() {
         // The group bits were meant for another group.
         mode &= !GROUP;
-    } else if !copy_acl(new, path, ACL)? {
+    } else if !copy_acl(new, path, ACL, has_group)? {
         // With an ACL, the group bits are the ACL mask, not the group's permissions.
         mode &= !GROUP;
+    } else if !has_group && !has_acl(new, ACL) {
+        // The members of the new group have been among the others so far.
+        mode = mode & !GROUP | mode << 3 & GROUP;
     }
     if new.metadata()?.mode() & 0o7777 == mode {
         // Some file systems have fixed permissions and refuse `chmod`.
@@ -94,17 +97,41 @@ pub fn copy_permissions(new: &File, path: &Path) -> io::Result<()> {
 
 /// A new file gets its folder's default ACL, which may admit users who could not read the old file.
 fn remove_inherited(new: &File, acl: &str) -> io::Result<()> {
-    if fgetxattr(new, acl, &mut [0_u8; 0][..]).is_ok() {
+    if has_acl(new, acl) {
         fremovexattr(new, acl)?;
     }
     Ok(())
 }
 
+fn has_acl(file: &File, acl: &str) -> bool {
+    fgetxattr(file, acl, &mut [0_u8; 0][..]).is_ok()
+}
+
+/// Gives the owning group of an encoded ACL the rights of others.
+fn demote_group(list: &mut [u8]) {
+    const OWNING_GROUP: u8 = 0x04;
+    const OTHERS: u8 = 0x20;
+    // A version of four bytes precedes the entries, each a tag, rights and an id in little endian.
+    let (entries, _) = list.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>();
+    let rights = entries
+        .iter()
+        .find(|it| it[0] == OTHERS)
+        .map_or(0, |it| it[2]);
+    for entry in entries.iter_mut().filter(|it| it[0] == OWNING_GROUP) {
+        entry[2] = rights;
+    }
+}
+
 /// Returns `false` if `path` has an ACL that cannot be set on `new`.
-fn copy_acl(new: &File, path: &Path, acl: &str) -> io::Result<bool> {
+fn copy_acl(new: &File, path: &Path, acl: &str, has_group: bool) -> io::Result<bool> {
     let mut list = vec![0; MAX_ACL_BYTES];
     match getxattr(path, acl, &mut list[..]) {
-        Ok(length) => Ok(fsetxattr(new, acl, &list[..length], XattrFlags::empty()).is_ok()),
+        Ok(length) => {
+            if !has_group {
+                demote_group(&mut list[..length]);
+            }
+            Ok(fsetxattr(new, acl, &list[..length], XattrFlags::empty()).is_ok())
+        }
         Err(Errno::NODATA | Errno::OPNOTSUPP | Errno::NOSYS) => Ok(true),
         Err(error) => Err(error.into()),
     }
@@ -132,6 +159,15 @@ mod tests {
             list.extend(id.to_le_bytes());
         }
         list
+    }
+
+    #[test]
+    fn another_group_gets_only_the_rights_of_others() {
+        let mut list = list_for_one();
+        // The rights of the third entry, the owning group.
+        list[4 + 2 * 8 + 2] = 7;
+        demote_group(&mut list);
+        assert_eq!(list, list_for_one());
     }
 
     #[test]

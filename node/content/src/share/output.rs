@@ -3,7 +3,7 @@
 //! `.NAME.dfnode/` beside the folder holds the draft, and the list of the present version. That list tells the
 //! user's files from the received ones. The user's move into the next version, or beside it if they have no place there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
@@ -21,7 +21,7 @@ use super::names::on_disk;
 use super::received::{Received, is_intact, stamp_of};
 use super::{File, List, Unpacker, at, invalid};
 use crate::destination::{HeldPath, real};
-use crate::replaced::{OWNER_BITS, copy_permissions};
+use crate::replaced::{OWNER_BITS, check, copy_permissions};
 use crate::stamp;
 
 const LIST: &str = "list";
@@ -42,8 +42,8 @@ pub struct OutputFolder {
     present: Option<List>,
     /// The draft's links to files of the present version, with their times of modification.
     linked: Vec<(PathBuf, SystemTime)>,
-    /// The permission bits that the user's umask, or the folder's default ACL, leaves.
-    allowed: u32,
+    /// The permission bits that the user's umask, or the default ACL, leaves in the top folder and in each replaced one.
+    allowed: BTreeMap<PathBuf, u32>,
 }
 
 /// Where a file goes, and what marks it as complete.
@@ -89,7 +89,7 @@ impl OutputFolder {
             path,
             side,
             lock,
-            allowed: 0,
+            allowed: BTreeMap::new(),
             kept: Vec::new(),
         };
         target.kept = target.clear()?;
@@ -122,20 +122,27 @@ impl OutputFolder {
     pub fn begin<'a>(&mut self, list: &'a List) -> io::Result<Vec<&'a File>> {
         let (draft, mut replaced) = (self.draft(), BTreeSet::new());
         // Each folder has its group and its default ACL before anything is made in it.
-        self.keep_permissions(PathBuf::new(), &mut replaced)?;
-        self.allowed = allowed_in(&draft).map_err(at(&draft))?;
-        for folder in &list.folders {
-            let path = draft.join(on_disk(&folder.path));
+        self.keep_permissions(PathBuf::new(), 0, &mut replaced)?;
+        let allowed = allowed_in(&draft).map_err(at(&draft))?;
+        self.allowed.insert(PathBuf::new(), allowed);
+        let closed = self.closed_bits(list);
+        for (folder, closed) in list.folders.iter().zip(closed) {
+            let below = on_disk(&folder.path);
+            let path = draft.join(&below);
             let made = DirBuilder::new()
                 .mode(folder.mode | OWNER_BITS)
                 .create(&path);
             made.map_err(at(&path))?;
-            self.keep_permissions(on_disk(&folder.path), &mut replaced)?;
+            self.keep_permissions(below.clone(), closed, &mut replaced)?;
+            if replaced.contains(&below) {
+                let allowed = allowed_in(&path).map_err(at(&path))?;
+                self.allowed.insert(below, allowed);
+            }
         }
         let Some(present) = &self.present else {
             return Ok(list.files.iter().collect());
         };
-        let by_path = present.by_path();
+        let (by_path, mut linked) = (present.by_path(), Vec::new());
         let mut link = |file: &File| {
             let path = on_disk(&file.path);
             let (old, new) = (self.path.join(&path), draft.join(&path));
@@ -145,16 +152,15 @@ impl OutputFolder {
             );
             let time = found.modified().ok()?;
             let is_linked = stamp_of(present, listed) == stamp_of(list, file)
-                && found.mode() & MODE_BITS == file.mode & self.allowed
+                && found.mode() & MODE_BITS == self.mode_of(file)
                 && is_intact(&old, list, file)
                 && fs::hard_link(&old, new).is_ok();
-            is_linked.then(|| self.linked.push((path, time)))
+            is_linked.then(|| linked.push((path, time)))
         };
-        Ok(list
-            .files
-            .iter()
-            .filter(|file| link(file).is_none())
-            .collect())
+        let missing = list.files.iter().filter(|file| link(file).is_none());
+        let missing = missing.collect();
+        self.linked.extend(linked);
+        Ok(missing)
     }
 
     /// Where to write a file that is a part of its own.
@@ -168,7 +174,7 @@ impl OutputFolder {
     /// If its mode cannot be set.
     pub fn complete(&self, list: &List, file: &File) -> io::Result<()> {
         let place = Place::of(&self.draft(), list, file);
-        let mode = Permissions::from_mode(file.mode & self.allowed);
+        let mode = Permissions::from_mode(self.mode_of(file));
         place.stamp();
         match fs::set_permissions(&place.path, mode) {
             // The file system has no modes.
@@ -210,9 +216,9 @@ impl OutputFolder {
         }
         // The user may have closed a folder during the download.
         let mut replaced = BTreeSet::new();
-        self.keep_permissions(PathBuf::new(), &mut replaced)?;
-        for folder in &list.folders {
-            self.keep_permissions(on_disk(&folder.path), &mut replaced)?;
+        self.keep_permissions(PathBuf::new(), 0, &mut replaced)?;
+        for (folder, closed) in list.folders.iter().zip(self.closed_bits(list)) {
+            self.keep_permissions(on_disk(&folder.path), closed, &mut replaced)?;
         }
         // After a failure the draft has never been the user's folder.
         fs::write(&next, list.encode())
@@ -224,16 +230,53 @@ impl OutputFolder {
         Ok(kept)
     }
 
-    /// Gives the draft's folder at `below` the owner and the permissions of the one that it replaces. `replaced` has the
-    /// folders above that replace one, so that no link leads to the old folder.
-    fn keep_permissions(&self, below: PathBuf, replaced: &mut BTreeSet<PathBuf>) -> io::Result<()> {
+    /// The mode that `file` gets in its folder.
+    fn mode_of(&self, file: &File) -> u32 {
+        let path = on_disk(&file.path);
+        let allowed = path.ancestors().skip(1).find_map(|it| self.allowed.get(it));
+        file.mode & allowed.copied().unwrap_or(0)
+    }
+
+    /// For each folder of `list`, the rights that the sharer has taken from group and others since the present version.
+    fn closed_bits(&self, list: &List) -> Vec<u32> {
+        let folders = self.present.iter().flat_map(|it| &it.folders);
+        let before: BTreeMap<_, _> = folders.map(|it| (&it.path, it.mode)).collect();
+        let modes = list
+            .folders
+            .iter()
+            .map(|it| (before.get(&it.path), it.mode));
+        modes
+            .map(|(before, now)| before.map_or(0, |before| before & !now & !OWNER_BITS))
+            .collect()
+    }
+
+    /// Gives the draft's folder at `below` the owner and the permissions of the one that it replaces, without the `closed`
+    /// ones. `replaced` has the folders above that replace one, so that no link leads to the old folder.
+    fn keep_permissions(
+        &self,
+        below: PathBuf,
+        closed: u32,
+        replaced: &mut BTreeSet<PathBuf>,
+    ) -> io::Result<()> {
         let old: PathBuf = self.path.join(&below).components().collect();
+        // A colleague's folder in a sticky output passes on nothing, and must not keep the version from arriving.
+        let passes_on = |found: fs::Metadata| {
+            found.is_dir() && (below.parent().is_none() || check(&old, &found).is_ok())
+        };
         if below.parent().is_none_or(|above| replaced.contains(above))
-            && fs::symlink_metadata(&old).is_ok_and(|it| it.is_dir())
+            && fs::symlink_metadata(&old).is_ok_and(passes_on)
         {
-            fs::File::open(self.draft().join(&below))
-                .and_then(|new| copy_permissions(&new, &old))
-                .map_err(at(&old))?;
+            let keep = || -> io::Result<()> {
+                let new = fs::File::open(self.draft().join(&below))?;
+                copy_permissions(&new, &old)?;
+                if closed != 0 {
+                    // Some file systems have fixed permissions.
+                    let _ = new
+                        .set_permissions(Permissions::from_mode(new.metadata()?.mode() & !closed));
+                }
+                Ok(())
+            };
+            keep().map_err(at(&old))?;
             replaced.insert(below);
         }
         Ok(())

@@ -140,6 +140,19 @@ fn replaced_folders_keep_their_mode_and_owner() {
 }
 
 #[test]
+fn a_folder_that_the_sharer_closes_is_closed_for_receivers() {
+    let (mut scene, mut previous) = (Scene::new(), None);
+    for (mode, expected) in [(0o755, None), (0o700, Some(0o700)), (0o755, Some(0o700))] {
+        fs::set_permissions(scene.path("in/sub"), fs::Permissions::from_mode(mode)).unwrap();
+        let list = scene.share(previous.as_ref()).unwrap();
+        scene.receive(&list).unwrap();
+        let found = fs::metadata(scene.path("out/sub")).unwrap().mode() & 0o777;
+        assert!(expected.is_none_or(|it| it == found), "{found:o}");
+        previous = Some(list);
+    }
+}
+
+#[test]
 fn a_version_costs_only_its_changed_files() {
     let mut scene = Scene::new();
     let first = scene.share(None).unwrap();
