@@ -1,6 +1,6 @@
 //! Downloads a shared folder, which appears whole or not at all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -85,7 +85,14 @@ pub(super) async fn download(
     };
     let outcome = interruptible(&shared.stop, work).await;
     report.end((Clock::now() - began).as_secs_f64(), &outcome);
-    let line = counts.map(|(files, unchanged)| report.line_of_many(files, unchanged));
+    let line = counts.map(|(files, unchanged)| {
+        let line = report.line_of_many(files, unchanged);
+        if files == unchanged && !report.is_unchanged() && files > 0 {
+            format!("{line}; other entries have changed")
+        } else {
+            line
+        }
+    });
     progress.end(line.as_deref());
     let printed = (is_json && !args.folder.dry_run).then(|| print_report(&report, false));
     shared
@@ -192,6 +199,20 @@ impl Version<'_> {
         let takes = |path: &str| selection.takes(&on_disk(path).to_string_lossy(), &url);
         list.files.retain(|it| takes(&it.path));
         list.links.retain(|it| takes(&it.path));
+        let kept = list.files.iter().map(|it| &it.path);
+        let kept = kept.chain(list.links.iter().map(|it| &it.path));
+        let kept = kept.chain(
+            list.folders
+                .iter()
+                .map(|it| &it.path)
+                .filter(|it| takes(it)),
+        );
+        let needed: BTreeSet<_> = kept
+            .flat_map(|it| Path::new(it).ancestors())
+            .map(Path::to_owned)
+            .collect();
+        list.folders
+            .retain(|it| needed.contains(Path::new(&it.path)));
         list
     }
 
