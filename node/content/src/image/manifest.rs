@@ -24,7 +24,9 @@ pub struct Part {
 #[serde(default)]
 pub(crate) struct Manifest {
     config: Option<Listed>,
+    #[serde(deserialize_with = "list_or_null")]
     layers: Vec<Listed>,
+    #[serde(deserialize_with = "list_or_null")]
     manifests: Vec<Listed>,
 }
 
@@ -34,8 +36,15 @@ struct Listed {
     size: Option<u64>,
     platform: Option<Platform>,
     /// The places of a layer that the registry does not have.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "list_or_null")]
     urls: Vec<String>,
+}
+
+/// Go writes an empty list as `null`.
+fn list_or_null<'de, T: Deserialize<'de>, D: serde::Deserializer<'de>>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
 impl Manifest {
@@ -210,5 +219,12 @@ mod tests {
         let manifest = json!({"config": part(1), "layers": [part(2), foreign]});
         assert_eq!(lengths(&manifest, &["linux/amd64"]), Ok(vec![1, 2]));
         assert!(lengths(&json!({"fsLayers": []}), &["all"]).is_err());
+    }
+
+    #[test]
+    fn null_is_an_empty_list() {
+        let manifest =
+            Manifest::parse(br#"{"config": {"digest": "d", "urls": null}, "layers": null}"#);
+        assert_eq!(manifest.unwrap().digests().count(), 1);
     }
 }
