@@ -43,6 +43,13 @@ pub fn saw(
     let Some(place) = path.and_then(|path| Place::of(request, path)) else {
         return;
     };
+    if path.is_some_and(|it| it.is_tag())
+        && given
+            .as_ref()
+            .is_some_and(|it| may_be_narrowed(request, it))
+    {
+        return;
+    }
     let mut request = detached(request);
     let had_login = remove_login(request.headers_mut());
     let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
@@ -60,6 +67,20 @@ pub fn saw(
             .client
             .spawn(Box::pin(note_all(Arc::clone(registries), origin.clone())));
     }
+}
+
+/// Whether the registry may have picked one platform from docker's kind of list, because the client takes only OCI's. The
+/// response would then pass for the whole image with clients that take both.
+fn may_be_narrowed(request: &Request<()>, given: &Content) -> bool {
+    let types = request
+        .headers()
+        .get_all(ACCEPT)
+        .iter()
+        .filter_map(|it| it.to_str().ok());
+    let types = types.collect::<String>();
+    types.contains("image.index")
+        && !types.contains("manifest.list")
+        && given.media_type.contains("distribution.manifest.v")
 }
 
 /// A copy that does not keep the read buffer of the client's connection alive while it waits.
@@ -277,5 +298,21 @@ mod tests {
         let own = detached(&Request::get(uri).header(ACCEPT, value).body(()).unwrap());
         assert!(buffer.is_unique());
         assert_eq!(own.headers()[ACCEPT], own.uri().path());
+    }
+
+    #[test]
+    fn only_a_client_without_dockers_list_may_get_one_platform() {
+        let given = Content {
+            media_type: "application/vnd.docker.distribution.manifest.v2+json".to_owned(),
+            ..Content::default()
+        };
+        for (accept, expected) in [
+            ("image.index", true),
+            ("image.index, manifest.list", false),
+            ("*/*", false),
+        ] {
+            let request = Request::builder().header(ACCEPT, accept).body(()).unwrap();
+            assert_eq!(may_be_narrowed(&request, &given), expected, "{accept}");
+        }
     }
 }
