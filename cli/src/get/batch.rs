@@ -405,7 +405,10 @@ async fn fetch<'a>(
                 fs::create_dir_all(folder)
                     .with_context(|| format!("cannot create {}", folder.display()))?;
             }
-            if let Err(failure) = session.run_at(path, held).boxed().await {
+            // While the source is down, nobody waits for it over a file whose digest says all there is to know.
+            let is_made =
+                plan.unconfirmed.contains(&item.base) && listed::make_empty(&destination, entry);
+            if !is_made && let Err(failure) = session.run_at(path, held).boxed().await {
                 listed::make_if_empty(&destination, entry, failure)?;
             }
         }

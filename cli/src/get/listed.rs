@@ -95,15 +95,17 @@ pub(super) fn make_if_empty(
         failure.error.downcast_ref(),
         Some(GetError::SourceFailed { .. })
     );
-    if (has_failed || failure.exit == Exit::NoSource)
-        && entry.length == Some(0)
-        && entry.tag.as_deref().is_some_and(is_of_nothing)
-        && let Ok(Some(held)) = destination.hold()
-        && fs::File::create_new(held.path()).is_ok()
-    {
+    if (has_failed || failure.exit == Exit::NoSource) && make_empty(destination, entry) {
         return Ok(());
     }
     Err(failure)
+}
+
+/// Returns whether the file's digest shows that it is empty, and it has been created.
+pub(super) fn make_empty(destination: &Destination, entry: &Entry) -> bool {
+    entry.length == Some(0)
+        && entry.tag.as_deref().is_some_and(is_of_nothing)
+        && matches!(destination.hold(), Ok(Some(held)) if fs::File::create_new(held.path()).is_ok())
 }
 
 /// Those of `paths` that have become one file with another, as on a file system that ignores case.
