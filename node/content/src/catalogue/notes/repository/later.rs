@@ -18,6 +18,10 @@ use crate::catalogue::notes::tree::Tree;
 const MAX_COMPARED: usize = 256;
 /// Members are asked only about this many of the largest files, which takes one request.
 const MAX_ASKED: usize = 24;
+/// Another format of the same weights is at most so many times as long as the largest loaded file.
+const MAX_FORMAT_RATIO: u64 = 4;
+/// A file with the same extension is taken for a shard, unless it is so many times shorter.
+const MAX_SHARD_RATIO: u64 = 100;
 
 /// What is known of one path at one commit.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,6 +44,16 @@ impl State {
         matches!(self, Self::Listed | Self::Noted(_))
     }
 
+    /// The length of an available file in LFS.
+    fn lfs_length(&self) -> Option<u64> {
+        match self {
+            Self::Available(file) if file.kind() == DigestKind::Sha256 => file.length,
+            Self::Unknown | Self::Absent | Self::Listed | Self::Noted(_) | Self::Available(_) => {
+                None
+            }
+        }
+    }
+
     fn digest(&self) -> Option<&str> {
         match self {
             Self::Noted(file) | Self::Available(file) => file.digest.as_deref(),
@@ -54,6 +68,7 @@ struct Change {
     new: State,
     /// Whether a caller on this host has asked for it at the later commit.
     is_asked: bool,
+    extension: String,
 }
 
 impl Change {
@@ -64,11 +79,6 @@ impl Change {
     /// Whether the later commit may have this file, and the cluster cannot give it.
     fn is_missing(&self) -> bool {
         !(self.new.is_available() || self.new == State::Absent || self.is_same())
-    }
-
-    fn brings_weights(&self) -> bool {
-        matches!(&self.new, State::Available(file) if file.kind() == DigestKind::Sha256)
-            && !self.is_same()
     }
 }
 
@@ -87,10 +97,23 @@ fn loses_nothing(changes: &[Change]) -> bool {
         && !added().any(|it| it.new.is_lacking() && (it.is_asked || was_whole || is_moved))
 }
 
-/// Whether a program has loaded new weights, and all else that it wanted. Few want every file of a model.
+/// Whether a program has loaded the later commit's weights, and all else that it wanted. Few want every file of a model.
 fn is_in_use(changes: &[Change]) -> bool {
-    changes.iter().any(Change::brings_weights)
-        && !changes.iter().any(|it| it.is_asked && it.is_missing())
+    let loaded = changes.iter().filter(|it| it.is_asked || !it.is_same());
+    let loaded = loaded.filter_map(|it| Some((it.new.lfs_length()?, &it.extension)));
+    let Some((length, extension)) = loaded.max() else {
+        return false;
+    };
+    // Such a file is another shard, or shows that the loaded one is only a tokenizer.
+    let is_needed = |it: &Change| {
+        it.old.lfs_length().is_some_and(|other| {
+            other / MAX_FORMAT_RATIO > length
+                || it.extension == *extension && other > length / MAX_SHARD_RATIO
+        })
+    };
+    !changes
+        .iter()
+        .any(|it| it.is_missing() && (it.is_asked || is_needed(it)))
 }
 
 /// The files of a commit, as far as they are known.
@@ -166,6 +189,7 @@ impl Repository {
                 old: before,
                 new: after,
                 is_asked: new.asked.contains(path),
+                extension: path.rsplit_once('.').unwrap_or_default().1.to_owned(),
             });
         }
         loses_nothing(&changes) || earlier.promise == Promise::None && is_in_use(&changes)
@@ -262,5 +286,43 @@ impl Repository {
         };
         let catalogue = Catalogue::of(&self.notes.node);
         Box::pin(catalogue.is_cached(fetch)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file in LFS that has changed, and of which only a loaded one is known at the later commit.
+    fn change(extension: &str, length: u64, is_loaded: bool) -> Change {
+        let file = |digit: &str| {
+            State::Available(File::listed(
+                &"c".repeat(40),
+                Some(&digit.repeat(64)),
+                Some(length),
+            ))
+        };
+        Change {
+            old: file("1"),
+            new: if is_loaded { file("2") } else { State::Unknown },
+            is_asked: is_loaded,
+            extension: extension.to_owned(),
+        }
+    }
+
+    #[test]
+    fn only_whole_weights_put_a_commit_in_use() {
+        for ((extension, length), expected) in [
+            (("bin", 2000), true),
+            (("safetensors", 5), true),
+            (("safetensors", 900), false),
+            (("bin", 90_000), false),
+        ] {
+            let changes = [
+                change("safetensors", 1000, true),
+                change(extension, length, false),
+            ];
+            assert_eq!(is_in_use(&changes), expected, "{extension} {length}");
+        }
     }
 }
