@@ -94,7 +94,7 @@ impl Tasks {
     pub(super) fn recall_previous(&self, now: Now, tracker: &mut LocalTracker, task: TaskId) {
         let previous = self.previous_of(task);
         if let Some((meta, about)) = self.meta(previous).zip(self.context.store.about(previous)) {
-            restore_confirmation(now, tracker, task, meta.version, about.confirmed_ms());
+            restore_confirmation(now, tracker, task, meta.version, about.validated_at_ms);
         }
     }
 
@@ -192,7 +192,7 @@ impl Tasks {
         let version = stored.meta.version;
         tracker.forget(now, &task);
         tracker.restore(now, task, stored.meta, stored.have, stored.batches);
-        restore_confirmation(now, tracker, task, version, stored.about.confirmed_ms());
+        restore_confirmation(now, tracker, task, version, stored.about.validated_at_ms);
         // The coordinator would go on telling other hosts that the version is public.
         tracker.register_held(now, &task);
     }

@@ -175,7 +175,7 @@ impl Tasks {
             &mut machines.tracker,
             task,
             version,
-            about.confirmed_ms(),
+            about.validated_at_ms,
         );
     }
 }
