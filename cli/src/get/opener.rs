@@ -250,7 +250,7 @@ impl Opened {
                 return Failure::from(GetError::Changed);
             }
             (Some(GetError::NoSource), _) if is_share(url) => anyhow!(
-                "no host gives all of this share: it has ended, its hosts are down or cannot read it, or its file was changed; see `dfnode jobs`"
+                "no host gives all of this share: it has ended or was blocked, its hosts are down or cannot send it, or its file was changed; see `dfnode jobs`"
             ),
             (Some(GetError::NoSource), _)
                 if self.request.source != SourcePolicy::Never && Place::of(url).is_some() =>
