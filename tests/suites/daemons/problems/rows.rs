@@ -290,7 +290,7 @@ fn unmatched_selector(views: Views) {
     let [node] = cluster.each();
     pin(&cluster, &["--label", "gpu=h100"]);
     reload(node, "");
-    views.see(node, Warning, "no live host matches", || {
+    views.see(node, Warning, "no live host has the names", || {
         reload(node, labelled);
     });
 }
