@@ -1,10 +1,11 @@
 //! Makes held content fit to be acknowledged: out of users' reach, verified, synced, and listed in two indexes.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
 use dfnode_tracker::TaskId;
+use rustix::io::Errno;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -200,10 +201,13 @@ impl Inner {
         let Some((path, length)) = known else {
             return Ok(());
         };
-        match fs::metadata(&path) {
-            Ok(found) if found.len() >= length => return Ok(()),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(_) | Err(_) => {}
+        // A file system that has failed may still answer `stat` from memory.
+        match File::open(&path).and_then(|file| file.metadata()) {
+            Ok(found) if found.len() < length => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => return Err(error),
+            // A lack of descriptors says nothing about the file.
+            Ok(_) | Err(_) => return Ok(()),
         }
         let entry = self.entry(task).filter(|it| it.path == path);
         entry.map_or(Ok(()), |entry| {
