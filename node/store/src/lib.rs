@@ -50,12 +50,11 @@ mod view;
 pub mod whole_digest;
 mod writer;
 
+use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, UNIX_EPOCH};
-use std::{fs, io};
 
 use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
@@ -211,8 +210,9 @@ impl Store {
         let path = catalog.peek(task, |entry| entry.path.clone());
         let path = path.filter(|_| unix_ms < catalog.opened_ms);
         drop(catalog);
-        let written = path.and_then(|path| fs::metadata(path).ok()?.modified().ok());
-        written.is_some_and(|it| it > UNIX_EPOCH + Duration::from_millis(unix_ms))
+        let written = path.and_then(|path| path.metadata().ok()?.modified().ok());
+        let written = written.and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
+        written.is_some_and(|it| it.as_millis() > u128::from(unix_ms))
     }
 
     /// Returns a task's origin metadata.
