@@ -133,7 +133,8 @@ async fn look(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
     for (peer, replies, at) in answers {
         for (id, here) in replies {
             let survey = surveys.entry(id).or_default();
-            survey.ended = Some(now);
+            // The replies of a few hosts, such as those that decline, do not make the others' any fresher.
+            survey.ended.get_or_insert(now);
             if here.problem.is_none() {
                 survey.history.add(peer, at, here.bytes);
             }
@@ -186,9 +187,8 @@ fn questions(
         let fresh_for = FRESH_FOR
             + FRESH_PER_HOST * u32::try_from(placement.chosen.len()).unwrap_or(0)
             + MAX_FRESH_FOR_FILES.min(FRESH_PER_FILE * u32::try_from(job.files.len()).unwrap_or(0));
-        let is_fresh = survey
-            .ended
-            .is_some_and(|ended| ended.elapsed() < fresh_for);
+        survey.ended.take_if(|ended| ended.elapsed() >= fresh_for);
+        let is_fresh = survey.ended.is_some();
         let asking_host = roster
             .get(&job.asking_host)
             .filter(|_| !job.is_listed && job.is_active());
