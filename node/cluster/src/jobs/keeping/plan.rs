@@ -81,7 +81,8 @@ impl Situation<'_> {
                 .get(&job.id)
                 .is_none_or(|it| *it == Reason::Blocked)
         });
-        active.sort_by_key(|job| {
+        // A job may be handed over meanwhile, and a key that changes during a sort makes it panic.
+        active.sort_by_cached_key(|job| {
             (
                 !job.spec.is_pin,
                 (self.past)(job.id) != Past::Duty,
