@@ -94,7 +94,7 @@ fn set_says_where_a_value_takes_effect() {
 #[test]
 fn a_harmful_value_comes_with_the_way_back() {
     let cluster = Cluster::start(&["zone = 'z'"; 2]);
-    let [node, _] = cluster.each();
+    let [node, other] = cluster.each();
     let run = |words: &str| node.run(&words.split(' ').collect::<Vec<_>>());
     for harmless in ["total-limit=100M", "cache-ttl=7d", "keep-free=1M"] {
         assert_eq!(run(&format!("config set --cluster {harmless}")).stderr, "");
@@ -119,5 +119,7 @@ fn a_harmful_value_comes_with_the_way_back() {
         let (_, back) = done.stderr.split_once("to go back, run `dfnode ").unwrap();
         run(back.trim_end_matches(['`', '\n']));
         assert_eq!(node.json(&["config", "list"]), before, "{back}");
+        // `unset` does not wait for the other hosts.
+        wait_until("the way back", || other.json(&["config", "list"]) == before);
     }
 }
