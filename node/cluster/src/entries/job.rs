@@ -1,7 +1,6 @@
 //! A job's entries in the record: the operator's [`Spec`], and the asking host's [`Feed`] and lists of files.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,7 +9,6 @@ use dfnode_base::ambient::seed;
 use dfnode_content::catalogue::Resolved;
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::{JobNote, ReplicaName};
-use dfnode_node::store::Against;
 use dfnode_record::{Entry, Record, child_key};
 use dfnode_source::share::Address;
 use schemars::JsonSchema;
@@ -20,6 +18,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use super::files::{File, Files, bytes_of};
 use super::list::{FILES, List, ListId, Lists, NOTES};
 use super::share::{Share, in_effect};
+pub(crate) use super::spec::{Selector, Spec, Variant};
 use crate::error::printable;
 
 pub(crate) const PREFIX: &str = dfnode_record::JOB_PREFIX;
@@ -29,68 +28,6 @@ const FEED: &str = "feed";
 
 /// The jobs of the record, by their ids.
 pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
-
-/// What an operator wants. A preheater may set every field that the record's rule for that role does not refuse.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Spec {
-    /// The images, files and folders, without logins and queries.
-    pub(crate) names: Vec<String>,
-    /// Those of them that were typed without their revision or owner, as they were typed.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) typed: Vec<String>,
-    /// What else selects the content of each name. The last one stands for all further names. Release 2059bc71 writes none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) variants: Vec<Variant>,
-    pub(crate) is_pin: bool,
-    /// Whether other clusters may have the files.
-    pub(crate) is_exported: bool,
-    pub(crate) hosts: Selector,
-    /// In milliseconds since 1970.
-    pub(crate) created: u64,
-    /// When the newest member was set up, if its clock puts that after `created`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) newest_member: Option<u64>,
-    /// The signed ends of the pins that this one replaces. They enter the record once it is ready.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) ends: Vec<Arc<Entry>>,
-    /// If `dfnode apply` has made this pin, the hash of what its file says about it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) wish: Option<String>,
-    /// Only a preheat is marked so. A pin is deleted.
-    pub(crate) is_cancelled: bool,
-    /// The user's share that this pin keeps. Then no operator has written it.
-    #[serde(skip)]
-    pub(crate) share: Option<Box<Share>>,
-}
-
-/// What selects the content of a name, although the name does not show it. Each field is a hash, or empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Variant {
-    /// The query without its signature, the version of an object, and the end of a long name.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) rest: String,
-    /// The server of a store or hub.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) endpoint: String,
-    /// The headers and options that give the request a task of its own.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) request: String,
-}
-
-/// Which hosts hold the files.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Selector {
-    /// So many of the matching hosts, or all.
-    pub(crate) count: Option<usize>,
-    /// Whether the count is for each zone.
-    pub(crate) is_per_zone: bool,
-    pub(crate) names: BTreeSet<String>,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) zone: Option<String>,
-}
 
 /// How far the asking host is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -278,42 +215,6 @@ impl Job {
     }
 }
 
-impl Spec {
-    /// What the job's files are safe from while it runs. A preheat promises nothing, so `rm` may remove them.
-    pub(crate) const fn shield(&self) -> Against {
-        if self.is_pin {
-            Against::Removal
-        } else {
-            Against::Eviction
-        }
-    }
-
-    /// Each name with its variant, if that is known.
-    pub(crate) fn with_variants(&self) -> impl Iterator<Item = (&String, Option<&Variant>)> {
-        let variant = |at: usize| self.variants.get(at).or_else(|| self.variants.last());
-        let names = self.names.iter().enumerate();
-        names.map(move |(at, name)| (name, variant(at)))
-    }
-
-    /// Gives each name its variant.
-    pub(crate) fn set_variants(&mut self, mut variants: Vec<Variant>) {
-        while matches!(&variants[..], [.., one, other] if one == other) {
-            variants.pop();
-        }
-        self.variants = variants;
-    }
-
-    /// The first name, and the number of further ones.
-    pub(crate) fn name(&self) -> String {
-        match &self.names[..] {
-            [] => String::new(),
-            [only] => only.clone(),
-            [name, _address] if self.share.is_some() => name.clone(),
-            [first, rest @ ..] => format!("{first} and {} more", rest.len()),
-        }
-    }
-}
-
 /// The record's jobs and shares. Those that have not changed are taken from `known`.
 pub(crate) fn read(record: &Record, lists: &Lists, known: &AllJobs, unix_ms: u64) -> AllJobs {
     let own = record
@@ -368,25 +269,6 @@ pub(crate) fn describe(entry: &Entry) -> Option<String> {
         Spec { is_pin: true, .. } => format!("started pin {id} of {name} on {hosts}"),
         Spec { .. } => format!("started preheat {id} of {name} on {hosts}"),
     })
-}
-
-impl fmt::Display for Selector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut words = vec![match self.count {
-            Some(1) => "1 host".to_owned(),
-            Some(count) => format!("{count} hosts"),
-            None if self.names.is_empty() => "all hosts".to_owned(),
-            None => self.names.iter().cloned().collect::<Vec<_>>().join(","),
-        }];
-        words.extend(
-            self.labels
-                .iter()
-                .map(|(key, value)| format!("with {key}={value}")),
-        );
-        words.extend(self.zone.iter().map(|zone| format!("in zone {zone}")));
-        words.extend(self.is_per_zone.then(|| "in every zone".to_owned()));
-        f.write_str(&printable(&words.join(" ")))
-    }
 }
 
 #[cfg(test)]

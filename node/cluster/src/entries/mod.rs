@@ -10,6 +10,7 @@ pub(crate) mod owner;
 pub(crate) mod removal;
 pub(crate) mod setting;
 pub(crate) mod share;
+mod spec;
 
 use std::sync::Arc;
 use std::time::Duration;
