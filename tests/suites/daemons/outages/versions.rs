@@ -1,0 +1,215 @@
+//! Which of several versions a tag or branch means while its source is down.
+
+use std::collections::BTreeMap;
+
+use dfnode_tests::files::{noise, sha256};
+use dfnode_tests::wait::wait_until;
+
+use super::{CONFIG, LENGTH, commit, expect_files};
+use crate::fixture::{Cluster, Node};
+
+const NAME: &str = "team/model";
+const MODEL: &str = "hf://team/model";
+
+#[test]
+fn a_pin_answers_once_the_later_image_is_removed() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("team/app:1", &[b"old"]).by_tag;
+    node.ok(&["pin", &image, "--hosts", "all", "--wait"]);
+    let later = registry.push("team/app:1", &[b"new"]).by_digest;
+    node.pull(&image, &[]).unwrap();
+    registry.fail_with(429);
+    let pulls = |layer: &[u8]| node.pull(&image, &[]).is_ok_and(|it| it == [layer]);
+    wait_until("the later image", || pulls(b"new"));
+    // A file that is still being sent stays.
+    wait_until("the pinned image", || {
+        node.run(&["rm", &later]);
+        pulls(b"old")
+    });
+}
+
+#[test]
+fn a_pin_answers_once_a_later_part_is_lost() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    let image = source.registry.push("team/app:1", &[b"old"]).by_tag;
+    let (_, old) = commit(&cluster, "team/model", 1);
+    node.ok(&["pin", &image, "hf://team/model", "--hosts", "all", "--wait"]);
+    let pinned = node.json(&["tasks"]).to_string();
+    source.registry.push("team/app:1", &[b"new"]);
+    let (_, new) = commit(&cluster, "team/model", 2);
+    let loads = |layer: &[u8], model| {
+        node.pull(&image, &[]).is_ok_and(|it| it == [layer])
+            && node.load_model("team/model", &[]).as_ref() == Ok(model)
+    };
+    node.pull(&image, &[]).unwrap();
+    node.ok(&["get", "hf://team/model", "-o", "later"]);
+    source.registry.fail_with(429);
+    source.hub.fail_with(503);
+    wait_until("the later versions", || loads(b"new", &new));
+    for task in node.json(&["tasks"]).as_array().unwrap() {
+        let [id, url] = ["task", "url"].map(|it| task[it].as_str().unwrap());
+        if !pinned.contains(id) && (url.contains("weights") || url.contains(&sha256(b"new"))) {
+            wait_until("the removal", || node.run(&["rm", id]).code == Some(0));
+        }
+    }
+    assert!(loads(b"old", &old));
+    node.ok(&["get", "hf://team/model"]);
+    expect_files(node, "model", &old);
+}
+
+/// Commits a model of which only the licence never changes.
+fn commit_licensed(cluster: &Cluster, seed: u64) -> BTreeMap<String, Vec<u8>> {
+    let (config, weights) = (noise(seed, 20), noise(seed, LENGTH));
+    let files = [
+        ("LICENSE", &b"MIT"[..]),
+        ("config.json", &config),
+        ("onnx/weights", &weights),
+    ];
+    cluster.source.hub.commit(NAME, &files);
+    let owned = files.map(|(path, content)| (path.to_owned(), content.to_vec()));
+    owned.into()
+}
+
+/// Asks for a file by its branch, as transformers does.
+fn read(node: &Node, path: &str) -> Option<Vec<u8>> {
+    node.fetch(&format!("/hf/{NAME}/resolve/main/{path}"), &[])
+        .ok()
+}
+
+fn serves(node: &Node, files: &BTreeMap<String, Vec<u8>>) -> bool {
+    let mut files = files.iter();
+    files.all(|(path, content)| read(node, path).as_ref() == Some(content))
+}
+
+/// Takes the hub down, and waits until the node has noted what `target` asks for.
+fn fail_once_noted(cluster: &Cluster, node: &Node, target: &str) {
+    cluster.source.hub.fail_with(503);
+    wait_until("the note", || node.fetch(target, &[]).is_ok());
+}
+
+#[test]
+fn a_filtered_preheat_hides_no_pin() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [holder, other] = cluster.each();
+    let (_, old) = commit(&cluster, NAME, 1);
+    holder.ok(&["pin", MODEL, "--hosts", "1", "--wait"]);
+    commit(&cluster, NAME, 2);
+    holder.ok(&["preheat", MODEL, "--include", "*.json", "--wait"]);
+    cluster.source.hub.fail_with(503);
+    for node in [holder, other] {
+        assert!(serves(node, &old));
+        node.ok(&["get", MODEL]);
+        expect_files(node, "model", &old);
+    }
+}
+
+#[test]
+fn a_preheat_outranks_a_pin_only_while_its_files_are_there() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    let image = source.registry.push("team/app:1", &[b"old"]).by_tag;
+    let (_, old) = commit(&cluster, NAME, 1);
+    node.ok(&["pin", &image, MODEL, "--hosts", "all", "--wait"]);
+    let pinned = node.json(&["tasks"]).to_string();
+    source.registry.push("team/app:1", &[b"new"]);
+    let (_, new) = commit(&cluster, NAME, 2);
+    node.ok(&["preheat", &image, MODEL, "--wait"]);
+    source.registry.fail_with(429);
+    source.hub.fail_with(503);
+    assert_eq!(node.pull(&image, &[]).unwrap(), [b"new"]);
+    assert!(serves(node, &new));
+    for task in node.json(&["tasks"]).as_array().unwrap() {
+        let [id, url] = ["task", "url"].map(|it| task[it].as_str().unwrap());
+        if !pinned.contains(id) && (url.contains("weights") || url.contains(&sha256(b"new"))) {
+            wait_until("the removal", || node.run(&["rm", id]).code == Some(0));
+        }
+    }
+    assert_eq!(node.pull(&image, &[]).unwrap(), [b"old"]);
+    assert!(serves(node, &old));
+}
+
+#[test]
+fn an_unchanged_file_counts_for_each_later_commit() {
+    for is_pinned in [false, true] {
+        let cluster = Cluster::start(&[""]);
+        let [node] = cluster.each();
+        let mut model = commit_licensed(&cluster, 0);
+        if is_pinned {
+            node.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
+        }
+        node.ok(&["get", MODEL]);
+        for seed in 1..5 {
+            model = commit_licensed(&cluster, seed);
+            node.ok(&["get", MODEL]);
+        }
+        cluster.source.hub.fail_with(503);
+        wait_until("the last commit", || serves(node, &model));
+        assert!(node.load_model(NAME, &[]).unwrap() == model);
+    }
+}
+
+#[test]
+fn a_look_at_later_commits_hides_no_model() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [loading, looking] = cluster.each();
+    let (_, old) = commit(&cluster, NAME, 1);
+    loading.ok(&["get", MODEL]);
+    commit(&cluster, NAME, 2);
+    looking.ok(&["get", MODEL, "--dry-run"]);
+    let mut last = String::new();
+    for seed in 3..7 {
+        last = commit(&cluster, NAME, seed).0;
+        read(looking, "config.json").unwrap();
+    }
+    fail_once_noted(&cluster, loading, &CONFIG.replace("main", &last));
+    for node in [loading, looking] {
+        assert!(serves(node, &old));
+        assert!(node.load_model(NAME, &[]).unwrap() == old);
+    }
+}
+
+#[test]
+fn a_listing_with_a_further_file_hides_no_pin() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit(NAME, &[("config.json", b"{}")]);
+    node.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    let later = hub.commit(NAME, &[("config.json", b"{}"), ("further", b"text")]);
+    node.ok(&["get", MODEL, "--dry-run"]);
+    fail_once_noted(
+        &cluster,
+        node,
+        &format!("/hf/api/models/{NAME}/tree/{later}"),
+    );
+    assert_eq!(node.load_model(NAME, &[]).unwrap().len(), 1);
+}
+
+#[test]
+fn a_program_stays_at_the_commit_that_it_has_loaded() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let old = commit_licensed(&cluster, 1);
+    node.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    let mut new = commit_licensed(&cluster, 2);
+    new.remove("LICENSE");
+    assert!(serves(node, &new));
+    cluster.source.hub.fail_with(503);
+    wait_until("the later commit", || serves(node, &new));
+    assert_eq!(read(node, "LICENSE").unwrap(), b"MIT");
+    assert!(node.load_model(NAME, &[]).unwrap() == old);
+}
+
+#[test]
+fn new_weights_move_a_branch_without_a_job() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    commit(&cluster, NAME, 1);
+    node.ok(&["get", MODEL]);
+    let (_, mut new) = commit(&cluster, NAME, 2);
+    new.remove("config.json");
+    assert!(serves(node, &new));
+    cluster.source.hub.fail_with(503);
+    wait_until("the later commit", || serves(node, &new));
+}
