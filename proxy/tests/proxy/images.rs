@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use dfnode_content::image::{ImageReader, Part, RegistryLogin};
 use dfnode_content::registry::tasks_at;
+use dfnode_node::get::Fetch;
 use dfnode_proxy::Config;
 use reqwest::StatusCode;
 use ring::digest::{SHA512, digest};
@@ -287,11 +288,11 @@ async fn ollama_gets_a_location() {
     assert_eq!(with_login.status, StatusCode::TEMPORARY_REDIRECT);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_job_reads_behind_the_own_mirror() {
+/// A job's request for a layer that is named at the host's own mirror. Checks that it goes to the registry behind that.
+async fn request_behind_mirror(length: usize) -> Fetch {
     let (world, data) = (World::start(1).await, tempfile::tempdir().unwrap());
     let (registry, host) = (world.registry(plain()).await, world.host(0));
-    let digest = registry.put("a", &content(1, 1000));
+    let digest = registry.put("a", &content(1, length));
     let mut config = Config::new(data.path().to_owned());
     (config.listen, config.mirror_upstream) = (host.addr(), registry.url("/").parse().unwrap());
     let name = format!("localhost:{}/a", host.addr().port())
@@ -306,37 +307,22 @@ async fn a_job_reads_behind_the_own_mirror() {
     );
     let part = Part {
         digest: digest.parse().unwrap(),
-        length: 1000,
+        length: length as u64,
         is_manifest: false,
     };
     let (request, _) = reader.unwrap().request(&part).await.unwrap();
     assert_eq!(request.url.as_str(), registry.blob_url("a", &digest));
+    request
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_reads_behind_the_own_mirror() {
+    let request = Box::pin(request_behind_mirror(1000)).await;
     let own = request.content.as_ref().unwrap().own_task();
     assert_eq!(tasks_at(&request.url).unwrap()[1], own);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_may_read_an_empty_layer() {
-    let (world, data) = (World::start(1).await, tempfile::tempdir().unwrap());
-    let (registry, host) = (world.registry(plain()).await, world.host(0));
-    let digest = registry.put("a", &content(1, 0));
-    let mut config = Config::new(data.path().to_owned());
-    (config.listen, config.mirror_upstream) = (host.addr(), registry.url("/").parse().unwrap());
-    let name = format!("localhost:{}/a", host.addr().port())
-        .parse()
-        .unwrap();
-    let reader = ImageReader::new(
-        config.client(),
-        host.node().clone(),
-        None,
-        name,
-        RegistryLogin::Anonymous,
-    );
-    let part = Part {
-        digest: digest.parse().unwrap(),
-        length: 0,
-        is_manifest: false,
-    };
-    let (request, _) = reader.unwrap().request(&part).await.unwrap();
-    assert_eq!(request.url.as_str(), registry.blob_url("a", &digest));
+    Box::pin(request_behind_mirror(0)).await;
 }

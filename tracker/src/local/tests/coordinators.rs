@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
+use super::losses::want_from_peers;
 use crate::coordinator::MAX_TABLE_BYTES;
 use crate::holds::Holds;
 use crate::ids::{BlockIndex, TaskId, VersionId};
@@ -493,15 +494,7 @@ fn a_downloading_node_registers_every_five_minutes() {
     let ranks = cluster.by_rank();
     let [coordinator, reader, taker] = [ranks[0], ranks[3], ranks[4]];
     cluster.want(reader);
-    let only_takes = DownloadRequest {
-        can_read: false,
-        credentialed: false,
-        named: None,
-        seen: None,
-        max_age: Duration::from_mins(1),
-        part: None,
-    };
-    cluster.nodes[taker].register(cluster.now, task(), only_takes);
+    want_from_peers(&mut cluster, taker);
     cluster.pass(Duration::from_millis(600));
     cluster.head(reader);
     for block in 0..PROBED {

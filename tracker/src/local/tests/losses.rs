@@ -103,6 +103,19 @@ fn held_by_one() -> (Cluster, usize, usize) {
     (cluster, holder, other)
 }
 
+/// Registers a caller that cannot read the source. It delivers no messages yet.
+pub(super) fn want_from_peers(cluster: &mut Cluster, node: usize) {
+    let wish = DownloadRequest {
+        can_read: false,
+        credentialed: false,
+        named: None,
+        seen: None,
+        max_age: Duration::from_mins(1),
+        part: None,
+    };
+    cluster.nodes[node].register(cluster.now, task(), wish);
+}
+
 fn isolate(cluster: &mut Cluster, node: usize, whom: usize) {
     let (now, peer) = (cluster.now, cluster.peer(whom));
     cluster.nodes[node].set_isolated(now, peer, Some(BlameReason::AlteredBytes));
@@ -233,15 +246,7 @@ fn blocks_reported_but_never_offered_are_read() {
 #[test]
 fn a_caller_without_a_source_gives_up_a_minute_after_its_last_block() {
     let (mut cluster, holder, taker) = held_by_one();
-    let wish = DownloadRequest {
-        can_read: false,
-        credentialed: false,
-        named: None,
-        seen: None,
-        max_age: Duration::from_mins(1),
-        part: None,
-    };
-    cluster.nodes[taker].register(cluster.now, task(), wish);
+    want_from_peers(&mut cluster, taker);
     cluster.settle();
     cluster.pass(Duration::from_secs(50));
     while !cluster.carry_a_block(holder, taker) {
