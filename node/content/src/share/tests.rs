@@ -119,8 +119,12 @@ fn replaced_folders_keep_their_mode_and_owner() {
         (found.mode() & 0o7777, found.uid(), found.gid())
     };
     fs::create_dir(scene.path("out")).unwrap();
-    // Only root can do this.
-    let _ = std::os::unix::fs::chown(scene.path("out"), Some(4321), Some(4322));
+    if rustix::process::geteuid().is_root() {
+        std::os::unix::fs::chown(scene.path("out"), Some(4321), Some(4322)).unwrap();
+    } else {
+        // All files then have the same owner, so only the checks of modes can fail.
+        dfnode_testkit::skip::skip_unless_ci("needs root");
+    }
     close(scene.path("out"), 0o2750).unwrap();
     let top = state(scene.path("out"));
     let first = scene.share(None).unwrap();
