@@ -15,7 +15,7 @@ pub(crate) enum Outcome {
     Passed,
     /// With what it printed.
     Failed(String),
-    /// By `#[ignore]`, with libtest's words.
+    /// libtest has left it out because of its attribute, and says so in these words.
     Ignored(String),
     /// It has left out all or a part of its work, for lack of these.
     Lacks(BTreeSet<String>),
