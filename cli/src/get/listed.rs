@@ -205,4 +205,28 @@ mod tests {
         fs::write(&link, "xyz").unwrap();
         assert!(is_overwritten(&blob, &link, &entry).await);
     }
+
+    #[test]
+    fn only_a_file_with_the_digest_of_nothing_is_made_without_its_source() {
+        let folder = tempfile::tempdir().unwrap();
+        let destination = Destination::new(folder.path().join("w"), 1);
+        let make = |length: Option<u64>, tag: Option<&str>| {
+            let mut entry = Entry::new("w", "hf://team/model/w".parse().unwrap());
+            (entry.length, entry.tag) = (length, tag.map(str::to_owned));
+            make_empty(&destination, &entry)
+        };
+        // The id of git's empty blob.
+        let nothing = Some("e69de29bb2d1d6434b8b29ae775ad8c2e48c5391");
+        assert!(!make(Some(0), None));
+        assert!(!make(Some(0), Some(&"a".repeat(SHA1_DIGITS))));
+        assert!(!make(Some(1), nothing));
+        assert!(!make(None, nothing));
+        assert!(!destination.path.exists());
+
+        assert!(make(Some(0), nothing));
+        assert_eq!(fs::read(&destination.path).unwrap(), b"");
+        fs::write(&destination.path, "mine").unwrap();
+        assert!(!make(Some(0), nothing));
+        assert_eq!(fs::read(&destination.path).unwrap(), b"mine");
+    }
 }

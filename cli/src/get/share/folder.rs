@@ -197,22 +197,7 @@ impl Version<'_> {
         };
         let url = self.address.url();
         let takes = |path: &str| selection.takes(&on_disk(path).to_string_lossy(), &url);
-        list.files.retain(|it| takes(&it.path));
-        list.links.retain(|it| takes(&it.path));
-        let kept = list.files.iter().map(|it| &it.path);
-        let kept = kept.chain(list.links.iter().map(|it| &it.path));
-        let kept = kept.chain(
-            list.folders
-                .iter()
-                .map(|it| &it.path)
-                .filter(|it| takes(it)),
-        );
-        let needed: BTreeSet<_> = kept
-            .flat_map(|it| Path::new(it).ancestors())
-            .map(Path::to_owned)
-            .collect();
-        list.folders
-            .retain(|it| needed.contains(Path::new(&it.path)));
+        retain(&mut list, takes);
         list
     }
 
@@ -288,6 +273,26 @@ async fn write(
     Ok((session.end(&Ok(Exit::Ok)).0, files.len()))
 }
 
+/// Keeps the entries whose paths are taken, and the folders that they lie in.
+fn retain(list: &mut List, takes: impl Fn(&str) -> bool) {
+    list.files.retain(|it| takes(&it.path));
+    list.links.retain(|it| takes(&it.path));
+    let kept = list.files.iter().map(|it| &it.path);
+    let kept = kept.chain(list.links.iter().map(|it| &it.path));
+    let kept = kept.chain(
+        list.folders
+            .iter()
+            .map(|it| &it.path)
+            .filter(|it| takes(it)),
+    );
+    let needed: BTreeSet<_> = kept
+        .flat_map(|it| Path::new(it).ancestors())
+        .map(Path::to_owned)
+        .collect();
+    list.folders
+        .retain(|it| needed.contains(Path::new(&it.path)));
+}
+
 fn warn_of_kept(output: &Path, kept: &[PathBuf]) {
     print::warnings(kept.iter().map(|kept| {
         let (output, kept) = (output.display(), kept.display());
@@ -303,4 +308,34 @@ fn unwritable(error: io::Error) -> Failure {
         exit_of(error.kind())
     };
     Failure::new(exit, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_folder_stays_only_if_it_is_taken_or_holds_what_is() {
+        let folders = ["a", "a/b", "c", "d", "d/e"].map(|it| json!({"path": it, "mode": 0o755}));
+        let whole = json!({
+            "format": 1,
+            "parts": [],
+            "folders": folders,
+            "files": [{"path": "a/b/file", "mode": 0o644, "part": 0, "offset": 0, "length": 0}],
+            "links": [{"path": "c/link", "target": "../a"}],
+        });
+        for (taken, expected) in [
+            ("a/b/file", "a a/b"),
+            ("c/link", "c"),
+            ("d/e", "d d/e"),
+            ("other", ""),
+        ] {
+            let mut list: List = serde_json::from_value(whole.clone()).unwrap();
+            retain(&mut list, |path| path == taken);
+            let left: Vec<_> = list.folders.iter().map(|it| it.path.as_str()).collect();
+            assert_eq!(left.join(" "), expected, "{taken}");
+        }
+    }
 }
