@@ -119,6 +119,11 @@ pub(crate) async fn grant(
     let expires = seconds.map(|it| unix_millis().saturating_add(it.saturating_mul(1000)));
     let mut drafts = {
         let record = record.lock();
+        if record.admins().contains(&holder) {
+            return invalid(
+                "that key is an admin key, and would keep all rights; remove it from `admin-key` on every host, and then grant the role",
+            );
+        }
         if record.grant_of(&holder).is_some_and(|it| it.is_revoked) {
             return invalid(
                 "that key is revoked for good; make another with `dfnode access new-key`",
