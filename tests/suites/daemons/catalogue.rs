@@ -178,6 +178,21 @@ fn a_cache_without_a_catalogue_is_listed() {
 }
 
 #[test]
+fn has_claims_no_files_of_an_unread_branch() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    commit(&cluster, 1);
+    node.ok(&["get", MODEL, "-o", "model"]);
+    wait_for(node, MODEL);
+    cluster.source.set_reachable(false);
+    let done = node.run(&["has", &format!("{MODEL}@dev")]);
+    assert!(
+        done.code == Some(1) && done.stderr.contains("has no list of the files"),
+        "{done:#?}"
+    );
+}
+
+#[test]
 fn has_waits_for_daemon_and_content() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

@@ -139,8 +139,8 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
         Ok(_) => Ok(look().await == Presence::Whole),
         Err(Error::Source(_, GetError::NotFound)) if target.place().is_some() => Ok(false),
         Err(error) => Err(Error::Failed(format!(
-            "cannot tell: this host has files of {target}, but no list to compare them with ({error}); \
-             `dfnode ls` shows the files, and `dfnode has` takes each of them"
+            "cannot tell: this host has no list of the files of {target} to compare its cache with ({error}); \
+             `dfnode ls` shows the cached files, and `dfnode has` takes each of them"
         ))),
     }
 }
