@@ -186,12 +186,16 @@ fn an_emptied_cache_mentions_references_only_if_it_has_some() {
 fn the_other_files_of_a_preheat_stay() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
-    let [kept, removed] = ["kept", "removed"].map(|it| cluster.source.publish(it, b"content"));
-    node.ok(&["preheat", &kept, &removed, "--wait"]);
-    wait_until("the removal", || {
-        node.run(&["rm", &removed]).code == Some(0)
-    });
-    assert!(node.has(&kept) && !node.has(&removed));
+    let by_path = ["kept", "removed"].map(|it| cluster.source.publish(it, b"content"));
+    let file = cluster.source.publish("download", b"text");
+    let by_query = [1, 2].map(|id| format!("{file}?id={id}"));
+    for [kept, removed] in [by_path, by_query] {
+        node.ok(&["preheat", &kept, &removed, "--wait"]);
+        wait_until("the removal", || {
+            node.run(&["rm", &removed]).code == Some(0)
+        });
+        assert!(node.has(&kept) && !node.has(&removed), "{kept}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use dfnode_content::catalogue::{Catalogue, Presence, look_for};
 use dfnode_content::image::RegistryLogin;
 use dfnode_content::registry::tasks_at;
 use dfnode_content::{Selection, Target, resolve};
-use dfnode_node::get::GetError;
+use dfnode_node::get::{GetError, TaskName};
 use dfnode_node::ops::OpError;
 use dfnode_source::share::Address;
 use schemars::JsonSchema;
@@ -78,7 +78,7 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
         if is_ready || is_id {
             return Ok(is_ready);
         }
-        if has_file_of(jobs, &job, &target) {
+        if Box::pin(has_file_of(jobs, &job, &target)).await {
             return Ok(true);
         }
         // This host may have another version by now. A listing does not show which files a running job has yet to renew.
@@ -146,17 +146,28 @@ async fn find(jobs: &Arc<Jobs>, actor: &Actor, Has { name, login }: Has) -> Resu
 }
 
 /// Whether `target` is one file of `job`, and this host has the job's version of it.
-fn has_file_of(jobs: &Jobs, job: &Job, target: &Target) -> bool {
-    let (Target::File(_), true, Some(store)) =
-        (target, job.is_listed, jobs.cx.node.hooks().store())
-    else {
+async fn has_file_of(jobs: &Jobs, job: &Job, target: &Target) -> bool {
+    let (Target::File(url), true) = (target, job.is_listed) else {
+        return false;
+    };
+    let name = TaskName::Url {
+        url: url.clone(),
+        filter: Vec::new(),
+        tag: String::new(),
+    };
+    let task = jobs.cx.node.hooks().task_of(name).await;
+    let Some(store) = jobs.cx.node.hooks().store() else {
         return false;
     };
     let url = target.stored_url();
     let is_named = |file: &&File| file.url.split(['?', '#']).next() == Some(url.as_str());
-    let mut own = job.files.iter().filter(is_named).peekable();
-    own.peek().is_some()
-        && own.all(|file| {
+    let mut own: Vec<_> = job.files.iter().filter(is_named).collect();
+    // A list hides queries, so only the task tells apart the files of one path.
+    if own.iter().any(|file| Some(file.task) == task) {
+        own.retain(|file| Some(file.task) == task);
+    }
+    !own.is_empty()
+        && own.iter().all(|file| {
             let stored = store.summary(file.task);
             stored.is_some_and(|it| it.is_whole() && it.meta.version == file.version)
         })
