@@ -114,7 +114,7 @@ impl Actor {
             (Front::Api(_), Right::View) if self.key.is_none() => Ok(()),
             // `dfnode jobs` asks this for every user, and shows the shares instead. That is no attempt worth logging.
             (Front::Socket(_), Right::ViewerRole) if self.key.is_none() => {
-                self.check(&store.lock(), Role::Viewer)
+                self.check(&store.lock(), Role::Viewer, "")
             }
             _ if PREHEATER_OPERATIONS.contains(&name) && self.only_preheats(store) => {
                 self.require(store, Role::Preheater, name)
@@ -147,7 +147,7 @@ impl Actor {
         what: &str,
     ) -> Result<(), Error> {
         let locked = record.lock();
-        let outcome = self.check(&locked, role);
+        let outcome = self.check(&locked, role, what);
         if let Err(error) = &outcome {
             let name = self.key.as_ref().map(|key| name_of(&locked, &key.public()));
             let who = name.unwrap_or_else(|| "no key".to_owned());
@@ -164,7 +164,13 @@ impl Actor {
         record.audit.add(who, &self.via(&record.cx), what, None);
     }
 
-    fn check(&self, record: &Record, role: Role) -> Result<(), Error> {
+    fn check(&self, record: &Record, role: Role, what: &str) -> Result<(), Error> {
+        // One operation starts both pins and preheats.
+        let lower = if role == Role::Operator && PREHEATER_OPERATIONS.contains(&what) {
+            " (or preheater, for a preheat)"
+        } else {
+            ""
+        };
         let Some(key) = self.key.as_ref().map(Signer::public) else {
             let is_open = record.admins().is_empty();
             // Root can read the record's file anyway.
@@ -177,12 +183,12 @@ impl Actor {
                 ""
             };
             return Err(Error::Unauthenticated(format!(
-                "this needs {root}a key with the role {role}; name its file with --access-key"
+                "this needs {root}a key with the role {role}{lower}; name its file with --access-key"
             )));
         };
         match (record.role_of(unix_millis(), &key), record.grant_of(&key)) {
             (Some(has), _) if has.includes(role) => Ok(()),
-            (Some(has), _) => Err(Error::Forbidden(format!("this needs the role {role}, and the key has the role {has}"))),
+            (Some(has), _) => Err(Error::Forbidden(format!("this needs the role {role}{lower}, and the key has the role {has}"))),
             (None, Some(grant)) => {
                 let end = if grant.is_revoked { "is revoked" } else { "has expired" };
                 Err(Error::Unauthenticated(format!("the key of {} {end}; ask an admin for another", grant.name)))
@@ -213,7 +219,7 @@ impl Actor {
     /// The principal whose tasks the actor may know of. A viewer sees the names of all jobs anyway.
     pub(crate) fn sight(&self, record: &RecordStore) -> Principal {
         match self.front {
-            Front::Socket(who) if self.check(&record.lock(), Role::Viewer).is_err() => who,
+            Front::Socket(who) if self.check(&record.lock(), Role::Viewer, "").is_err() => who,
             Front::Api(_) if self.key.is_none() => Principal::Viewer,
             Front::Socket(_) | Front::Api(_) => Principal::Program,
         }

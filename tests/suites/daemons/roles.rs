@@ -68,6 +68,11 @@ fn a_member_without_a_role_changes_nothing() {
             refused.code != Some(0) && refused.stderr.contains("--access-key"),
             "{refused:#?}"
         );
+        assert_eq!(
+            refused.stderr.contains("or preheater"),
+            matches!(attempt[0], "preheat" | "pin"),
+            "{refused:#?}"
+        );
     }
     assert!(guarded.has(&cached) && !guarded.has(&other));
     for list in [&["jobs"][..], &["block"], &["config", "list"]] {
