@@ -61,8 +61,8 @@ impl ProblemKind {
                 "let the rollout finish, or upgrade dfnode there; files are shared meanwhile",
             ),
             Self::FailedDownloads | Self::SlowSource => platform.choose(
-                "it concerns private content; run `sudo dfnode top` on that host",
-                "it concerns private content; run `dfnode top` in dfnode's pod there with `kubectl exec`",
+                "it concerns a private, refused or blocked name; run `sudo dfnode top` on that host",
+                "it concerns a private, refused or blocked name; run `dfnode top` in dfnode's pod there with `kubectl exec`",
             ),
             Self::ParentUnused | Self::Warning => platform.choose(
                 "read the node's log there",
