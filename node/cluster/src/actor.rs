@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::record::RecordStore;
 use crate::record::audit::name_of;
 
-/// The operations that a preheater may run. Their handlers refuse it pins, and the jobs of other keys.
+/// The operations that a preheater may run. Their handlers do not let a preheater use pins, or the jobs of other keys.
 pub(crate) const PREHEATER_OPERATIONS: [&str; 5] = [
     "start-job",
     "show-job",
@@ -112,7 +112,8 @@ impl Actor {
         match (self.front, right) {
             (Front::Socket(who), Right::View | Right::Use) if who.has(right) => Ok(()),
             (Front::Api(_), Right::View) if self.key.is_none() => Ok(()),
-            // `dfnode jobs` asks this for every user, and shows the shares instead. That is no attempt worth logging.
+            // `dfnode jobs` tries this for every user, and shows the shares if it is refused. Such a refusal is not
+            // worth logging.
             (Front::Socket(_), Right::ViewerRole) if self.key.is_none() => {
                 self.check(&store.lock(), Role::Viewer, "")
             }

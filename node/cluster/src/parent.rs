@@ -107,7 +107,8 @@ impl Children {
             let wanted = wanted.map_err(|what| Error::Invalid(what.to_owned()))?;
             Box::pin(self.transfer(actor, &wanted)).await
         } else {
-            // Every node of a child checks, and few of them read.
+            // A request without a URL is only a check. Every node of a child cluster sends one but few of them read, so
+            // the connection is closed.
             let response = Response::builder().header(CONNECTION, "close");
             Ok(response.status(StatusCode::NO_CONTENT).body(empty()))
         };

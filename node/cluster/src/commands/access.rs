@@ -138,7 +138,7 @@ pub(crate) async fn grant(
         if grants(&record).any(|(other, it)| other != holder && it.name == name && !it.is_revoked) {
             return invalid("another key has that name; revoke it first, or choose another name");
         }
-        // The entries of a key that loses rights would lose their effect.
+        // If the key loses rights, its entries would lose their effect, so they are signed again.
         let keeps_rights = role.includes(
             record
                 .grant_of(&holder)
@@ -183,7 +183,8 @@ pub(crate) async fn revoke(
             let own = record.starting_with("").filter(|it| it.author == holder);
             if request.discard {
                 discarded.extend(own.filter(|it| is_in_effect(it)).map(|it| describe(it)));
-                // A host has signed these moves of names, so they would outlast the key.
+                // When this key moved a share's name, a host signed the entry. Revoking the key alone would leave that
+                // entry in effect.
                 for (entry, share) in remembered(&record, unix_millis()) {
                     if share.moved_by == Some(holder) {
                         drafts.push(share.end(entry));

@@ -25,7 +25,7 @@ impl Scope {
         let is_bare = plain.is_ok() && !text.contains(['/', '@']) || text.starts_with("sha256:");
         let target = text.parse().ok().filter(|_| !is_bare);
         let rule = match &target {
-            // It may be a URL without its scheme, or mean all tags.
+            // An image without a tag is ambiguous: the user may mean a URL without its scheme, or all tags.
             Some(Target::Image(image))
                 if !text.ends_with(&format!(":{}", image.reference()))
                     && image.digest().is_none()
@@ -67,7 +67,8 @@ impl Scope {
             .filter(|url| ["s3", "gs", "abs", "oss", "cos", "obs"].contains(&url.scheme()))
     }
 
-    /// The rules for what a host knows of it. Each names the same repository or bucket, because that host has no role.
+    /// The further rules for the versions and endpoints that a host has reported. That host has no role, so each rule
+    /// stays within the blocked repository or bucket.
     pub(super) fn further_rules(&self, known: &Outcome) -> Vec<String> {
         let (versions, mut urls) = (known.versions.iter(), Vec::new());
         if let Some(Target::Image(image)) = &self.target {

@@ -78,7 +78,8 @@ pub struct BlockChange {
     pub notes: Vec<String>,
 }
 
-/// The scope of a rule that is to be added. Older releases have stored rules that this refuses, which can still be lifted.
+/// The scope of a rule that is to be added. Older releases have stored rules that this function refuses; those can
+/// still be unblocked.
 pub(super) fn new_scope(rule: &str) -> Result<Scope, Error> {
     let scope = Scope::of(rule)?;
     // No label of a host's name is that long.
@@ -122,7 +123,7 @@ pub(crate) async fn add(
             if let (Ok(Outcome { removed, .. }), Some(Ok(before))) =
                 (&mut host.reply, before.map(|it| &it.reply))
             {
-                // The second round counts these anew only if another tag had kept the image.
+                // The second round counts the needed files again only if another tag had kept the image.
                 if removed.files == 0 || before.removed.in_use > 0 {
                     removed.needed = before.removed.needed;
                 }

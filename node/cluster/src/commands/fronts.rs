@@ -1,4 +1,5 @@
-//! Joins a handler to its row, for the control socket and for HTTP. No row keeps steering alive.
+//! Joins a handler to its row, for the control socket and for HTTP. Rows hold only weak references, so they do not keep
+//! the cluster's parts alive.
 //!
 //! These functions are compiled once for each row, so they only convert types.
 

@@ -133,7 +133,7 @@ dfnode_node::operations! {
     }
 }
 
-/// The rows of the node and the cluster, without either.
+/// The rows of the node and the cluster, made without a running node or cluster.
 pub(crate) fn all_rows() -> Vec<Row> {
     own_rows().into_iter().chain(rows(&Weak::new())).collect()
 }
@@ -142,7 +142,7 @@ pub(crate) fn all_rows() -> Vec<Row> {
 mod tests {
     use super::*;
 
-    /// An admin's token would pass for these.
+    /// Over HTTP, an admin's token would be accepted for `Manage` and `Member`.
     #[test]
     fn no_route_needs_a_right_of_the_host() {
         use dfnode_node::ops::Right;

@@ -34,11 +34,11 @@ const LIFETIME: Duration = Duration::from_hours(24);
 const OWNER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit on the names in [`RemovedHere`].
 const MAX_NAMED: usize = 5;
-/// Stands in a reply for the task of a target that has many.
+/// The task id that a reply carries when the target has many tasks.
 pub const NO_TASK: TaskId = TaskId::from_bytes([0; 32]);
-/// What a release that cannot answer does about the removal of one file.
+/// The report for a host whose release cannot answer, but still obeys the removal of one file.
 pub const FOLLOWS_ANNOUNCEMENT: &str = "is too old to answer, but still acts on the removal";
-/// The refusal of a tag or filter for another target than a file.
+/// The error for a tag or filter that is given with a target other than a single file.
 pub const NEEDS_FILE: &str =
     "a tag or filter selects one copy of a single file; leave it out to remove all of this name";
 
@@ -136,7 +136,8 @@ pub(crate) async fn remove(
             tag,
         };
         let reply = remove_task(record, actor, what, plain(url)).await?;
-        // A web server's folder has the URL of its index page, and is meant only if no host has that page.
+        // A web server's folder has the same URL as its index page. The URL means the folder only if no host has cached
+        // that page.
         let mut hosts = reply["report"].as_array().into_iter().flatten();
         let is_cached = hosts.any(|it| it["files"] != 0 || it["in_use"] != 0);
         if is_selected || is_cached || url.query().is_some() || !url.path().ends_with('/') {

@@ -24,7 +24,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit on the hosts that one line names.
 const MAX_NAMED: usize = 8;
-/// What a host does that does not accept the signer.
+/// The start of the report for a host that refuses the entry, for example because it does not accept the signer.
 const REFUSES: &str = "refuses it";
 
 /// Gives a member the entry of a removal or a block, and asks what it has removed.

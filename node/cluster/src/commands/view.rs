@@ -171,7 +171,7 @@ pub(crate) async fn overview(
     })
 }
 
-/// A row without a name is one whose named copy has not made it into the list.
+/// Explains each download that has a name. A row has no name if the reply that named it did not fit into the list.
 fn explained(downloads: Vec<Download>) -> Vec<Download> {
     let named = downloads
         .into_iter()
@@ -226,7 +226,7 @@ pub(crate) async fn hosts(
             HostState::Silent
         };
     }
-    // The hosts that only others know of come on top of the first page.
+    // Hosts that are down, and that only other members know of, are added to the first page beyond its limit.
     let mut heard = members::down(&roster, &gathered.summary.down);
     heard.retain(|host| {
         host.peer
@@ -394,7 +394,7 @@ pub(crate) async fn explain(
 fn searchable(name: &str) -> Text {
     let bare = name.split_once('?').map_or(name, |(bare, _)| bare);
     match name.parse() {
-        // Any word is an image of Docker Hub, but is more likely a part of another name.
+        // Any word parses as an image of Docker Hub, but the user more likely means a part of another name.
         Ok(Target::Image(image))
             if image.registry() == DOCKER_HUB
                 && !name.contains(DOCKER_HUB)

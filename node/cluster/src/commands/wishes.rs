@@ -87,7 +87,7 @@ enum Change {
     Unpin(u32, String),
 }
 
-/// The changes, each after its words, and the reply so far.
+/// The planned changes, each with its description for the user, and the reply so far.
 #[derive(Default)]
 struct Plan {
     changes: Vec<(String, Change)>,
@@ -282,7 +282,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Says that what the file lists is in effect only through the `foreign` entry, if another file has made that.
+    /// Warns if the `foreign` entry belongs to another file. What this file lists then ends when the other file drops
+    /// it.
     fn warn_of_owner(&mut self, foreign: &Entry, what: &str) {
         if let Some(other) = owner::of(&foreign.body) {
             self.reply.warnings.push(printable(&format!(

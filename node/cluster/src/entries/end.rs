@@ -17,7 +17,8 @@ pub(crate) fn has_ended(record: &Record, key: &str, number: u64, id: u32) -> boo
     entry.body.value.is_none() || share.is_some_and(|it| it.id != id || is_dropped(record, &it))
 }
 
-/// Whether its name has enough later versions. Their hosts cannot sign an end for a share of another host.
+/// Whether the share's name has so many later versions that this one is dropped. A signed end may be missing, because a
+/// host cannot sign the end of another host's share.
 fn is_dropped(record: &Record, share: &Share) -> bool {
     let Some(name) = share.name.as_ref().map(|name| format!("\"{name}\"")) else {
         return false;

@@ -21,7 +21,7 @@ use serde::Serialize;
 
 use crate::error::Error;
 
-/// An entry that claims a later time than this from now is not adopted. It would outrank all later writes.
+/// An entry whose number is further than this in the future is not adopted, because it would outrank all later writes.
 const MAX_LEAD: Duration = Duration::from_hours(24);
 
 /// The draft that gives a key this value, or deletes it.
@@ -69,7 +69,8 @@ pub(crate) fn is_standing(entry: &Entry) -> bool {
         || is(GRANT_PREFIX) && entry.value().is_some_and(is_valid)
 }
 
-/// A job's own entries follow it, and a removal would happen again.
+/// Whether an entry should be signed again. A job's child entries need not be, because they follow the job's entry. A
+/// removal must not be, because it would run again.
 pub(crate) fn is_worth_adopting(entry: &Entry) -> bool {
     let latest = u128::from(unix_millis()) + MAX_LEAD.as_millis();
     entry.body.parent().is_none()
@@ -77,7 +78,8 @@ pub(crate) fn is_worth_adopting(entry: &Entry) -> bool {
         && u128::from(entry.body.number) < latest
 }
 
-/// The same values with the next numbers, so that later writes beyond a partition still win.
+/// Drafts with the same values as `entries`. Each number grows by only one, so that a later write on the other side of
+/// a partition still wins.
 pub(crate) fn resigned<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<Draft> {
     let again = |entry: &Arc<Entry>| Draft {
         number: entry.body.number + 1,

@@ -44,7 +44,7 @@ pub(crate) struct Share {
     pub(crate) expires: u64,
 }
 
-/// The user who has first used a name. Of two, the lesser has it.
+/// The user who first used a name. If two users claim it, the one that sorts first owns it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Owner {
     pub(crate) since: u64,
@@ -152,7 +152,8 @@ pub(crate) fn claim(record: &Record, unix_ms: u64, name: &Name) -> Option<Share>
     Some(Share { owner, ..newest })
 }
 
-/// The shares in effect, the newest first. One whose user has lost a race for its name has none.
+/// The shares in effect, the newest first. If a share's user has lost the race for its name, the share is returned
+/// without a name.
 pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
     let mut all = among(record.starting_with(SHARE_PREFIX));
     all.retain(|(_, share)| unix_ms < share.until());

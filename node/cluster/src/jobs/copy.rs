@@ -29,8 +29,8 @@ const ATTEMPTS: u32 = 4;
 const MAX_FAILURES: usize = 16;
 /// How often a host looks whether it still has all of a job. Files can be damaged, or lie in outputs that are deleted.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
-/// Comparing a file's version unpacks its entry. A longer list is spared that once it is secured, and its progress also
-/// while it grows, when no host can be ready.
+/// Above this many files, a pin that is secured does not compare the version of each file, because that unpacks the
+/// file's entry. Progress reports skip the comparison too while the list still grows, since no host can be ready then.
 pub(super) const MAX_EXACT_FILES: usize = 256;
 
 /// The outcome of the last attempt to write a pin's hold, if there was one.
@@ -214,7 +214,7 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
         }
         tokio::select! {
             Some(outcome) = running.next() => match outcome {
-                // Another host is to take its place at once.
+                // End the pass at once, so that another host can take this one's place.
                 Err(problem @ Problem::NoRoom(_)) => return Some((job, Some(problem))),
                 Err(problem) => failures.push(problem),
                 Ok(key) => {
@@ -281,7 +281,7 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
             Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),
         }
     }
-    // A long pass must not hide the rest of the process.
+    // Yield, so that a long pass does not starve the other tasks of the process.
     tokio::task::consume_budget().await;
     Ok(())
 }

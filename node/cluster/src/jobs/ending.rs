@@ -15,7 +15,8 @@ use crate::entries::share::Share;
 
 /// A preheat fails if all is read and its hosts gain nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_mins(2);
-/// A pin is short if its hosts gain nothing for this long, or for that long while each that lacks it names a problem.
+/// A pin counts as short if its hosts make no progress for this long. `PROBLEM_TIMEOUT` applies instead if every host
+/// that is not ready reports a problem.
 const PIN_STALL_TIMEOUT: Duration = Duration::from_mins(10);
 const PROBLEM_TIMEOUT: Duration = Duration::from_mins(1);
 /// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.
@@ -57,7 +58,7 @@ pub(super) fn replaced_by(new: &Spec) -> Vec<u32> {
     new.ends.iter().filter_map(|end| ended_by(end)).collect()
 }
 
-/// Those of them that are still there, each with its end.
+/// The pins that `new` replaces and that still exist, each with the entry that ends it.
 pub(super) fn due_ends(new: &Spec, all: &AllJobs) -> Vec<(Arc<Job>, Arc<Entry>)> {
     let with_pin =
         |end: &Arc<Entry>| Some((Arc::clone(all.get(&ended_by(end)?)?), Arc::clone(end)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 use tokio::time::Instant;
 
-/// Rates are measured over at most this long, and at least that long.
+/// Rates are measured over at most this long, and over at least `MIN_SPAN`.
 const WINDOW: Duration = Duration::from_secs(20);
 const MIN_SPAN: Duration = Duration::from_millis(700);
 /// The least time between two samples of a host, which bounds their number.

@@ -77,7 +77,7 @@ async fn learn_or_decline(jobs: Arc<Jobs>, member: PeerId, ids: Vec<u32>) {
 }
 
 fn reply(jobs: &Jobs, job: &Job) -> Here {
-    // Securing a pin compares its versions, and nothing else makes it ready.
+    // A pin is ready only once it is secured. Securing compares the versions, so the count need not.
     let mut here = count(jobs, job, !job.spec.is_pin);
     let all = jobs.local.lock();
     let local = all.get(&job.id);

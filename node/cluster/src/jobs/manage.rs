@@ -176,7 +176,7 @@ pub(crate) async fn show(
             .ok_or_else(|| Error::NotFound(why.to_owned()))?;
         let mut view = view_of(&jobs, job.id).await?;
         if !actor.has_signed(&job.entries[0]) {
-            // It may be that of another preheater.
+            // The cancelled job may belong to another preheater, so its details are hidden.
             (view.names, view.error, view.hosts) =
                 (vec!["a hidden name".to_owned()], None, Vec::new());
         }

@@ -119,7 +119,7 @@ impl Wanted {
         related.min()
     }
 
-    /// The closest that it can be to a name with this variant.
+    /// The closest relation that this name can have to a job's name with the variant `other`.
     fn by_variant(&self, other: Option<&Variant>) -> Relation {
         let own = &self.variant;
         let Some(other) = other else {

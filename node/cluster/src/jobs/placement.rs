@@ -17,7 +17,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(35);
 pub(super) struct Placement<'a> {
     /// Those that hold it, the best rank first.
     pub(super) chosen: Vec<&'a Host>,
-    /// Those that would, if they could.
+    /// The hosts that would be chosen, but have declined the job.
     pub(super) declining: Vec<&'a Host>,
     /// How many there should be.
     pub(super) wanted: usize,
@@ -99,7 +99,7 @@ fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
         return false;
     };
     let is_there = if spec.is_pin {
-        // A host that never uploads is no replica.
+        // A host that never uploads does not count as a replica.
         let can_serve = wanted.count.is_none() || !host.member.labels.leech;
         can_serve && host.down_since.is_none_or(|since| now - since < GRACE)
     } else {

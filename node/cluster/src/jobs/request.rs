@@ -149,7 +149,7 @@ impl StartJob {
 }
 
 fn check_length(spec: &Spec) -> Result<(), String> {
-    // The margin is for its cancellation.
+    // The margin leaves room to mark the job as cancelled later.
     if serde_json::to_string(spec).is_ok_and(|text| text.len() + 16 > MAX_VALUE_BYTES) {
         return Err(
             "the names of files and hosts are too long together; make several jobs".to_owned(),
@@ -246,7 +246,8 @@ pub(crate) async fn start_job(
     check_length(&spec).map_err(Error::Invalid)?;
     let resolved = super::describe::describe(&jobs, actor.caller(), &request, &files).await;
     let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
-    // Nothing waits between these two steps, so a client that leaves cannot part a job from its reads.
+    // There is no await between writing the job and spawning its reads, so a client that leaves cannot cause a job
+    // without reads.
     let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed()).await?;
     jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
     jobs.record.audit.flush().await;

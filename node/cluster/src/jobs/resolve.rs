@@ -283,7 +283,8 @@ impl Access for JobAccess<'_> {
     }
 }
 
-/// Each connection is checked too, but cached content needs none.
+/// Checks `url` against the allowlist and the blocks. The allowlist also applies to each connection, but cached content
+/// needs no connection.
 fn check_source(jobs: &Jobs, actor: &Actor, url: &Url) -> Result<(), Error> {
     if let Some((allowlist, origin)) = actor
         .allowlist(&jobs.cx)

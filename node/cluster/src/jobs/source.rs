@@ -108,7 +108,7 @@ impl JobSource {
 
     pub(super) async fn run(mut self, jobs: Arc<Jobs>, id: u32, permit: OwnedSemaphorePermit) {
         let (first, mut changes) = (self.first.take(), jobs.subscribe());
-        // They have the credentials, which end with the reads.
+        // The files carry the credentials, so they are taken out here and dropped when the reads end.
         let files = std::mem::take(&mut self.files);
         let against = jobs.get(id).map(|job| job.spec.shield());
         self.known.get_mut().shields = Shields::new(against.unwrap_or_default());
@@ -223,7 +223,8 @@ impl JobSource {
                     self.note(jobs, &started, started.length, listed)?;
                 }
                 GetEvent::Done(summary) => {
-                    // Hosts often have a layer from another registry. A data set has too many files to provide for that.
+                    // Hosts often have a layer from another registry, so they need a note that this source holds it
+                    // too. A data set has too many files for a note on each.
                     let with_supplier = wanted.part().is_some() || self.count <= MAX_PROVED;
                     let proofs = jobs
                         .cx
@@ -357,7 +358,7 @@ async fn start_of(download: &mut Download) -> Result<Started, GetError> {
 
 fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {
     let mut next = draft(feed_key(&key_of(id)), Some(feed))?;
-    // The number after each feed's stays free for `give_up`.
+    // Skip one number, so that the number after each feed stays free for `give_up`.
     next.number = jobs.record.lock().next_number(unix_millis(), &next.key) + 1;
     let written = jobs.record.write(vec![next]);
     jobs.refresh();

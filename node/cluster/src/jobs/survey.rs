@@ -23,7 +23,7 @@ const MAX_ASKED: usize = 64;
 /// How long a host has to reply, and all together.
 const HOST_TIMEOUT: Duration = Duration::from_secs(2);
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Replies are used again for this long, and for that much longer with each host and each file.
+/// How long a reply is reused. The constants below add time for each host and each file.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 const FRESH_PER_HOST: Duration = Duration::from_millis(5);
 const FRESH_PER_FILE: Duration = Duration::from_micros(50);

@@ -16,8 +16,8 @@ use crate::members::roster::{Host, Roster};
 const MAX_HOSTS: usize = 32;
 /// The limit on the hosts that a sentence names.
 const MAX_NAMED: usize = 8;
-/// The source is the limit while the slowest host needs at most this multiple of the asking host's time, and that
-/// much more.
+/// The source counts as the bottleneck while the slowest host needs at most this multiple of the asking host's time,
+/// plus `SOURCE_MARGIN_SECONDS`.
 const SOURCE_FACTOR: f64 = 1.25;
 const SOURCE_MARGIN_SECONDS: f64 = 2.0;
 
@@ -160,7 +160,8 @@ impl JobView {
         view
     }
 
-    /// Takes from a preheat's end the hosts that are gone, or say that they have lost files since.
+    /// Corrects the ready hosts of a preheat that has ended: hosts that are gone, or that report lost files, do not
+    /// count.
     fn check_end(&mut self, placement: &Placement<'_>, survey: &Survey) {
         let loss = |host: &Host| {
             survey

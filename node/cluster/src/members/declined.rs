@@ -19,7 +19,7 @@ use super::roster::{Host, MAX_DECLINED};
 const FIRST_MARK: u32 = 1 << 31;
 /// The limit on a whole list.
 const MAX_LISTED: usize = 8192;
-/// So many members are asked at once, and each adds this much to the pause that follows.
+/// How many members are asked at once. Each of them adds `PAUSE_PER_MEMBER` to the pause that follows.
 const MAX_ASKED: usize = 8;
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(2);

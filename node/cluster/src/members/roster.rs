@@ -155,7 +155,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
         labels: labels.clone(),
         label_hash: None,
         since: 1 << 42,
-        // It fits because real ids are a digit shorter.
+        // Real ids are one digit shorter than those in `declined`, which leaves room for this field.
         record_format: None,
         declined,
         version: Some(VERSION.to_owned()),

@@ -42,7 +42,7 @@ impl Anonymous {
         wanted: &Wanted,
     ) -> Result<Supply, Reason> {
         let allowlist = self.confined(cx, |it| Arc::clone(&it.allowlist));
-        // Each connection is checked too, but cached content needs none.
+        // The allowlist also applies to each connection, but cached content needs no connection.
         let origin = Origin::of_url(&wanted.url);
         if origin.is_none_or(|origin| allowlist.check(&origin.authority, []).is_err()) {
             return Err(Reason::Unlisted);

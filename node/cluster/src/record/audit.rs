@@ -22,7 +22,7 @@ use crate::error::printable;
 
 const FILE: &str = "audit.log";
 const OLDER_FILE: &str = "audit.log.1";
-/// The length at which the file moves into the older one, which keeps as many bytes of each kind of line.
+/// The length at which the log is rotated. The older file keeps up to this many bytes of each kind of line.
 const MAX_FILE_BYTES: usize = 8 * 1024 * 1024;
 /// The limit on lines that wait for the disk. Those that anybody can cause get half of it.
 const MAX_WAITING: usize = 100_000;
@@ -157,7 +157,7 @@ impl Audit {
         }
     }
 
-    /// Waits until a line may wait for [`Self::flush`].
+    /// Waits until a line may have been added that [`Self::flush`] has yet to write.
     pub(crate) async fn has_lines(&self) {
         self.added.notified().await;
     }

@@ -82,7 +82,8 @@ pub(super) async fn enforce(record: Arc<RecordStore>) {
                 .filter(|(key, it)| !swept.contains_key(*key) && at_start.get(*key) != Some(it));
             let servers = new.flat_map(|(_, it)| servers_of(&it.1)).collect();
             for (rule, mut found) in find(&record, servers).await {
-                // Nothing leads to the layers that are left once their manifest has gone.
+                // Keep the tasks that were found earlier: once a manifest is removed, its remaining layers cannot be
+                // found again.
                 found.tasks.extend(
                     covered
                         .remove(&rule)

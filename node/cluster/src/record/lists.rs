@@ -273,7 +273,8 @@ impl ListStore {
         unsaved.retain(|digest, _| pages.contains_key(digest));
         drop(state);
         for (digest, _) in unused {
-            // It may never have been saved. Any other is found again at the next start.
+            // The page may never have been saved. If the removal fails for another reason, the next start finds the
+            // file again.
             let _ = std::fs::remove_file(self.folder.join(digest));
         }
     }

@@ -131,7 +131,7 @@ impl RecordStore {
         self.tell();
     }
 
-    /// A time that has passed even if the clock is wrong, in milliseconds since 1970.
+    /// A time that has certainly passed, even if the clock is wrong, in milliseconds since 1970.
     pub(crate) fn passed(&self) -> u64 {
         self.witness.lock().passed.min(unix_millis())
     }

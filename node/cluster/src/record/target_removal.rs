@@ -97,7 +97,8 @@ impl TargetRemoval {
                 continue;
             }
             match node.hooks().remove(who, task.task).await {
-                // Room was only reserved for it. More is freed if it had a previous version.
+                // The task had only reserved room. If it had a previous version, more than its length would have been
+                // freed.
                 Ok(bytes) if !task.complete && task.done == 0 && Some(bytes) <= task.length => {
                     placeholders += 1;
                 }
@@ -112,7 +113,7 @@ impl TargetRemoval {
             }
         }
         if removed.files == 0 {
-            // The name has matched, so the command must not say otherwise.
+            // Count the placeholders, so that the command does not report that nothing matched the name.
             removed.files = placeholders;
         }
         // A user must not change what a name means for others.
@@ -215,7 +216,8 @@ pub(crate) fn name_of(target: &Target) -> String {
     target.key() + revision.unwrap_or_default().as_str()
 }
 
-/// Its place, if it spells out the default branch. Its key leaves that out, and so would mean all revisions.
+/// The target's place, if the target spells out the default branch. The target's key omits that branch, and so would
+/// mean all revisions.
 fn default_branch(target: &Target) -> Option<Place> {
     let (url, place) = (target.url()?, target.place()?);
     let is_typed = url.query_pairs().any(|(name, _)| name == "revision")

@@ -21,7 +21,7 @@ impl Witness {
     pub(super) fn advance(&mut self, now: Instant, unix_ms: u64, oldest: Option<u64>) -> bool {
         let (then, unix_then) = std::mem::replace(&mut self.last, (now, unix_ms));
         let elapsed = u64::try_from((now - then).as_millis()).unwrap_or(0);
-        // The eighth makes up for the time in which the daemon did not run.
+        // Adding an eighth lets `passed` catch up with the time in which the daemon did not run.
         let passed = self.passed.saturating_add(elapsed + elapsed / 8);
         self.passed = passed.max(oldest.unwrap_or(unix_ms)).min(unix_ms);
         Duration::from_millis(unix_ms.abs_diff(unix_then + elapsed)) > JUMP

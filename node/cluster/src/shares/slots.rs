@@ -16,8 +16,9 @@ const MAX_RESERVED: usize = 2048;
 
 /// The key, the number and the `until` of a new share's entry.
 ///
-/// `run` begins all keys of this run of the daemon, and no others. Only of these does it know every share, whatever has
-/// happened to its disk. The `until` of an end that it replaces does not shrink, so the ended share never returns.
+/// `run` is the prefix of the keys of this run of the daemon. Only such keys are reused, because only for them does the
+/// daemon know every share, whatever has happened to its disk. When the new entry replaces an end, `until` does not
+/// shrink, so the ended share never returns.
 pub(super) fn slot(record: &Record, run: &str, share: &Share, unix_ms: u64) -> Draft {
     let own = record.starting_with(run).map(|entry| &entry.body);
     let ends: Vec<_> = own.filter(|it| it.value.is_none()).collect();

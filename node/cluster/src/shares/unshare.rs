@@ -48,7 +48,7 @@ pub(crate) async fn unshare(
     let ends = found.iter().map(|(entry, share)| share.end(entry));
     let (own, others): (Vec<_>, _) = ends.partition(|end| end.key.starts_with(&here));
     let is_logged = !others.is_empty();
-    // With an admin key, no member accepts this host's signature for a share of another.
+    // If the cluster has an admin key, no member accepts this host's signature for another host's share.
     if is_logged && !record.lock().admins().is_empty() {
         let allowed = actor.require(record, Role::Operator, "end a share of another host");
         allowed.map_err(|why| {

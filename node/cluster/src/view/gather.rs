@@ -18,7 +18,7 @@ use tokio::time::{sleep_until, timeout};
 use super::runs::Sight;
 use super::{View, here, members};
 
-/// The limit on the private names that a question stands in for.
+/// The limit on the ids and aliases that a question carries in place of private names.
 pub(super) const MAX_KNOWN: usize = 1000;
 /// How far the time of a [`Pass`] may be from a host's clock.
 const PASS_MS: u64 = 120_000;

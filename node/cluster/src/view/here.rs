@@ -51,7 +51,7 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
             let runs = Runs::of(view, sight).await.preferring_name(search);
             let named = runs.also_named(search);
             runs.list(&mut summary, |it| {
-                // Of a download without its name, the asker has already checked that.
+                // If a download has no name here, the asker has already compared its name with the search.
                 has_state(it.state)
                     && (it.subject.name.is_empty()
                         || it.subject.matches(search)

@@ -34,9 +34,9 @@ const SHORT_DIGEST: usize = 12;
 
 /// What an asker may be told of private things.
 pub(super) struct Sight {
-    /// It gets the names of those that this principal may see.
+    /// The asker gets the names of the downloads that this principal may see.
     pub(super) who: Principal,
-    /// It gets the numbers of those with these ids and aliases.
+    /// The asker also gets the figures of the downloads with these ids and aliases.
     pub(super) known: Vec<Text>,
 }
 

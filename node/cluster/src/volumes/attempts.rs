@@ -39,7 +39,7 @@ pub(crate) struct Volumes {
     /// Locked for the whole of a change, in a task that no caller can cancel.
     trees: tokio::sync::Mutex<Trees>,
     attempts: Mutex<BTreeMap<PathBuf, Arc<Attempt>>>,
-    /// The last one, because only requests with the same allowlist share their connections.
+    /// The last allowlist. It is reused because only requests with the same allowlist share their connections.
     allowlist: Mutex<Arc<Allowlist>>,
 }
 

@@ -133,7 +133,7 @@ impl Pod<'_> {
             self.check(&entry.url)?;
             let path = file_names::on_disk(&file.path, &entry.url);
             match entry.length {
-                // The listing has told this pod all of it.
+                // The listing says that the file is empty, so there is nothing to download.
                 Some(0) => {
                     items.insert(path, Item::EmptyFile);
                     continue;
@@ -253,7 +253,8 @@ impl Pod<'_> {
         Error::NotFound(format!("{} has no matching file", self.target()))
     }
 
-    /// Each connection is checked too, but during an outage the notes answer without one.
+    /// Checks `url` against the allowlist and the blocks. The allowlist also applies to each connection, but during an
+    /// outage the notes answer without a connection.
     fn check(&self, url: &Url) -> Result<(), Error> {
         if url.scheme() == FILE_SCHEME || check_scheme(url).is_err() {
             return Err(Error::Invalid(format!(
@@ -265,7 +266,7 @@ impl Pod<'_> {
         match Origin::of_url(&served) {
             Some(origin) => (self.allowlist.check(&origin.authority, []))
                 .map_err(|error| Error::Forbidden(error.to_string()))?,
-            // Its files are checked.
+            // The folder's URL names no server, but each of its files is checked.
             None if *url == self.source.url && self.target().is_folder() => {}
             None => return Err(Error::Invalid(format!("{} has no server", plain(url)))),
         }

@@ -42,7 +42,7 @@ pub enum VolumeState {
 /// Ends the volume of a mount point, or its preparation, if there is one.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReleaseVolume {
-    /// Where it is not mounted.
+    /// The volume's mount point, at which nothing is mounted any more.
     pub mount_point: PathBuf,
 }
 

@@ -342,7 +342,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// That of one host.
+    /// The spread that consists of one host's run.
     pub fn of(run: Run) -> Self {
         let digits = run.map.bytes().map(|digit| digit.saturating_sub(b'0'));
         Self {
@@ -370,7 +370,7 @@ impl Spread {
         pairs.for_each(|(sum, more)| add(sum, more));
         add(&mut self.count, other.count);
         self.runs.extend(other.runs);
-        // The source's readers are few, and explain the others.
+        // Hosts that read the source come first: they are few, and their progress explains that of the others.
         let rank = |run: &Run| (run.state, run.progress.bytes.from_source == 0);
         self.runs
             .sort_by(|a, b| (rank(a), &a.name).cmp(&(rank(b), &b.name)));

@@ -19,7 +19,7 @@ pub(super) struct Made<'a> {
     pub(super) state: JobState,
     /// The number of hosts that have it.
     pub(super) ready: usize,
-    /// The number of copies with which a short successor ends it.
+    /// The number of copies that a successor needs to end this pin, if the successor has too few hosts.
     pub(super) needed: usize,
 }
 

@@ -414,7 +414,8 @@ impl World {
         self.settle(1);
         // Shares must also end on a host that is alone, and on one whose clock is far behind.
         (self.hosts[1].side, self.skew) = (4, (2, -500 * DAY_MS.cast_signed()));
-        // The latter takes on shares that have expired, and more when it replaces the former, each for one lifetime.
+        // The host with the slow clock takes on expired shares, and takes on more when it replaces the isolated host.
+        // It keeps each for one lifetime.
         for _ in 0..3 {
             self.pass(DAY_MS);
             self.settle(1);

@@ -28,7 +28,8 @@ use crate::jobs::progress::Problem;
 
 const PINS_MISSING: Metric =
     Metric::new("pins_missing", "Pins that this host should hold and cannot");
-/// Graces end and cache sizes change without a signal.
+/// How often a busy host makes a new plan, because nothing signals that a grace period has ended or that the cache's size
+/// has changed.
 const PERIOD: Duration = Duration::from_secs(2);
 /// The pause before another attempt at a hold that could not be saved.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -366,7 +367,7 @@ impl Holdings {
         self.jobs.cx.node.metrics().set(PINS_MISSING, &[], missing);
     }
 
-    /// Asks the members if their word could end a hold. A later plan uses the answer.
+    /// Asks the members if their replies could end a hold. A later plan uses the replies.
     fn ask_members(&mut self, standings: &BTreeMap<u32, Standing>) {
         let (now, unix_ms, mut holds) = (Instant::now(), unix_millis(), self.holds.kept.values());
         let wants_entries =

@@ -24,7 +24,8 @@ pub(super) struct Situation<'a> {
     pub(super) members: Testimony,
     /// When the daemon started.
     pub(super) began: Instant,
-    /// The jobs from the disk. The first members that a node sees are not all, so it might take itself for chosen.
+    /// The jobs that were read from the disk at the start. A starting node knows only some members, so it might wrongly
+    /// conclude that it is chosen for them.
     pub(super) inherited: &'a BTreeSet<u32>,
     /// Whether it may have promised any of its files, as after an upgrade from a release without holds.
     pub(super) has_unclaimed: bool,
@@ -52,7 +53,7 @@ pub(super) enum Past {
 pub(super) enum Duty {
     /// The host is chosen.
     Copy,
-    /// It is not, but keeps what it has of a pin until the chosen hosts have that.
+    /// The host is not chosen, but keeps its files of a pin until the chosen hosts have them.
     HandOver,
 }
 

@@ -109,7 +109,8 @@ impl Kept {
         }
     }
 
-    /// How many say that it has expired, of this host's clock, its running time, and the members.
+    /// How many of three witnesses say that the share has expired: this host's clock, the daemon's running time, and
+    /// the members' clocks.
     pub(super) fn witnesses_of_expiry(&self, now: Instant, unix_ms: u64, members: Testimony) -> u8 {
         self.share.as_ref().map_or(0, |share| {
             u8::from(unix_ms >= share.expires)
@@ -119,7 +120,8 @@ impl Kept {
     }
 }
 
-/// How many of the `known` other members are most. Those that are down count, so that a few that are cut off do not decide.
+/// How many replies make a majority, given `known` other members. Members that are down count as known, so that a few
+/// hosts that are cut off cannot decide alone.
 pub(super) fn majority(known: usize) -> usize {
     known.min(MAX_WITNESSES) / 2 + 1
 }

@@ -8,9 +8,9 @@ use crate::text::Text;
 pub struct File {
     /// The name of its image, model, share or folder.
     pub group: Text,
-    /// Other names of that, such as the one with its digest or commit.
+    /// Other names of the group, such as the one with its digest or commit.
     pub aliases: Vec<Text>,
-    /// The kind of that.
+    /// The kind of the group.
     pub kind: Kind,
     /// Its own name.
     pub name: Text,
