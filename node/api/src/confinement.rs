@@ -55,7 +55,8 @@ impl Confinement {
         Ok(())
     }
 
-    /// A hub describes a file without a request to the server that has it. During an outage the hub's word is enough.
+    /// Checks that the server that has a hub's file can be reached within the allowlist, because the hub describes the
+    /// file without a request to that server. If the server is down, the hub's description is enough.
     async fn check_hub(
         &self,
         source: &Source,
@@ -79,7 +80,7 @@ impl Confinement {
             Ok(Err(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })) | Err(_) => {
                 Ok(())
             }
-            // The proxy would try again after a failure of the source.
+            // This is reported as a usage error, because the proxy would try again after a failure of the source.
             Ok(Err(SourceFailure::Final { what })) => Err(GetError::Usage { what }),
             Ok(Err(failure)) => Err(failure.into()),
         }

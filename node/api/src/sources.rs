@@ -117,7 +117,8 @@ impl Sources {
             return share(request);
         }
         if request.content.is_some() || request.seen.is_some() {
-            // The proxy has had its client authorized. No request over the control socket has these.
+            // The proxy has already had its client authorized. A request over the control socket cannot set `content`
+            // or `seen`.
             return Ok(request);
         }
         let waiter = Waiter::Download(sender.wait_reason(), request.url.clone());

@@ -15,7 +15,8 @@ pub enum Answer {
     Same,
     /// Another version: the content differs per caller, or has just changed.
     Other,
-    /// Another version, from a source that gives all callers the same. If the task does not follow soon, `Other` does.
+    /// Another version, from a source that gives all callers the same content. If the task does not move to that
+    /// version soon, the answer `Other` follows.
     Newer,
     /// Content that varies on this caller's headers.
     Varies,

@@ -149,7 +149,7 @@ pub struct Access {
     callers: BTreeMap<CallerId, Applicant>,
     /// A task without callers is listed only if there is something to remember.
     tasks: BTreeMap<TaskId, Box<Authorizations>>,
-    /// The shared tasks, and the credentials to which the source gives other content than those hold.
+    /// Pairs of a shared task and a credential to which the source gives other content than that task holds.
     private_tasks: BTreeSet<(TaskId, Credential)>,
     /// The tasks whose URL redirects to a host-local one.
     redirected_here: BTreeSet<TaskId>,

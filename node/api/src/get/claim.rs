@@ -39,7 +39,8 @@ impl Claim {
         (claim, ended)
     }
 
-    /// The place for the caller's response, if the read is that of `lease`. It is older than any other lease.
+    /// The place for the caller's response, if `lease` is the claim's own. The response is older than any other lease,
+    /// and so must not be used for one.
     pub fn response_for(&self, lease: u64) -> Option<FirstResponse> {
         (lease == self.lease).then(|| self.response.clone())
     }
@@ -49,7 +50,7 @@ impl Claim {
         &self.response
     }
 
-    /// When the caller came, for the rule for versions.
+    /// When the caller arrived. The version rule needs this time.
     pub const fn began(&self) -> Instant {
         self.began
     }

@@ -73,7 +73,7 @@ impl Delivered {
 
 /// Reads the first chunk of `range`. Cancel safe.
 pub(super) async fn read_chunk(file: Arc<File>, range: Range<u64>) -> io::Result<Bytes> {
-    // A fast reader must not keep the event loop from its thread.
+    // Yield, so that a fast reader does not starve the event loop on the same thread.
     yield_now().await;
     let chunk = first_chunk(range);
     match read_resident(&file, &chunk) {

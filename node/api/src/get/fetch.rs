@@ -314,7 +314,7 @@ impl Fetch {
     /// Changes the URL. Headers and credential are dropped unless the origin stays the same.
     #[must_use]
     pub fn with_url(mut self, url: Url) -> Self {
-        // `Url::origin` is equal for no two URLs of a scheme that browsers do not know.
+        // `Url::origin` cannot be used: for a scheme that browsers do not know, no two origins are equal.
         let origin = |url: &Url| {
             let authority = &url[Position::BeforeHost..Position::AfterPort];
             format!("{}://{authority}", url.scheme())
@@ -353,7 +353,7 @@ impl Fetch {
             return None;
         };
         let mut request = request.clone();
-        // Only a web server takes a credential for its header.
+        // Only for a web server can the credential be replaced by a header.
         if auth.is_some() && !is_web(&request.url) {
             return None;
         }

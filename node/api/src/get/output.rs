@@ -27,7 +27,7 @@ pub struct OutputSlot(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether the download has started. Only its first start invites.
+    /// Whether the download has started. Only the first start invites the caller to offer a draft.
     has_started: bool,
     invitation: Option<Invitation>,
     placement: Option<Placement>,

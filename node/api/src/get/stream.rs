@@ -18,7 +18,7 @@ use super::delivered::{Delivered, read_chunk};
 use super::download::merge_runs;
 use super::{Download, GetError, GetEvent, GetProgress, Started};
 
-/// The further stalls for which a range waits after a restart, so that its delivered bytes can be compared.
+/// How many further stall timeouts a range request waits after a restart, so that its delivered bytes can be compared.
 const STALLS_IN_DOUBT: u32 = 5;
 
 /// Why a stream ended early. Except after [`Self::Untrue`], the delivered bytes were correct when delivered.
@@ -235,7 +235,8 @@ impl ByteStream {
                 };
             }
             let before = self.seen.done_bytes;
-            // No digest could settle the doubt about a range, so a stall would end it for good.
+            // A range cannot be checked against a digest, so a stall before the comparison would end the stream for
+            // good. It therefore waits longer.
             let is_range = self.first > 0 || self.stop.is_some();
             let needs_node = self.in_doubt && self.follows && is_range && !self.awaits_digest();
             let grace = self.stall_timeout * if needs_node { STALLS_IN_DOUBT } else { 0 };

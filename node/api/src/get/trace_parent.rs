@@ -18,7 +18,7 @@ impl TraceParent {
     /// The header's name.
     pub const HEADER: &str = "traceparent";
 
-    /// Reads the header's value. The standard has an invalid one ignored.
+    /// Reads the header's value. Returns `None` for an invalid one, which the standard says to ignore.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.trim().split('-');
         let [version] = field(fields.next()?)?;

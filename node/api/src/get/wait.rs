@@ -99,7 +99,7 @@ impl WaitReasonCell {
     pub fn set(&self, reason: Option<WaitReason>) {
         let (mut state, now) = (self.0.state.lock(), Clock::now());
         state.reason = reason;
-        // The first reason lasts only a moment, so a reason counts for the time before it.
+        // The time since the last call counts for the new reason, because the first reason lasts only a moment.
         if let Some((reason, since)) = reason.zip(state.set_at.replace(now)) {
             state.past.add(reason, now - since);
         }

@@ -22,7 +22,8 @@ use crate::policy::plain;
 const HIDDEN_QUERY: &str = "%E2%80%A6";
 const PUBLIC: &str = "public";
 const PRIVATE: &str = "private";
-/// The limit on the users of a private URL. The earliest one makes room, and sees the task again after its next request.
+/// The limit on the users of a private URL. Beyond it the earliest user is dropped, and sees the task again after their
+/// next request.
 const MAX_USERS: usize = 64;
 
 /// What is known about the secrecy of a task's URL.
