@@ -36,7 +36,7 @@ pub struct Record {
     digest: Vec<u64>,
     /// The size of the entries under each budget.
     bytes: [usize; Budget::ALL.len()],
-    /// The times at which the same entries have lapsed.
+    /// The span of time in which no entry lapses or returns, so that `expire` has nothing to do.
     steady: Range<u64>,
 }
 

@@ -15,14 +15,15 @@ const FANOUT: usize = 3;
 /// The rounds after a change. A member misses all of them with a probability of about e⁻¹⁵.
 const ROUNDS: u32 = 5;
 const ROUND_PERIOD: Duration = Duration::from_millis(200);
-/// At rest one member gets a hint this often. That finds what a partition too short for gossip to notice has hidden.
+/// While nothing changes, one member gets a hint this often. That finds entries that were missed during a partition too
+/// short for gossip to notice.
 const REST_PERIOD: Duration = Duration::from_secs(8);
 /// A further pull may start when the others have taken this long, because their members may be dead.
 const SLOW_PULL: Duration = Duration::from_secs(1);
 const MAX_PULLS: usize = 4;
 /// The limit on the pages of one pull. An honest record has fewer.
 const MAX_PAGES: u32 = 4096;
-/// How long no pull is made from a record that is known to have nothing new.
+/// How long a hash is not pulled again after its record was found to have nothing new.
 const KNOWN_FOR: Duration = Duration::from_mins(1);
 const MAX_KNOWN: usize = 64;
 
