@@ -6,7 +6,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What all transfers of this process hold together, until their shares reach [`MIN_SHARE_BYTES`].
+/// The memory that all transfers of this process may hold together. With so many transfers that each gets only
+/// [`MIN_SHARE_BYTES`], the total may exceed it.
 ///
 /// A stalled transfer keeps the chunks of a larger share until it continues. The sum of those grows only with the
 /// logarithm of their number.

@@ -21,7 +21,7 @@ static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 pub struct Descriptor(Option<File>);
 
 impl Descriptor {
-    /// Whether the process may receive another one.
+    /// Whether the process may receive another descriptor. It may not while too many threads wait for users' files.
     pub fn is_welcome() -> bool {
         WAITING_THREADS.load(Ordering::Relaxed) < MAX_WAITING_THREADS
     }

@@ -15,7 +15,8 @@ pub use self::sizes::{ByteRate, ByteSize, ParseBytesError};
 const MIN_BURST_BYTES: u64 = 64 * 1024;
 /// A bucket's burst as a share of a second.
 const BURSTS_PER_SEC: u64 = 20;
-/// The share for rates too low for [`MIN_BURST_BYTES`]. The burst is then 2 % of ten seconds' traffic.
+/// At a rate too low for [`MIN_BURST_BYTES`], the burst is one second's traffic divided by this. That is 2 % of ten
+/// seconds' traffic.
 const SLOW_BURSTS_PER_SEC: u64 = 5;
 /// The chunk size of limited transfers. Larger chunks would make low rates uneven.
 pub const SLICE_BYTES: usize = 16 * 1024;
@@ -240,7 +241,7 @@ mod tests {
         first.set(None);
         wait.pass().await;
         assert_eq!(start.elapsed(), Duration::ZERO);
-        // What was taken at an earlier rate is forgiven.
+        // Bytes that were taken at an earlier rate do not count against the new one.
         first.set(Some(rate(1000)));
         assert_eq!(second.claim(200), Duration::ZERO);
     }

@@ -1,6 +1,7 @@
 //! Lets a test run several hosts in one process, each with its own clock, disk and network.
 //!
-//! A host belongs to threads. The program gives its threads none, and then nothing here has an effect.
+//! A test assigns a simulated host to each of its threads. The real program assigns none, and then nothing here has an
+//! effect.
 
 use std::any::Any;
 use std::cell::RefCell;
