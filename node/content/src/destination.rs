@@ -35,7 +35,7 @@ pub struct HeldPath {
 }
 
 impl Destination {
-    /// A path of which dfnode has chosen so many last parts, and no listing any.
+    /// Creates a destination whose last `chosen` parts were chosen by dfnode. None of them comes from a listing.
     pub const fn new(path: PathBuf, chosen: usize) -> Self {
         Self {
             path,

@@ -172,7 +172,7 @@ impl FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // It has the form of a tag at Docker Hub, which must not be asked for it.
+        // A bare digest looks like the name and tag of an image at Docker Hub, and must not be sent there.
         if text
             .strip_prefix("sha256:")
             .is_some_and(|it| it.len() == 64)

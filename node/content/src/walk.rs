@@ -113,7 +113,8 @@ impl<'a> Walk<'a> {
         self.files.commit = page.commit.take();
         let mut entries = std::mem::take(&mut page.entries);
         if let Some(above) = alike.last() {
-            // The way around a possible loop is taken first, so that its other folders are not listed in each round.
+            // Visit first the folder that may lead around the loop, so that the other folders are not listed in every
+            // round.
             entries.sort_by_key(|it| parent[above.len()..].starts_with(&it.path));
         }
         for entry in entries {

@@ -41,7 +41,7 @@ pub(super) enum Form {
 pub(super) struct Witness {
     /// The endpoint of a store or hub, or an empty text. `None` if the request had options that select other content.
     pub(super) source: Option<String>,
-    /// The user who chose the source. For the proxy and for jobs an operator did.
+    /// The user who chose the source. `None` if an operator did, as for jobs and most requests of the proxy.
     pub(super) user: Option<u32>,
     /// Whether the request had no credentials.
     pub(super) is_public: bool,
@@ -93,7 +93,7 @@ pub(super) struct Item {
     pub(super) tasks: Vec<TaskId>,
     /// The version that the cache had when the source listed another.
     pub(super) outdated: Option<VersionId>,
-    /// Whether the target is whole without it, as without the manifest of another platform.
+    /// Whether the target counts as complete without this item. The manifest of another platform is an example.
     pub(super) is_optional: bool,
 }
 
@@ -186,7 +186,7 @@ fn open(path: &Path) -> Option<(String, BufReader<File>)> {
 /// Reads items one by one, up to any damage.
 pub(super) struct Items {
     reader: Option<BufReader<File>>,
-    /// Whether the mark has been read which says that there are no others.
+    /// Whether the end mark has been read, which says that the entry lacks no item.
     pub(super) is_whole: bool,
 }
 

@@ -27,7 +27,7 @@ pub struct Group {
     pub target: Target,
     /// The endpoint of its store or hub, or an empty text.
     pub source: String,
-    /// Those who may see the names. The cached files may show that more may.
+    /// The users who may see the names. The cached files may show that further users may see them too.
     pub audience: Audience,
     /// Whether this host is known to have all of it.
     pub is_whole: bool,
@@ -90,7 +90,8 @@ fn is_within(key: &str, name: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with(['@', '/']))
 }
 
-/// Any user can run a hub, so a user's entry counts only for the endpoint that an operator has `meant`.
+/// Whether an operator's commands rely on an entry from `witness`. Any user can run a hub, so an ordinary user's entry
+/// counts only if it is for the endpoint that the operator `meant`.
 pub(super) fn counts_for_operators(witness: &Witness, meant: Option<&str>) -> bool {
     let operators = [0, rustix::process::getuid().as_raw()];
     witness.user.is_none_or(|user| operators.contains(&user))
@@ -157,7 +158,8 @@ impl Catalogue {
         .await
     }
 
-    /// Those of `tasks` that an image or model needs of which `target` names no part, each with the name of that.
+    /// Returns those of `tasks` that another image or model needs, each with the name of that image or model. An image
+    /// or model is left out if `target` names any part of it.
     pub async fn needed_by_others(
         &self,
         target: &Target,
@@ -320,7 +322,7 @@ fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
             None => found.push(group),
         }
     }
-    // A version without a name counts only if it adds a file, which the manifest of one platform does not.
+    // A version without a tag or branch is listed only if it adds a file. The manifest of one platform adds none.
     untagged.sort_by_key(|it| std::cmp::Reverse(it.members.len()));
     let mut listed = BTreeMap::<_, BTreeSet<_>>::new();
     for group in found.iter().filter(|it| it.name != it.exact_name) {
@@ -406,7 +408,7 @@ fn group(
     }
     add_files(&mut group, store, entries, whole);
     whole.extend(group.is_whole.then(|| name.to_owned()));
-    // Models have large files in common.
+    // Different models can have large files in common, so a cached file may belong to another model.
     let is_own = |task| {
         let url = store.summary(task).and_then(|it| it.about.url);
         url.is_some_and(|url| below(&group.family, &url).is_some())

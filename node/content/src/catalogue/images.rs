@@ -226,7 +226,7 @@ pub(super) fn roots(shelf: &Shelf, mut manifests: Vec<ImageName>) -> Vec<ImageNa
     manifests
 }
 
-/// The registry is a part of an image's name, so all callers are one witness.
+/// Returns the head of an image's entry. An image's name includes its registry, so all callers share one witness.
 pub(super) fn head(name: String, form: Form) -> Head {
     Head::new(name, form, &Witness::default())
 }

@@ -44,7 +44,7 @@ use crate::upstream::Recent;
 
 /// The catalogue's place in the data folder.
 const FOLDER: &str = "catalogue";
-/// How long a slow disk may delay a caller. A write that has a place in the queue goes on without it.
+/// How long a slow disk may delay a caller. A write that is already queued continues after the caller stops waiting.
 const WRITE_PATIENCE: Duration = Duration::from_secs(2);
 /// How often a public repository is entered again.
 const RENEWAL: Duration = Duration::from_mins(1);

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::entry::{self, END, Entry, Form, Head, Item};
 
-/// The limit on all entries together. Those of users make room first, and the oldest before others.
+/// The limit on the size of all entries together. Users' entries are removed first, and older ones before newer ones.
 const MAX_BYTES: u64 = 256 << 20;
 /// An entry counts in whole blocks, which limits the number of entries too.
 const BLOCK_BYTES: u64 = 4096;
@@ -152,7 +152,7 @@ impl Shelf {
             let items: BTreeMap<_, _> = old.items().map(|it| (it.path.clone(), it)).collect();
             bytes.clear();
             entry::encode(items.into_values(), &mut bytes)?;
-            // A small gain would bring the entry back to the same power of two at once.
+            // Skip a rewrite that saves little, because the entry would soon grow past the same power of two again.
             if bytes.len() as u64 > after / 4 * 3 {
                 return Ok(());
             }

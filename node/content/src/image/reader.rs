@@ -32,7 +32,7 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, applicati
 /// The limit on the manifests of one image, over all platforms.
 const MAX_MANIFESTS: usize = 128;
 
-/// One user's way to one image.
+/// Reads one image on behalf of one user.
 pub struct ImageReader {
     registries: Arc<Registries>,
     name: ImageName,

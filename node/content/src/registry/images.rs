@@ -28,7 +28,8 @@ const PULL_TIME: Duration = Duration::from_hours(1);
 const MAX_PARTS: usize = 256;
 /// Maximum number of registries with sightings that wait to be noted, and of those for each.
 const MAX_WAITING: usize = 256;
-/// A registry may have more while all together have fewer than this. A new host pulls dozens of images at once.
+/// A registry's queue may exceed `MAX_WAITING` while all queues together have fewer sightings than this. A new host
+/// pulls dozens of images at once.
 const MAX_BURST: usize = 8192;
 
 /// A manifest or blob.

@@ -52,9 +52,9 @@ pub enum Asked {
 enum Health {
     Up,
     Down,
-    /// It is down if this 404 comes from an ingress in front of it.
+    /// The response is a plain 404. The registry is down if that came from an ingress in front of it.
     Unmarked,
-    /// It is down if this token server is.
+    /// The registry asks for a token from this server, and counts as down if the server is down.
     AsksForToken(Url),
 }
 
@@ -66,7 +66,8 @@ pub async fn ask(
     asking: impl Future<Output = Answered>,
 ) -> Asked {
     let (mut asking, host) = (pin!(asking), &origin.authority);
-    // The stand-in's `/v2/` has no challenge, without which docker never sends its login.
+    // A `/v2/` response from the notes has no challenge, and docker sends its login only after a challenge. So `/v2/`
+    // always gets the full timeout.
     let is_ping = ContentPath::of(request.uri().path()).is_none();
     let mut patience = registries.client.config.response_timeout;
     if !is_ping {
@@ -96,7 +97,7 @@ pub async fn ask(
             let recalling = recall(registries, origin, request, Reach::Keepers);
             let has_no_tokens =
                 async || match anonymous::fetch_token(&registries.client, &url).await {
-                    // It may still serve logins.
+                    // A token server that is too busy for anonymous clients may still serve those with a login.
                     Err(UpstreamError::Busy(_)) => !is_ping,
                     fetched => fetched.is_err_and(|error| error.is_outage()),
                 };
@@ -223,7 +224,7 @@ async fn recall(
     } else {
         content.digest == path.reference
     };
-    // A push skips what a HEAD finds, although its own repository may lack that.
+    // A client that pushes skips whatever a HEAD finds, although its own repository may lack that content.
     let may_be_push =
         request.method() == Method::HEAD && request.extensions().get::<IsPull>().is_none();
     let is_here = public_in.as_ref().map_or(path.is_manifest, |repository| {

@@ -32,7 +32,7 @@ const MAX_BATCH: usize = 256;
 const SPREAD_MS_PER_PEER: u64 = 10;
 const MAX_SPREAD_MS: u64 = 3000;
 
-/// Has it noted that the registry responded to `request` with `given`, or refused it.
+/// Queues a note that the registry answered `request` with `given`, or refused it if that is `None`.
 pub fn saw(
     registries: &Arc<Registries>,
     origin: &Origin,

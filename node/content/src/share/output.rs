@@ -259,7 +259,8 @@ impl OutputFolder {
         replaced: &mut BTreeSet<PathBuf>,
     ) -> io::Result<()> {
         let old: PathBuf = self.path.join(&below).components().collect();
-        // A colleague's folder in a sticky output passes on nothing, and must not keep the version from arriving.
+        // Another user's folder inside a sticky output is skipped: its permissions are not copied, and it does not fail
+        // the download.
         let passes_on = |found: fs::Metadata| {
             found.is_dir() && (below.parent().is_none() || check(&old, &found).is_ok())
         };
@@ -282,8 +283,8 @@ impl OutputFolder {
         Ok(())
     }
 
-    /// Gives each new file another second than the one that it replaces. Python would otherwise take what it has
-    /// compiled from the old file for current.
+    /// Makes each new file's modification time differ, in whole seconds, from that of the file that it replaces. Python
+    /// would otherwise keep using the bytecode that it compiled from the old file.
     fn separate_times(&self, list: &List) {
         let draft = self.draft();
         for file in &list.files {
@@ -302,7 +303,8 @@ impl OutputFolder {
         fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_some())
     }
 
-    /// Fails for a folder that is all the user's, and for a draft whose files the user has written through their links.
+    /// Fails if the folder has entries but is not from an earlier download, or if the user has changed a file that the
+    /// draft shares with the folder by a hard link.
     fn check_replaceable(&self) -> io::Result<()> {
         if self.present.is_none() && self.has_entries() {
             let what = "is not empty, and is not from an earlier download of a share; move it, or name another folder with -o";

@@ -157,7 +157,8 @@ fn is_hard_link(one: &fs::Metadata, other: &fs::Metadata) -> bool {
 
 fn move_to_free(from: &Path, to: &Path) -> io::Result<()> {
     match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
-        // NFS takes no flag. A link replaces nothing, and a folder only an empty one.
+        // NFS does not support the flag. A hard link never replaces a file, and renaming a folder replaces only an empty
+        // one.
         Err(Errno::INVAL | Errno::NOSYS) if fs::symlink_metadata(from)?.is_dir() => {
             fs::rename(from, to)
         }

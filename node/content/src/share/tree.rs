@@ -13,7 +13,7 @@ use super::list::{FORMAT, HASH_DIGITS, MAX_ENTRIES, MODE_BITS};
 use super::names::{in_list, on_disk};
 use super::{File, Folder, Link, List, MAX_LIST_BYTES, Part, at, invalid};
 
-/// A file of this length is a part of its own, if it is among so many of the largest.
+/// A file of at least this length becomes a part of its own, if it is among the `MAX_OWN_PARTS` largest.
 const OWN_PART_BYTES: u64 = 8 * 1024 * 1024;
 const MAX_OWN_PARTS: usize = 768;
 /// The length of a full pack. The sharer needs that much temporary space.

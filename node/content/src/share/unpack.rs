@@ -37,7 +37,7 @@ impl Unpacker {
     pub fn start(&mut self, pack: Arc<File>) {
         for (index, (range, place)) in self.files.iter().enumerate() {
             if self.waiting.insert((range.start, index)) && self.pack.is_some() {
-                // If it stays, writing it again fails.
+                // If the removal fails, the next write of the file reports an error.
                 let _ = fs::remove_file(&place.path);
             }
         }

@@ -163,7 +163,8 @@ impl Connections {
         short.unwrap_or(usual)
     }
 
-    /// Missing the short limit prolongs nothing, so a slow upstream gets its usual time again.
+    /// Records a timeout of `authority`. A further timeout does not renew the record, so a slow upstream eventually gets
+    /// the usual limit again.
     pub fn note_timeout(&self, authority: &Authority) {
         if !self.timed_out.has(authority) {
             self.timed_out.insert(authority.clone(), ());

@@ -19,7 +19,7 @@ use crate::resolve::{File, Source};
 
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
 
-/// Those of `files` from which the same notes follow: the first of each folder, and all others.
+/// Returns a subset of `files` that yields the same notes: the first file of each listed folder, and all other files.
 pub fn representatives(files: &[File]) -> Vec<File> {
     let targets = by_target(files).into_iter();
     let needed = targets.flat_map(|files| match files[0].source {
@@ -130,7 +130,7 @@ async fn of_target(
     Ok(all)
 }
 
-/// A file that the hub gives to anybody only if it does so with all of `tree`.
+/// Picks a file to test the hub with: if anybody may read this file, then anybody may read all of `tree`.
 fn sample_of(folder: &Place, tree: &Tree, has_login: bool) -> Option<Place> {
     let reads_all = !has_login && tree.items.iter().all(|it| it.held);
     let path = |item: &Item| format!("{}{}", folder.path, item.path);

@@ -132,7 +132,8 @@ impl Repository {
             .to_owned()
     }
 
-    /// What this host knows of the branch for each part that the place lies in, the largest first.
+    /// Returns this host's notes of the branch for each folder that contains the place, from the top, and for the place
+    /// itself.
     async fn branches(&self) -> Vec<Found> {
         let mut parts: Vec<_> = folders_of(&self.place.path).map(|it| it.0).collect();
         parts.push(&self.place.path);
@@ -147,14 +148,14 @@ impl Repository {
         found
     }
 
-    /// `note`, and which commit the branch has.
+    /// Returns `note` and, if the place names a branch, a second note which says that the branch points to `commit`.
     fn at(&self, commit: Option<&str>, note: (String, String)) -> Vec<(String, String)> {
         let commit = commit.filter(|commit| *commit != self.place.revision);
         let branch = commit.map(|it| text(self.branch_name(), &Record::Commit(it.to_owned())));
         [note].into_iter().chain(branch).collect()
     }
 
-    /// Whether this host has not lately seen this under that name. It counts as seen from then on.
+    /// Whether `text` differs from what this host has recently seen under `name`. The call records it as seen.
     pub fn is_news(&self, name: &str, text: &str) -> bool {
         let (key, hash) = (key_of((self.topic.url.as_str(), name)), key_of(text));
         let is_news = self.notes.written.get(&key) != Some(hash);
@@ -244,7 +245,8 @@ impl Repository {
         self.notes.public.get(&self.revision_key(commit)) == Some(true)
     }
 
-    /// Whether the hub gives a file to anybody. One file tells for its revision, unless a gated model may display it.
+    /// Whether the hub gives `file` to a caller without a login. The answer is reused for the whole revision, except
+    /// after a success for a file that even a gated model may show to anybody.
     pub(super) async fn is_public(&self, caller: &Fetch, file: &Place) -> bool {
         let (notes, key) = (&self.notes, self.revision_key(&file.revision));
         let _turn = notes.turns.enter(key).await;

@@ -18,16 +18,17 @@ use super::repository::{Recalled, Record, Repository, anonymous};
 use super::state::{Notes, key_of};
 use super::tree::Pages;
 
-/// A folder may have grown since a job listed it, so that listing answers only after this many retries,
+/// How many retries must fail before a job's listing answers for a folder. The folder may have grown since the job.
 const FOLDER_RETRIES: usize = 2;
-/// or after this silence, or if the source asks for a longer pause.
+/// A job's listing also answers if the source is silent for this long, or asks for a longer pause.
 const FOLDER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Which notes may answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Allowed {
     None,
-    /// Those of the files of a current job. Other files may have left the cluster, so a retry is worth its time.
+    /// Only the notes of files that a current job holds. Other files may have left the cluster, so for them it is worth
+    /// retrying the source.
     Held,
     All,
 }
@@ -45,8 +46,8 @@ const fn is_down<T>(answer: &Result<T, SourceFailure>) -> bool {
     )
 }
 
-/// Whether the response to a request is the source's word about its URL. With another header, a user could choose what
-/// is noted for all others.
+/// Whether the request has only the usual headers, so that its response may be noted for its URL. With any other header,
+/// one user could choose what is noted for all others.
 fn is_ordinary(request: &Fetch) -> bool {
     let is_known = |name: &str| ["authorization", "cookie", "user-agent"].contains(&name);
     request

@@ -24,7 +24,7 @@ use crate::upstream::{KeyedLocks, Recent};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The same for a source that has lately missed that time.
 const SHORT_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a source's word about rights and names counts, and its last failure.
+/// How long a source's answers about rights and full names are remembered, and also its last failure.
 const LATELY: Duration = Duration::from_mins(1);
 /// How often an unchanged note is written again.
 const RENEWAL: Duration = Duration::from_mins(10);
@@ -40,7 +40,7 @@ pub(super) fn key_of(names: impl Debug) -> Key {
     blake3::hash(format!("{names:?}").as_bytes()).into()
 }
 
-/// The way to the notes for a daemon's own callers, or for one listener of its proxy.
+/// Reads and writes the notes for a daemon's own callers, or for one listener of its proxy.
 pub struct Notes {
     pub(super) node: Handle,
     /// Whether each revision gives its files to anybody.
@@ -102,7 +102,7 @@ impl Notes {
         let was_slow = self.slow.has(&key);
         let patience = if was_slow { SHORT_PATIENCE } else { PATIENCE };
         let answered = timeout(patience, &mut asking).await.ok();
-        // Missing the short time prolongs nothing, so a slow server gets its usual time again.
+        // Missing the short timeout does not renew the entry, so a slow server eventually gets the usual timeout again.
         if answered.is_none() && !was_slow {
             self.slow.insert(key, ());
         }

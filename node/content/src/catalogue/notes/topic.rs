@@ -11,7 +11,7 @@ use super::long::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
 
 /// The name of the note that says that a repository or folder wants a login.
 pub(super) const CLOSED: &str = "closed";
-/// The text of that note once the source wants none again. To release 2059bc71, every text is a refusal.
+/// The text of that note once the source has stopped requiring a login. Release 2059bc71 reads any text as a refusal.
 const REOPENED: &str = "reopened";
 
 /// The notes under one URL.

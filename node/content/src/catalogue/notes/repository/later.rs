@@ -104,7 +104,8 @@ fn is_in_use(changes: &[Change]) -> bool {
     let Some((length, extension)) = loaded.max() else {
         return false;
     };
-    // Such a file is another shard, or shows that the loaded one is only a tokenizer.
+    // Another file is needed too if it looks like a further shard of the same weights, or is so much larger that the
+    // loaded file may be only a tokenizer.
     let is_needed = |it: &Change| {
         it.old.lfs_length().is_some_and(|other| {
             other / MAX_FORMAT_RATIO > length
@@ -162,7 +163,8 @@ impl Repository {
         closure: Closure,
         reach: Reach,
     ) -> bool {
-        // Only files in this host's own cache outrank a stronger promise.
+        // If the earlier commit has the stronger promise, the later one can replace it only with files in this host's
+        // cache.
         let believes_others = later.promise >= earlier.promise;
         let (old, new) = tokio::join!(
             Box::pin(self.contents(&earlier.id, closure, reach)),
@@ -293,7 +295,7 @@ impl Repository {
 mod tests {
     use super::*;
 
-    /// A file in LFS that has changed, and of which only a loaded one is known at the later commit.
+    /// Returns a changed file in LFS. Its state at the later commit is known only if it `is_loaded`.
     fn change(extension: &str, length: u64, is_loaded: bool) -> Change {
         let file = |digit: &str| {
             State::Available(File::listed(
