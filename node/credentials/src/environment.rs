@@ -119,7 +119,7 @@ impl Environment {
         Ok(self.with_only(read_variables(path)?))
     }
 
-    /// A copy that keeps its own troubles, and also trusts `roots`.
+    /// Returns a copy that also trusts `roots`, and records its last error separately from the original.
     pub(crate) fn for_login(mut self, roots: Option<&[u8]>) -> Self {
         if let Some(pem) = roots {
             self.cacert.push(pem.to_vec());

@@ -209,7 +209,7 @@ impl NodeKeys {
             let login = self.login(name, key).await.map_err(about)?;
             // The key's region replaces the caller's.
             let url = if key.region.is_some() { &bare } else { url };
-            // So does its style, except for a user who must do without the key.
+            // The key's addressing style replaces the caller's too, unless the caller may not use the key.
             let keeps_style = user != User::Nobody && !admits(key);
             let url = &without(url, if keeps_style { &[] } else { &["addressing"] });
             if login.is_for(url) {
