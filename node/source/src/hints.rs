@@ -24,7 +24,7 @@ const EVICTED_AT_ONCE: usize = MAX_RESOURCES / 16;
 const HINT_TTL: Duration = Duration::from_mins(10);
 /// Consecutive transient failures of range requests that are tolerated before falling back to a plain GET.
 const MAX_RANGE_FAILURES: u32 = 2;
-/// The same for a store or hub, which all but certainly supports ranges. Only the last attempt does without one.
+/// The same limit for a store or hub, which almost certainly supports ranges. Only the last attempt is a plain GET.
 const MAX_STORE_RANGE_FAILURES: u32 = MAX_FAILURES - 1;
 
 /// How to read a resource, ordered from the cheapest for the server to the most compatible.

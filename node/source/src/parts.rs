@@ -21,7 +21,7 @@ use super::{ReadRequest, Source, SourceRead, is_web};
 
 /// The length of a part, which is rounded up to whole blocks.
 const PART_BYTES: u64 = 4 * 1024 * 1024;
-/// The longest request beside other hosts. One that takes over for a range usually begins four parts ahead.
+/// The longest request while other hosts read too. A host that takes over the rest usually begins four parts ahead.
 const MAX_SHARED_BYTES: u64 = 3 * PART_BYTES;
 /// A shorter range is read over one connection.
 const MIN_TRIAL_BYTES: u64 = 16 * PART_BYTES;
@@ -197,7 +197,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// What a read is to the one that started it.
+/// Whether a read is a caller's own, or a part of a larger read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     /// A caller's own read, which may be divided.

@@ -41,7 +41,7 @@ pub struct Address {
     pub digest: [u8; 32],
     /// Whether the content is the list of a folder.
     pub is_folder: bool,
-    /// What a reader must know besides.
+    /// The key of a secret address, which a reader must know in addition to the digest.
     pub key: Option<Key>,
 }
 
@@ -82,7 +82,7 @@ impl Address {
         Self { key: None, ..self }
     }
 
-    /// It as a URL.
+    /// Returns the address as a URL.
     pub fn url(&self) -> Url {
         self.to_string().parse().expect("digits make a valid URL")
     }
@@ -105,7 +105,7 @@ impl Address {
 }
 
 impl Name {
-    /// It as a URL.
+    /// Returns the name as a URL.
     pub fn url(&self) -> Url {
         let text = format!("{SCHEME}://{}", self.0);
         text.parse().expect("a name has only plain characters")
@@ -113,7 +113,7 @@ impl Name {
 }
 
 impl Target {
-    /// It as a URL.
+    /// Returns the address or the name as a URL.
     pub fn url(&self) -> Url {
         match self {
             Self::Address(address) => address.url(),

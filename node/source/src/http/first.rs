@@ -123,7 +123,8 @@ impl Read<'_> {
 
     /// Performs the probe with the response to the caller's own request. Returns `None` if that is of no use.
     ///
-    /// Of a longer file it is only the beginning, which counts if the source sends the rest of the same version.
+    /// For a longer file, that response has only the first bytes. They are used if the source sends the rest of the same
+    /// version.
     async fn begin_with(
         &self,
         first: ParsedResponse,

@@ -15,7 +15,7 @@ pub struct File {
     pub digest: Option<String>,
     /// The length, if the hub has named it.
     pub length: Option<u64>,
-    /// What the digest is, unless its length tells: the notes of older releases do not say.
+    /// The kind of digest. The notes of older releases lack it, and then it follows from the digest's length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) kind: Option<DigestKind>,
     /// Whether the hub is the endpoint of a node.

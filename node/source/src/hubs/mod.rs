@@ -244,7 +244,8 @@ impl Place {
         };
         let sha256 = format!("sha256:{digest}").parse::<Digest>().ok();
         let sha256 = sha256.filter(|_| file.kind() == DigestKind::Sha256);
-        // A node serves the task of that digest, and would wait for this one's read of it.
+        // If the hub is another node, the digest must not name the task. That node serves the same task, and would wait
+        // for this node to read it.
         let content = sha256.clone().filter(|_| !file.is_from_node).map(|digest| {
             let roots = cacert.map(blake3::hash);
             let roots = roots.map_or_else(String::new, |hash| format!("?{hash}"));

@@ -236,7 +236,8 @@ impl Crawl {
                     || link.role == Role::Anchor && shows_more(&page.url, &url);
                 if is_more {
                     self.budget.spend(url.as_str().len())?;
-                    // Pages without files differ in their links, such as `?dir=a/1`, unless those only count up.
+                    // Hash the link's parameters, such as `?dir=a/1`, because pages without files differ only in those.
+                    // Numbers are left out, since they may only count up.
                     for (name, value) in url.query_pairs() {
                         if link.role == Role::Anchor && value.parse::<u64>().is_err() {
                             content.update(name.as_bytes()).update(value.as_bytes());

@@ -78,7 +78,8 @@ async fn by_either(requester: &Requester<'_>) -> Result<Listed, SourceFailure> {
         answer,
         Err(SourceFailure::Transient { .. } | SourceFailure::Busy { status: 503, .. })
     ) {
-        // Servers without WebDAV fail in every way, but they do so again while their pages work.
+        // Servers without WebDAV reject PROPFIND with all kinds of errors. If the index page works and PROPFIND fails
+        // again, the server is taken to be one of them.
         let indexed = by_index(requester, 0).await?;
         answer = propfind(requester).await;
         if !matches!(answer, Ok(_) | Err(SourceFailure::Busy { status: 429, .. })) {

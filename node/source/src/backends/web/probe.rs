@@ -75,7 +75,8 @@ pub(super) async fn kind_of(
         match (ask(requester, entry).await, pauses.next()) {
             (Err(failure), Some(pause)) if may_pass(&failure) => sleep(pause).await,
             (kind @ (Ok(_) | Err(SourceFailure::Busy { .. })), _) => return kind,
-            // It must not be saved with its links unread. As a folder, it is listed later or fails alone.
+            // The entry may be a page, which must not be saved without following its links. If it counts as a folder, it
+            // is listed later, and a failure then affects only this entry.
             (Err(SourceFailure::Transient { .. } | SourceFailure::Final { .. }), _)
                 if !is_named_like_data(entry) =>
             {
@@ -139,7 +140,8 @@ async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFai
     }
     let found = requester.document(answer, url).await?;
     let page = IndexPage::parse(found.url, &found.headers, &found.body)?;
-    // `latest` may lead to `1.2/`, but `home` must not bring a whole site. Some servers lead `index.html` to its folder.
+    // A link such as `latest` may redirect to the folder `1.2/`, but one such as `home` must not add a whole site. Some
+    // servers redirect `index.html` to its folder.
     if !is_named_page && page.url.path().ends_with('/') {
         let here = Folder::new(requester.url(), requester.url(), 0);
         let is_above = url.path().starts_with(page.url.path());
