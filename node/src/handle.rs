@@ -261,7 +261,8 @@ impl Handle {
         self.ops.table.add(rows);
     }
 
-    /// Offers an operation that asks every member for another, which `request` makes. That one needs the right `Member`.
+    /// Offers an operation `A` that runs the operation `O` on every member. `request` makes the `O` from the `A`, and
+    /// `O` must require the right `Member`.
     pub fn offer_survey<A, O>(&self, request: fn(A) -> O)
     where
         A: Operation<Reply = Survey<O::Reply>>,

@@ -54,7 +54,7 @@ pub struct Record {
     pub length: Option<u64>,
     /// The bytes that the caller has from peers, from the source and from the cache.
     pub bytes: [u64; 3],
-    /// The same for each second: lately while it runs, and else on average.
+    /// The same in bytes per second: the recent rate of a running download, or the average of one that has ended.
     pub rates: [u64; 3],
     /// The peers that it exchanges blocks with.
     pub peers: u32,

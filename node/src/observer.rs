@@ -11,7 +11,8 @@ use futures::future::BoxFuture;
 
 use crate::here::HostLocal;
 
-/// Is told before the caller is. Each request has its final endpoint and credentials. A client of the proxy is no `user`.
+/// Learns of a source's response before the caller does. Each request has its final endpoint and credentials. For a
+/// client of the proxy, `user` is `None`.
 pub trait Observer: Any + Send + Sync {
     /// The source has listed the `page` at `cursor` of the folder that `request` names.
     fn listed<'a>(

@@ -23,8 +23,8 @@ fn topic_of(digest: &Digest) -> Option<Url> {
     format!("proofs:{digest}").parse().ok()
 }
 
-/// The topic and the notes for a task that has matched its digest. Its supplier needs a proof only on a host that has the
-/// bytes from another.
+/// Returns the topic and the notes for a task that has matched its digest. The authority that supplied the bytes is
+/// included only `with_supplier`, because it needs a proof only on a host that got the bytes from another authority.
 pub(crate) fn of(stored: &TaskSummary, with_supplier: bool) -> Option<(Url, Vec<(String, Note)>)> {
     let digest = stored.about.digest.as_ref();
     let digest = digest.filter(|digest| TaskId::of_digest(digest) == stored.task)?;

@@ -150,7 +150,7 @@ fn sample(members: &[Member], seed: u64) -> Vec<Target> {
         .collect()
 }
 
-/// The members that follow number `at` in the ring. One place in the request is left for this node.
+/// Returns the members that follow index `at` in the ring. It leaves room in the request for this node as a target.
 fn successors(ring: &[Target], at: usize) -> Vec<Target> {
     let others = ring[at + 1..].iter().chain(&ring[..at]);
     others.take(MAX_TARGETS - 1).cloned().collect()

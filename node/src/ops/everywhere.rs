@@ -91,7 +91,7 @@ pub(super) async fn remove(
     remove_by(&node, what, |copies| ask_all(&node, copies)).await
 }
 
-/// Removes a file from all members, each of which `ask` has do its part.
+/// Removes a file from all members. `ask` sends the request to each of them and returns their replies.
 pub(crate) async fn remove_by<F>(
     node: &Operations,
     mut what: TaskName,
@@ -127,7 +127,7 @@ where
             .files
             .max(removed.tasks.len().try_into().unwrap_or(0));
     }
-    // Members could not count what an earlier announcement had removed.
+    // Announce the removal only after the members have replied. Otherwise they could not count what they removed.
     let announced = match remove_task(node, Principal::Program, TaskName::Id(task), true).await? {
         Ok(_) => true,
         Err(RemoveError::InUse) => false,

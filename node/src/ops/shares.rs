@@ -91,7 +91,8 @@ pub(crate) async fn offer(
     })
 }
 
-/// Makes the task of an empty file, if `url` is the address of one. No member counts as its holder, having no block.
+/// Creates the task of an empty file, if `url` is the address of one. Such a file has no block, so no member counts as
+/// its holder.
 pub(crate) async fn make_if_empty(node: &Operations, store: &Store, url: &Url) {
     let is_missing = |it: &Address| blake3::hash(&[]) == it.digest && !is_whole(store, it.task());
     if let Some(address) = Address::of(url).filter(is_missing)

@@ -150,7 +150,7 @@ impl Traces {
         sampler.takes(parent, span.id.trace).then_some(span)
     }
 
-    /// Hands over the span of a download, and has its children made.
+    /// Emits the span of a download that has ended, adds its child spans, and asks the suppliers for theirs.
     pub(crate) fn end_download(&self, span: Span, ending: &Ending) {
         let Some(tracer) = self.0.get() else { return };
         if let Some((waited, origin)) = ending.first_byte {

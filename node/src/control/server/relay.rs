@@ -19,7 +19,7 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// Events sent ahead of the one that the caller is handling, so that its next bytes are verified and still in memory.
 const EVENTS_AHEAD: u64 = 1;
 
-/// How often a descriptor is asked for. None is taken while many others are being closed.
+/// How many times a caller is asked for its descriptor. The node accepts none while many others are being closed.
 const MAX_DESCRIPTOR_REQUESTS: usize = 50;
 
 impl Connection {

@@ -131,7 +131,8 @@ impl Callers {
         }
     }
 
-    /// Moves callers of a failed task to its previous version, if the source has named no other since they came.
+    /// Moves the callers of a task whose source is down to its previous version, if that is public. A caller stays if
+    /// the source has confirmed the task's current version since the caller came.
     pub(in crate::driver) fn fall_back_to_previous(
         &self,
         now: Now,

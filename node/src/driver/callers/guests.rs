@@ -49,7 +49,8 @@ impl Waiting {
 }
 
 impl Callers {
-    /// Tells the tracker what follows from a task's version: callers of its authority read it, and guests need all of it.
+    /// Updates the tracker once a task's version is known. Only callers of that version's authority may read the source,
+    /// and a guest needs the whole file even if it asked for a range.
     pub(in crate::driver) fn sort_by_authority(
         &self,
         now: Now,

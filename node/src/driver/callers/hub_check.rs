@@ -74,7 +74,8 @@ impl HubCheck {
             known.written.same_channel(&ready.written) && *epoch == progress.epoch
         };
         if !self.copy.as_ref().is_some_and(is_same) {
-            // A job has other hosts copy whatever it is shown, and nobody can check a range later.
+            // Jobs and ranges get no bytes before the check. Other hosts copy whatever a job gets, and a range cannot be
+            // checked afterwards.
             let may_stream = request.range.is_none() && !request.is_background();
             *self = Self {
                 copy: Some((ready.clone(), progress.epoch)),
@@ -158,10 +159,11 @@ fn failed(error: &impl ToString) -> Verdict {
     Verdict::Failed(GetError::Internal { what })
 }
 
-/// The tag under which a caller tries again after so many wrong copies. `None` if it gives up.
+/// Returns the tag under which a caller tries again after `wrong_copies` wrong copies, or `None` if it gives up.
 ///
-/// The first copy may have been only this host's. An older member keeps its own, so the newer ones then meet in a task
-/// that it does not know. At last the caller reads the source in a task of its own.
+/// The first retry keeps the tag, because only this host's copy may have been wrong. A member of an older release keeps
+/// its wrong copy, so the second retry uses a task that only newer members know. The third reads the source in a task of
+/// the caller's own.
 pub(super) fn next_tag(tag: &str, wrong_copies: u32) -> Option<String> {
     match wrong_copies {
         1 => Some(tag.to_owned()),

@@ -12,9 +12,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A source is fast enough if it gives the whole file within this time, or else this many bytes per second.
 type Pace = (Duration, u64);
-/// For an authority that all hosts share, leaving costs one copy.
+/// The pace for an authority that all hosts share. If its guests leave, it sends one more copy in total.
 const USUAL_PACE: Pace = (Duration::from_secs(15), 10_000_000);
-/// For one such as `localhost`, leaving costs a copy on every host.
+/// The pace for a host-local authority such as `localhost`. If its guests leave, every host reads its own copy.
 const HOST_LOCAL_PACE: Pace = (Duration::from_secs(30), 2_000_000);
 
 /// How far the download of a version has come.
@@ -92,7 +92,7 @@ impl Patience {
         if supply.here > before.here || supply.awaits_this_host {
             self.advanced = now;
         }
-        // The blocks of a quiet neighbour must not count again when it speaks.
+        // Keep the maximum, so that a neighbour's blocks do not count as new when it returns after a silence.
         supply.nearby = supply.nearby.max(before.nearby);
         let gain = supply.nearby - before.nearby;
         self.window.own += gain;
@@ -135,7 +135,8 @@ mod tests {
         Now::from_micros(second * 1_000_000)
     }
 
-    /// The second in which a guest leaves a file of 600 MB, of which so many megabytes are here and nearby each second.
+    /// Returns the second in which a guest gives up on a file of 600 MB. For each second, `state` returns how many
+    /// megabytes are here and nearby.
     fn leaves(is_host_local: bool, files: u64, state: impl Fn(u64) -> (u64, u64)) -> Option<u64> {
         let mut patience = Patience::new(at(0), is_host_local, None);
         (0..1000).find(|second| {

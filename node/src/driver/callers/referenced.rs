@@ -20,7 +20,7 @@ use crate::driver::tasks::wanted;
 /// The version that the caller gets in this way, if any. Whoever knows a share's whole address may read it.
 pub(super) fn find(context: &DriverContext, job: &DownloadJob) -> Option<Meta> {
     let request = &job.request;
-    // Jobs and volumes want the cache's file, and only that can have its digest checked for a range.
+    // Jobs and volumes need the file in the cache. So does a range with a digest, which can only be checked there.
     let needs_cache = request.is_background()
         || job.caller.uid == Caller::POD.uid
         || request.range.is_some() && request.digest.is_some();

@@ -28,7 +28,7 @@ impl Callers {
         part: Option<Part>,
     ) {
         let (request, is_previous) = (&waiting.request, tasks.is_previous(task));
-        // A previous version is what it is, like content that is named by its digest.
+        // A previous version cannot change, so it is requested like content that is named by its digest.
         let previous = tasks.meta(task).filter(|_| is_previous);
         let named = request.content.as_ref().map(ContentName::version);
         let download = DownloadRequest {

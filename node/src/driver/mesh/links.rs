@@ -14,8 +14,8 @@ use super::{Mesh, Report};
 
 /// The longest message that travels in a sealed packet instead of on a connection.
 const MAX_PACKET_MESSAGE_BYTES: usize = 1100;
-/// A link paces its messages by its round trip. After a node's pause that seems to take seconds, and falls only slowly,
-/// so messages that fit go in packets while it is longer than this.
+/// While a link's round-trip time exceeds this, messages that fit in a packet are sent in one. A link paces its messages
+/// by that estimate, which rises to seconds after a node has paused and falls only slowly.
 const MAX_LINK_RTT: Duration = Duration::from_millis(300);
 /// Maximum number of messages queued for one link. At the limit the oldest is dropped; the tracker retries.
 const MAX_WAITING_MESSAGES: usize = 64;

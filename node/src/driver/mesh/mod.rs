@@ -34,7 +34,7 @@ type Context = super::context::Context<Report>;
 
 /// An event or result from a background task.
 pub(super) enum Report {
-    /// Members, such as `peer`, may take a twin for this node.
+    /// Members, such as `peer`, may be mistaking a twin for this node.
     Doubt { peer: Option<PeerId> },
     /// A dial ended.
     Dialed {

@@ -17,9 +17,10 @@ use super::{Context, Mesh, Report};
 /// A node waits as long as it has run before it dials a rival, up to this limit. The younger twin thus notices first,
 /// and the older one keeps its identity.
 const MAX_DIAL_DELAY: Duration = Duration::from_secs(3);
-/// The delay of the push/pull that follows a doubt. It also limits their rate.
+/// The delay before the push/pull that checks for a suspected twin. It also limits the rate of these push/pulls.
 const SYNC_DELAY: Duration = Duration::from_millis(500);
-/// Records with the same addresses that overtake this node so often come from a twin. An earlier start does it once.
+/// If records with the same addresses overtake this node's generation this many times, they come from a twin. A record
+/// from an earlier start does so only once.
 const MAX_OVERTAKINGS: usize = 4;
 /// The limit on remembered overtakings.
 const MAX_REMEMBERED: usize = 64;
@@ -72,7 +73,7 @@ async fn dial_rivals(context: Context, mut to_dial: watch::Receiver<Vec<SocketAd
         let addrs = to_dial.borrow_and_update().clone();
         let uptime = Clock::now().saturating_since(context.about.began);
         sleep(uptime.min(MAX_DIAL_DELAY)).await;
-        // No link can result. The transport notices if a twin answers.
+        // This dial never results in a link. It only lets the transport notice if a twin answers.
         let _ = context.transport.connect(&addrs, Some(context.me)).await;
     }
 }

@@ -17,9 +17,9 @@ use super::requests::Permit;
 const MAX_UNVERIFIED_BYTES: u32 = 16 * 1024 * 1024;
 /// This many reads start at once in any case.
 const FREE_READS: usize = 128;
-/// The interval between further starts. A timer that is late by as much shows that the processors are the limit.
+/// The interval between the starts of further reads. If the timer is late by this much, the processors are overloaded.
 const START_PERIOD: Duration = Duration::from_millis(10);
-/// No further read starts until this host has not been the limit for so long.
+/// After this host was the bottleneck, no further read starts for this long.
 const CALM_TIME: Duration = Duration::from_secs(1);
 /// The longest wait in line. It is below the time after which a silent source counts as failed.
 const MAX_WAIT: Duration = Duration::from_mins(4);
@@ -31,7 +31,7 @@ pub(super) struct Intake {
     open: AtomicUsize,
     /// Whether a read has paused for the loop or the disk since the line last looked.
     has_paused: AtomicBool,
-    /// Held by the first in line. Has the time until which this host counts as the limit.
+    /// Locked by the first read in line. It holds the time until which this host counts as the bottleneck.
     line: Mutex<Instant>,
 }
 

@@ -226,7 +226,7 @@ impl Reads {
         self.running.retain(|key, _| key.task != task);
     }
 
-    /// Has the pending callers of a task judged, once its version is known.
+    /// Asks `Access` to decide about the pending callers of a task, if the task's version is known.
     pub(super) fn review_callers(
         &self,
         now: Now,
@@ -436,7 +436,7 @@ impl Reads {
             tracker.handle_source_end(now, &task, lease, end);
             return None;
         };
-        // A failure that is not retried has the line of its download.
+        // Warn only of failures that are retried. Any other appears in the log line of the failed download.
         if matches!(
             failure,
             SourceFailure::Transient { .. } | SourceFailure::Busy { .. }

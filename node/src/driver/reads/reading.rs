@@ -158,7 +158,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Returns only if a response with these redirects, which `varies` or not, is valid for this task.
+    /// Checks that a response is valid for this task, given its redirects and whether it `varies` on the caller's
+    /// headers. If it is not, this never returns, and the loop cancels the read.
     async fn check_response(&self, redirects: Vec<Url>, varies: bool) {
         self.check_redirects(redirects).await;
         if varies {
@@ -177,7 +178,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Returns unless a redirect makes the response this host's own. The loop then cancels the read.
+    /// If a read for other hosts was redirected to a host-local URL, reports that and never returns. The loop then
+    /// cancels the read.
     async fn check_redirects(&self, urls: Vec<Url>) {
         if self.is_for_other_hosts && self.context.here.is_any_here(&urls).await {
             let key = self.key;

@@ -99,7 +99,7 @@ impl Tasks {
         let meta = meta.filter(|meta| is_wanted && has_deltas(meta))?;
         let mut requests = entry.requests.values();
         let first = requests.next()?;
-        // The URL of a base may be a secret, so one caller's word does not count for another.
+        // The URL of a base may be a secret, so a named base is used only if all callers have named it.
         let is_agreed = requests.all(|other| Fetch::has_same_base(first, other));
         let named = first.base().filter(|_| is_agreed);
         let at_hub = self.hub_files.last(&first.url);
@@ -109,7 +109,8 @@ impl Tasks {
             Some((task, self.superseded_of(task))),
             at_hub.map(|other| (other, other)),
         ];
-        // A copy for no caller shows its savings to all who may see the new version.
+        // Everybody who may see the new version also sees what a copy for no caller has saved. So if that version is
+        // public, the base must be public too.
         let is_copied = entry.requests.len() > machines.access.callers_of(task).count();
         let must_be_public = is_copied && meta.public;
         let candidates = candidates.into_iter().flatten();

@@ -25,7 +25,7 @@ pub(super) struct Entry {
     /// Whether callers were moved here because this is the previous version of their task.
     pub(super) is_previous: bool,
     pub(super) url: TaskUrl,
-    /// Whether `url` is only the word of the member that asked for a copy.
+    /// Whether `url` comes only from the member that asked for a copy, and not from a local caller.
     pub(super) is_hearsay: bool,
     /// The digest that names the task. It overrides a digest in a peer's metadata.
     pub(super) named: Option<Digest>,

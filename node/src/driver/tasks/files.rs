@@ -18,7 +18,7 @@ use super::{Context, Ready, Report, ReservedFile, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
 use crate::traces::Flow;
 
-/// What the tracker's word on a version has changed.
+/// What has changed after the tracker reported a task's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::driver) enum News {
     /// Nothing: the version was known.

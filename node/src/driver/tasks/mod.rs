@@ -74,7 +74,7 @@ pub(super) struct Tasks {
     entries: PackedMap<Entry>,
     stopped: VecDeque<TaskId>,
     matched: VecDeque<TaskId>,
-    /// By the task that had the version.
+    /// The superseded versions, by the task that each belonged to.
     superseded: BTreeMap<TaskId, Superseded>,
     hub_files: HubFiles,
 }

@@ -101,7 +101,8 @@ impl Tasks {
         }
     }
 
-    /// Makes a file of this host a task. It replaces an incomplete one, whose authority has not shown the rest.
+    /// Turns a file of this host into a task. It replaces an incomplete task with the same id, whose authority has not
+    /// shown that it has the rest of the content.
     pub(in crate::driver) fn offer(
         &mut self,
         now: Now,

@@ -76,7 +76,8 @@ impl Tasks {
             let url = entry
                 .url
                 .for_view(&machines.access, task, entry.meta.as_ref());
-            // The command that has offered it may yet fail, and its address would let every user read it.
+            // Only operators see a share that is not held yet. The command that offered it may still fail, and its
+            // address would let every user read it.
             let store = &self.context.store;
             let is_unpublished =
                 |url: &&Url| is_share(url) && store.is_promised(task) && !store.is_held(task);
