@@ -7,7 +7,7 @@ use super::url_filter::without_query;
 
 /// A search takes this many tasks at a time.
 const TASKS_PER_STEP: usize = 256;
-/// A task that is further than this from the one before it is looked up.
+/// How many tasks a search steps over to reach the next wanted one. Beyond that, it looks the task up by its id.
 const MAX_GAP: usize = 32;
 
 impl Store {

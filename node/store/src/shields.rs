@@ -27,7 +27,7 @@ impl Shields {
         }
     }
 
-    /// From now on it only prevents eviction.
+    /// Lets these tasks be removed on request. The shields still prevent their eviction.
     pub fn allow_removal(&mut self) {
         let before = std::mem::replace(&mut self.against, Against::Eviction);
         if let Some(inner) = self.inner.as_ref().filter(|_| before == Against::Removal) {

@@ -107,13 +107,13 @@ impl Catalog {
         }
     }
 
-    /// Does so for each previous version that is here.
+    /// Calls `hold_previous` for each protected task whose previous version is in the store.
     pub(crate) fn hold_all_previous(&mut self, previous_of: impl Fn(TaskId) -> TaskId) {
         let pairs = self.protected.keys().map(|it| (*it, previous_of(*it)));
         let here: Vec<_> = pairs.filter(|it| self.slots.contains_key(&it.1)).collect();
         for (task, previous) in here {
             self.hold_previous(task, previous);
-            // It has outlasted a restart.
+            // The previous version has survived a restart, so it is on the disk.
             self.set_secured(previous, true);
         }
     }

@@ -16,7 +16,8 @@ use super::{Entry, count};
 const MIN_LARGE_BYTES: u64 = 64 * 1024 * 1024;
 /// How long a file stays fresh without any progress.
 const START_TIME: Duration = Duration::from_secs(3);
-/// The further time that it earns in proportion to its progress. The kernel itself writes pages back after 30 s.
+/// The additional time that a file stays fresh, in proportion to its progress. The kernel itself writes pages back after
+/// 30 s.
 const EARNED_TIME: Duration = Duration::from_secs(17);
 /// No large file stays unsynced for longer.
 pub const MAX_FRESH_TIME: Duration = START_TIME.saturating_add(EARNED_TIME);

@@ -103,7 +103,8 @@ pub(super) struct Outside {
     placed: BlockSet,
     /// Why the placing ended early.
     fallback: Option<Fallback>,
-    /// Whether it is a new output that also has all blocks of the task's own file, which no other reader has used.
+    /// Whether the file is a new output that also has all blocks of the task's own file, and no other reader has used
+    /// the task's own file.
     has_early_blocks: bool,
 }
 
@@ -124,7 +125,7 @@ impl Outside {
         &self.files[0].file
     }
 
-    /// Whether it has no block to give, and will get none.
+    /// Whether the file holds none of the task's blocks, and will receive none.
     fn is_spent(&self) -> bool {
         self.blocks.is_empty()
             && matches!(
@@ -204,8 +205,8 @@ impl Entry {
         is_free
     }
 
-    /// Takes a complete file that exists already for all blocks that the task lacks and `digests` has. Returns `false`
-    /// if the task is gone or has an outside file.
+    /// Makes an existing, complete file the task's outside file. It supplies each block that the task lacks and that has
+    /// a digest in `digests`. Returns `false` if the task is gone or already has an outside file.
     pub(crate) fn adopt_outside(
         &self,
         file: File,

@@ -37,9 +37,10 @@ impl Entry {
         self.outside_files().iter().any(OutsideFile::is_deleted)
     }
 
-    /// Adds a file with the same content to a reference. It takes the place of itself or of a changed file and, if it
-    /// `replaces_deleted`, of a deleted one whose owner alone can write to it. Returns `false` if it finds no place. Blocks
-    /// briefly.
+    /// Adds a file with the same content to a reference. It replaces an earlier descriptor of the same file, or else a
+    /// file that has changed. With `replaces_deleted`, it may also replace a deleted file if only that file's owner can
+    /// write to the new one. Otherwise it is appended, if the list `may_grow`. Returns `false` if it was not added.
+    /// Blocks briefly.
     pub(crate) fn add_twin(&self, file: File, may_grow: bool, replaces_deleted: bool) -> bool {
         // A hard link is a file of its own here, because its owner may remove it.
         let identity = |file: &File| {

@@ -82,11 +82,13 @@ impl Store {
 }
 
 impl Inner {
-    /// The quota for a reservation of `entry`. The cache takes in deleted shares until they fill all of it, but pins are
-    /// promised one half, so other files may exceed the quota by what shares have taken of that half.
+    /// Returns the quota that applies to a reservation for `entry`.
     ///
-    /// One user's shares must not cost another's only copy. So a deleted share may use twice the quota, if the shares of
-    /// one of its owners would fit into half of the quota.
+    /// The cache copies shares whose files were deleted, and those may fill the whole quota. Half of the quota is
+    /// promised to pins, however, so other files may exceed the quota by as much as shares have taken of that half.
+    ///
+    /// One user's shares must not make another user lose an only copy. So a deleted share may use twice the quota, if
+    /// the shares of one of its owners would fit into half of the quota.
     pub(crate) fn quota_beside_shares(&self, entry: &Entry) -> u64 {
         let quota = self.config().cache_bytes;
         let most = quota.saturating_mul(2);
@@ -175,7 +177,7 @@ impl Inner {
             && self.spare_index.exists()
             && let Err(error) = self.spare_index.apply(&changes)
         {
-            // The next start takes these tasks for unclaimed, and removes their rows with that hold.
+            // The next start puts these tasks into the unclaimed hold, and their rows are removed when that hold ends.
             debug!(%error, "cannot remove released files from the spare index");
         }
     }

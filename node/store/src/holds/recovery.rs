@@ -67,7 +67,7 @@ pub(crate) fn load(inner: &Inner, is_upgrade: bool) -> io::Result<bool> {
         }
     }
     for id in damaged {
-        // A file that stays only makes the next start careful too.
+        // If the removal fails, the next start only finds the same damage and again keeps more than it must.
         let _ = file::remove(&inner.folder, &id);
     }
     Ok(true)

@@ -26,7 +26,7 @@ const FILE: &str = "notes";
 const MAX_NOTES: usize = 16 * 1024;
 /// A job's notes outlast it only if they are at most this many, so that one job cannot push out all others.
 const MAX_ADOPTED: usize = 2048;
-/// JSON takes at most six bytes for one.
+/// The limit on the size of the file. JSON needs at most six bytes for each byte of a text or label.
 const MAX_FILE_BYTES: u64 = (2 * MAX_NOTES * (12 * MAX_NOTE_BYTES + 256)) as u64;
 /// How many notes are written to the file at a time.
 const NOTES_PER_STEP: usize = 128;
@@ -170,7 +170,8 @@ impl Book {
         });
     }
 
-    /// Takes the notes of a job as if this host had written them then. None is dropped until the job is released.
+    /// Adds the notes of a job as if this host had written them at the times that they state. None is dropped until the
+    /// job is released.
     ///
     /// A note from a clock that is ahead counts as just learned if the job `has_just_come`, and else as the oldest.
     pub fn carry(&self, job: u32, notes: Vec<JobNote>, has_just_come: bool) {

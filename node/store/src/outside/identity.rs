@@ -65,7 +65,8 @@ pub(super) fn may_be_planted(found: &Metadata, path: &Path, written: &Metadata) 
         |it: &Metadata| (it.ctime(), it.ctime_nsec()) >= (written.mtime(), written.mtime_nsec());
     let mut steps: Vec<_> = steps_to(path).collect();
     let is_others = |it: &Metadata| it.uid() != found.uid() && !is_trusted(it.uid());
-    // Such a user can rename or link whatever lies below that folder, which sets its time of change.
+    // Another user who owns a folder on the path can rename or link anything below it. That updates the change time of
+    // what was moved.
     steps.truncate(steps.iter().rposition(is_others).unwrap_or(0));
     steps
         .iter()

@@ -300,7 +300,7 @@ impl Store {
         lists.references().map(|entry| entry.task).collect()
     }
 
-    /// Whether so many references are left that a lasting one still leaves room for others.
+    /// Whether the store is far enough below its limit on references that a long-lived one leaves room for others.
     #[doc(hidden)]
     pub fn has_spare_references(&self) -> bool {
         let limit = reference_limit();
