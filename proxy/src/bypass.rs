@@ -218,13 +218,13 @@ impl Bypasses {
         self.add_loss(host, bypass);
     }
 
-    /// The first half of [`Self::add`].
+    /// Counts a bypass in the metric. This is the first step of [`Self::add`].
     pub(crate) fn count(&self, bypass: Bypass) {
         self.metrics
             .add(BYPASSES, &[("reason", bypass.words().0)], 1);
     }
 
-    /// The second half.
+    /// Records a bypass that loses shareable content, and logs the first of its kind for `host`.
     pub(crate) fn add_loss(&self, host: &Authority, bypass: Bypass) {
         let (reason, Some(why)) = bypass.words() else {
             return;

@@ -56,7 +56,7 @@ pub(crate) fn blocked(block: Blocked) -> Response<Body> {
     answer
 }
 
-/// Marks the failure of a request that the client may make better by itself.
+/// Marks the failure of a request that may succeed if the client sends it to the upstream itself.
 #[derive(Clone, Copy)]
 struct LeftToTheClient;
 

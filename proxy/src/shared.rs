@@ -38,7 +38,7 @@ const SPOILT_TTL: Duration = Duration::from_mins(10);
 pub(crate) struct ProxyContext {
     pub(crate) node: Handle,
     pub(crate) listen: SocketAddr,
-    /// That of a listener for pods has an allowlist.
+    /// The client for upstreams. On a listener for pods it has an allowlist.
     pub(crate) client: Arc<Client>,
     pub(crate) registries: Arc<Registries>,
     /// The version of each file that its source last gave to a pod.
@@ -85,7 +85,8 @@ struct Certificates {
 }
 
 impl ProxyContext {
-    /// Makes the context of the listener at `config.listen`. One for pods counts together with the `main` one.
+    /// Creates the context of the listener at `config.listen`. A listener for pods shares the counters of the `main`
+    /// one.
     pub(crate) fn new(
         config: Config,
         node: Handle,

@@ -67,7 +67,8 @@ impl Endpoint {
             let host = &origin.authority;
             return error_response::unreachable(&format!("{host} refers to an invalid URL"));
         }
-        // This tells a node among the clients not to read for the task that this one serves.
+        // If the client is a node, `Via` tells it not to use the task that this node serves. Each would wait for the
+        // other.
         shared.node.routes().via().add_to(answer.headers_mut());
         answer
     }

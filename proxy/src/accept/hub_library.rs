@@ -99,7 +99,8 @@ impl Asked {
                 json[name] = url.into();
             }
         }
-        // If no file has changed, such a library makes up a URL that it cannot parse. Without its id, one counts as new.
+        // If no file has changed, a library before version 1 makes up a URL that it cannot parse. Removing the id of one
+        // file makes that file count as new.
         if self.is_before_version_1
             && let Some(files) = json.get_mut("files").and_then(Value::as_array_mut)
             && let Some(Value::Object(file)) =

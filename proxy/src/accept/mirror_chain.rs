@@ -76,9 +76,9 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
         }
         let answer = ask(shared, mirror, request, Some(HasAlternative)).await;
         match answer.status() {
-            // The block may be of this mirror alone.
+            // The block may apply only to this mirror, so try the next upstream.
             _ if answer.extensions().get::<Blocked>().is_some() => {}
-            // The engine may have what this mirror wants.
+            // The engine may have the login or certificate that this mirror needs.
             _ if error_response::is_left_to_the_client(&answer) => return answer,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 let host = &mirror.origin.authority;

@@ -26,8 +26,8 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("the pattern is constant")
 }
 
-/// Replaces each URL in `headers` with what `for_client` makes of it, which learns whether it may lead through the
-/// proxy. Returns `None` if `for_client` does.
+/// Replaces each URL in `headers` with the result of `for_client`, whose second argument says whether the new URL may
+/// lead through the proxy. Returns `None` if `for_client` does.
 pub(super) fn rewrite(
     headers: &mut HeaderMap,
     for_client: impl Fn(&str, bool) -> Option<String>,

@@ -54,7 +54,8 @@ pub(super) async fn serve(
         Credential::of(headers, shared.registries.authorizations.hash_key()),
         key_of(&[fetch.url.as_str()]),
     );
-    // A reader's further ranges get the branch's current commit, so its first must not get that of an earlier HEAD.
+    // A client's later ranges get the branch's current commit, so its first range must not use the commit of an earlier
+    // HEAD.
     let is_one_of_many = headers
         .get(RANGE)
         .is_some_and(|it| !it.as_bytes().ends_with(b"-"));

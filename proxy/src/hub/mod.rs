@@ -1,10 +1,10 @@
 //! Serves the clients of model hubs.
 //!
 //! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
-//! `modelscope://` URLs have. `listing` relays what leads to the files, without the offers of Xet, which would bypass
-//! the node. `witness` has relayed responses noted, and `stand_in` words the notes as a hub that is down would.
-//! `checked` keeps a wrong file from reaching a client whole. `catalogue` remembers which files a model has.
-//! `xet` passes an offer on for a file that clients read in no other way.
+//! `modelscope://` URLs have. `listing` relays descriptions and lists of files, without the offers of Xet, which would
+//! bypass the node. `witness` writes notes of relayed responses, and `stand_in` answers from the notes while the hub is
+//! down. `checked` aborts a response whose file is wrong. `catalogue` remembers which files a model has. `xet` keeps the
+//! offer of Xet for a file that clients can read in no other way.
 
 mod catalogue;
 mod checked;

@@ -20,7 +20,8 @@ pub(super) const STAND_IN: HeaderValue = HeaderValue::from_static(
     "299 - \"dfnode: the hub is down or busy; the cluster serves this model\"",
 );
 
-/// Takes the page out of a response. Returns the response to send, and the page if it has one. A long one is left in.
+/// Reads a page from a response. Returns the response to send, and the page if there is one. A body that is too long is
+/// passed on unchanged.
 pub(super) async fn take(answer: Response<Body>) -> (Response<Body>, Option<HubPage>) {
     if answer.status() != StatusCode::OK || answer.headers().contains_key(CONTENT_ENCODING) {
         return (answer, None);

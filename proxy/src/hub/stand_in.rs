@@ -1,4 +1,4 @@
-//! Words the notes as the responses of a hub's API.
+//! Builds responses of a hub's API from the notes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Has the responses that the proxy relays from a hub noted, as the hub gives them to a caller without a login.
+//! Writes notes of the responses that the proxy relays from a hub, as the hub gives them to a caller without a login.
 
 use std::sync::Arc;
 

@@ -16,9 +16,10 @@ use crate::origin::Authority;
 const MAX_CLIENTS: usize = 4096;
 /// How long a client is tunnelled at first. It is then tried again, because it may have learnt to trust.
 const TUNNEL_TIME: Duration = Duration::from_mins(10);
-/// Each try costs a client that still distrusts one failure.
+/// The tunnelling time grows, because each new interception fails one connection of a client that still distrusts.
 const TUNNEL_TIMES: Backoff = Backoff::new(TUNNEL_TIME, Duration::from_hours(24));
-/// The weight of signs in a row that outweighs an earlier request. Two programs can look alike.
+/// A client that has accepted the certificate before is tunnelled once its consecutive signs of rejection reach this
+/// weight. Two programs can look like one client.
 const CONVINCING_WEIGHT: u32 = 4;
 /// Engines open several connections at once, and close the spare ones within this time of using the first.
 const SPARE_TIME: Duration = Duration::from_secs(15);
@@ -32,7 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) enum Sign {
     /// It said so.
     Alert,
-    /// It left a connection that it had opened at this time without a request, as clients also do with a spare one.
+    /// The client closed a connection, which it had opened at this time, without sending a request. Clients also do that
+    /// with spare connections.
     Silence(Instant),
 }
 
@@ -49,7 +51,7 @@ impl Sign {
     }
 }
 
-/// What each client thinks of the certificate for each host.
+/// Records whether each client accepts the certificate for each host.
 #[derive(Debug, Default)]
 pub(crate) struct Distrust(Mutex<Records>);
 

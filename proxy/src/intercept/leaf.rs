@@ -23,7 +23,8 @@ pub(crate) const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 pub(crate) struct LeafCache {
     ca: Ca,
     provider: Arc<CryptoProvider>,
-    /// Each with the wall clock's time of its making, because that decides its validity and can be corrected.
+    /// Each host's configuration, with the wall-clock time at which it was made. That clock determines a certificate's
+    /// validity, and may be corrected later.
     ready: Mutex<BTreeMap<String, (u64, Arc<ServerConfig>)>>,
 }
 

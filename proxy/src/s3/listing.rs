@@ -16,9 +16,10 @@ use crate::origin::Origin;
 use crate::serve::relay;
 use crate::shared::ProxyContext;
 
-/// A longer page is only relayed. A store's have 1,000 entries.
+/// The limit on a page that the proxy parses. A longer one is only relayed. Stores send 1,000 entries per page.
 const MAX_PAGE_BYTES: usize = 2 * 1024 * 1024;
-/// Clients may list whole buckets. As entries of this user, those make room before the entries of images and jobs.
+/// The user under whom listings are entered in the catalogue. Clients may list whole buckets, and a user's entries are
+/// removed before those of images and jobs.
 const ROOT: u32 = 0;
 
 /// A request for a page of all files in a folder.
@@ -45,7 +46,7 @@ impl Listing {
                     cursor = Some(value.into_owned()).filter(|it| !it.is_empty());
                 }
                 "list-type" | "encoding-type" | "delimiter" | "fetch-owner" | OPERATION => {}
-                // Stores call a page without keys the last.
+                // With `max-keys=0`, stores mark the empty page as the last one, so the folder would seem empty.
                 "max-keys" if value.parse().is_ok_and(|keys: u32| keys > 0) => {}
                 _ => return None,
             }

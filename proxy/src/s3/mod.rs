@@ -113,7 +113,8 @@ impl Client<'_> {
             debug!(host = %origin.authority, %error, "the node cannot serve the object");
             failed()
         })?;
-        // The client may read only the version that the store gave to it. The body checks a node that starts later.
+        // The client may read only the version that the store gave to it. If the node has not started yet, the response
+        // body checks the version later.
         let found = (started.stream.version(), started.length);
         if found.0.is_some() && found != (Some(version), Some(length)) {
             return Err(failed());

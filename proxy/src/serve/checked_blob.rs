@@ -13,7 +13,7 @@ use crate::error_response;
 
 const MISMATCH: &str = "the blob does not match its digest";
 
-/// Passes on a response. One with all of the blob fails instead of its end unless it has `digest`.
+/// Passes on a response. If it holds the whole blob and that does not match `digest`, the body fails before its end.
 pub(crate) fn response(
     answer: Response<Body>,
     digest: &str,

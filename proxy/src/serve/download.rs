@@ -99,7 +99,7 @@ pub(crate) struct Started {
     pub(crate) stream: Box<ByteStream>,
     /// `None` if the node has not started to deliver.
     pub(crate) length: Option<u64>,
-    /// The failure or stall that keeps it from that.
+    /// The failure or stall that has kept the node from starting.
     pub(crate) late: Option<StreamError>,
 }
 

@@ -277,7 +277,7 @@ impl FailoverBody {
         if let Some((whole, node)) = self.whole.as_mut().zip(node) {
             whole.leave(node);
         }
-        // The node limits this wait. Only a short range is not worth it.
+        // The node itself limits its wait for the digest, so keep waiting. Only a short range fails over instead.
         if matches!(error, StreamError::Stalled(_))
             && node.is_some_and(|node| node.awaits_digest())
             && (self.whole.is_some() || self.is_one_of_many)
