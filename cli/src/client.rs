@@ -17,7 +17,7 @@ use crate::{print, text_file};
 /// The limit on the hosts that a message names.
 const MAX_NAMED: usize = 8;
 
-/// The way to the daemon, with the user's key.
+/// Sends commands to the daemon, with the user's key.
 #[derive(Debug)]
 pub(crate) struct Steer {
     pub(crate) data_dir: DataDir,
@@ -47,7 +47,7 @@ impl Steer {
         Ok(steer)
     }
 
-    /// The way to the daemon without a key, which `config` may name.
+    /// Finds the daemon for commands that need no key. The file `config` may name the daemon's data folder.
     pub(crate) async fn of_anybody(
         data_dir: &DataDirArgs,
         config: Option<&Path>,

@@ -63,7 +63,7 @@ pub(crate) async fn command(args: CsiArgs) -> Result<Exit, Failure> {
         () = accept(&listener, &driver) => {}
         () = Box::pin(driver.keep_sweeping()) => {}
     }
-    // A successor may have replaced it.
+    // Remove the socket only if it is still ours, because a newer driver process may have replaced it.
     if inode() == own {
         fs::remove_file(&socket)?;
     }

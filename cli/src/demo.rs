@@ -87,7 +87,7 @@ async fn play(nodes: &mut Nodes) -> Result<Infallible, Failure> {
     std::future::pending().await
 }
 
-/// Downloads file `number` on all hosts. Returns their bytes together, and the last one's seconds.
+/// Downloads file `number` on all hosts. Returns the total bytes, and the seconds that the slowest host took.
 async fn crowd(hosts: &[Node], source: &Source, number: usize) -> Result<(u64, f64), Failure> {
     let version = (number / PATHS.len() + 1).to_string();
     let url = source.url(&PATHS[number % PATHS.len()].replace('#', &version))?;

@@ -68,7 +68,7 @@ pub struct Settings {
     pub values: NodeArgs,
     /// The origin of each value, by key.
     pub(crate) origins: BTreeMap<String, Origin>,
-    /// What [`Settings::with_cluster`] has made of each setting of the cluster.
+    /// For each of the cluster's settings, the result of applying it in [`Settings::with_cluster`].
     pub(crate) followed: Vec<Followed>,
     /// The keys to which the file gives another value than a flag or variable does.
     pub(crate) overridden: Vec<String>,
@@ -80,7 +80,7 @@ pub struct Settings {
     pub data: PathBuf,
     /// Warnings about values that probably do not mean what the user intended.
     pub warnings: Vec<String>,
-    /// What a reload merges over the file again.
+    /// The settings from flags and variables, which a reload merges over the file again.
     pub(crate) flags: Arc<Flags>,
 }
 

@@ -39,7 +39,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two requests, which grows while they fail.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_mins(1));
-/// Each member adds this much, so that a cluster makes at most 20 requests a second.
+/// The pause grows by this much for each member, so that a cluster makes at most 20 requests a second.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(50);
 /// The file in the data folder with the last labels.
 const FILE: &str = "node-labels";

@@ -10,12 +10,12 @@ use crate::{signals, systemd, traces};
 
 /// The process in which a daemon runs.
 pub(crate) enum Process {
-    /// That of `dfnode run`, which was built from `commit`.
+    /// The daemon has the process to itself, as with `dfnode run`. The program was built from `commit`.
     Own {
         hangups: Signal,
         commit: &'static str,
     },
-    /// One that may have other daemons.
+    /// Other daemons may run in the same process.
     Shared,
 }
 

@@ -246,7 +246,7 @@ async fn run_until_stopped(
     }
 }
 
-/// Tells the node to stop, once its cache has the shared files that were deleted. That may take long.
+/// Copies the shared files that were deleted into the cache, which may take long, and then tells the node to stop.
 async fn shut_down(node: &Handle) {
     if let Some(store) = node.hooks().store() {
         Box::pin(store.copy_deleted()).await;

@@ -22,7 +22,8 @@ pub use table::NodeArgs;
 pub use values::{Advertised, Endpoint, Filter, Span, StatusAddr, ValueError, filter, wrong};
 pub use variables::{ignore_empty_variables, variable_error, variable_of};
 
-/// Lists of live keys name the first of each pair after the second, unlike `--help`.
+/// In lists of the keys that a reload applies, the first key of each pair is moved behind the second. `--help` keeps
+/// the order of the table.
 const LISTED_AFTER: [(&str, &str); 4] = [
     ("child-limit", "local-limit"),
     ("log-level", "outage-pulls"),

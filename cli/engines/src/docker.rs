@@ -17,7 +17,7 @@ use crate::process::{Process, flag};
 use crate::proxy_mode;
 use crate::variables::Variables;
 
-/// The registries that get a mirror where there can be none for all.
+/// The registries that each get their own mirror when one mirror cannot be configured for all registries.
 #[rustfmt::skip]
 const PUBLIC_REGISTRIES: [&str; 8] = [
     "docker.io", "gcr.io", "ghcr.io", "mcr.microsoft.com", "nvcr.io", "public.ecr.aws", "quay.io", "registry.k8s.io",

@@ -23,7 +23,7 @@ pub struct EngineReport {
     pub route: Option<Mode>,
     /// The only registries that use that route, which include Docker Hub.
     pub only: Option<&'static str>,
-    /// Why it seems that nobody pulls with it, if it is not set up either.
+    /// The evidence that nobody pulls with this engine. It is given only for an engine that is not set up.
     pub unused: Option<&'static str>,
     /// Whether some pulls may bypass the node even if a test pull does not.
     pub has_exceptions: bool,

@@ -44,11 +44,11 @@ impl Context<'_> {
 pub(crate) enum Scope {
     /// All pulls.
     All,
-    /// All pulls, until a command loads files that are already correct.
+    /// All pulls bypass the node until a command makes the engine load its files, which are already correct.
     Reload,
-    /// Those of some registries or users.
+    /// The pulls of some registries or users bypass the node.
     Some,
-    /// None, but the cluster may lack the layers that the engine holds.
+    /// No pull bypasses the node, but the cluster may lack the layers that the engine holds.
     Layers,
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Plan, Finding> {
     let path = engine::drop_in(Engine::Podman);
     trust::check(context, &mut plan);
     drop_in::plan(context, &mut plan, &settings, &path, Scope::All)?;
-    // For these users, a drop-in of the same name replaces the one for all.
+    // If a group of users has its own folder, a drop-in of the same name there replaces the drop-in for all users.
     for folders in user_groups(host) {
         let settings = Settings::load_with(host, &folders)?;
         let own = Path::new(SYSTEM[1]).join(&folders[folders.len() - 1]);

@@ -169,7 +169,8 @@ impl Driver {
         }
     }
 
-    /// Ends a volume. A pod must be able to end without the daemon, which a later sweep then tells.
+    /// Unmounts and releases a volume. This succeeds even if the daemon does not answer, because a pod must be able to
+    /// end without it. A later sweep then tells the daemon.
     async fn remove(&self, claim: Claim<'_>) -> Result<(), Status> {
         let mount_point = claim.path.clone();
         mounts::remove(&mount_point).map_err(failed("remove", &mount_point))?;

@@ -13,7 +13,7 @@ use super::messages::NodePublishVolumeRequest;
 use crate::args::CsiArgs;
 
 const ATTRIBUTES: [&str; 3] = ["source", "include", "exclude"];
-/// How the attributes begin that the kubelet adds.
+/// The prefix of the attributes that the kubelet adds.
 const KUBELETS: &str = "csi.storage.k8s.io/";
 /// The limit on an attribute. The daemon has a copy of the source for each file.
 const MAX_ATTRIBUTE_BYTES: usize = 4096;

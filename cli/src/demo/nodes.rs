@@ -34,7 +34,7 @@ const HOSTS: [(&str, &str); 6] = [
     ("gpu-2", "role=gpu"),
     ("gpu-3", "role=gpu"),
 ];
-/// The configuration of all. With a file of their own they do not read the host's.
+/// The configuration file of all demo nodes. It keeps them from reading the host's configuration file.
 const CONFIGURATION: &str = "\
 listen = '127.0.0.1:0'
 no-mdns = true
@@ -104,7 +104,7 @@ impl Nodes {
         command.args(["demo", "--node", "--host-name", name, "--label", label]);
         command.arg("--config").arg(&self.configuration);
         command.arg("--data").arg(&data).args(args);
-        // In a group of its own it does not get the terminal's Ctrl-C.
+        // The node gets its own process group, so that it does not receive the terminal's Ctrl-C.
         command.process_group(0).stdin(Stdio::null());
         command.stdout(Stdio::null()).stderr(File::create(&log)?);
         self.all.push(Node {

@@ -17,7 +17,7 @@ enum Level {
     Ok,
     /// It could not be tested, or may be intended.
     Note,
-    /// A problem that is no error. The released JSON has only three words.
+    /// A problem that is not an error. JSON shows it as `note`, because the released format has only three values.
     #[serde(rename = "note")]
     Warn,
     Fail,

@@ -26,7 +26,8 @@ const PUBLIC_BLOCKS: [&str; 4] = [
     "X509 CERTIFICATE",
     "X509 CRL",
 ];
-/// How a file's name begins. The files of release 2059bc71 lack this, and may hold whole copies of the user's.
+/// The prefix of the saved files' names. The files of release 2059bc71 lack it, and may hold whole copies of the user's
+/// own files.
 const NAME_PREFIX: &str = "public-";
 const APT_SETTING: &str = "Acquire::https::CaInfo";
 

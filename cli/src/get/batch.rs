@@ -405,7 +405,8 @@ async fn fetch<'a>(
                 fs::create_dir_all(folder)
                     .with_context(|| format!("cannot create {}", folder.display()))?;
             }
-            // While the source is down, nobody waits for it over a file whose digest says all there is to know.
+            // If the source is down and the digest shows that the file is empty, create it without waiting for the
+            // source.
             let is_made =
                 plan.unconfirmed.contains(&item.base) && listed::make_empty(&destination, entry);
             if !is_made && let Err(failure) = session.run_at(path, held).boxed().await {

@@ -39,7 +39,7 @@ pub(super) async fn write(
 async fn list(shared: &Shared, top: &Fetch) -> Option<Vec<Entry>> {
     let (mut all, mut cursor) = (Vec::new(), None);
     for _ in 0..MAX_PAGES {
-        // The download does not depend on this list, so it is worth no pause.
+        // The download does not depend on this list, so do not wait if the hub asks for a pause.
         let listing = listing::page_after(shared, top.clone(), cursor, Pause::MAX_IN_A_ROW);
         let page = Box::pin(listing).await.ok()?;
         all.extend(page.entries);

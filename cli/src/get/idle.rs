@@ -18,7 +18,7 @@ pub(super) struct IdleConnections(Arc<Mutex<Pool>>);
 
 #[derive(Debug, Default)]
 struct Pool {
-    /// Each with the time since which it is idle.
+    /// The connections, each with the time at which it became idle.
     clients: Vec<(Now, Client)>,
     is_closed: bool,
 }

@@ -16,7 +16,8 @@ pub(super) struct Keep {
     pub(super) name: TaskId,
     /// Whether one byte is asked for, to learn the version and whether the source confirms it.
     pub(super) is_probing: bool,
-    /// The version that the listing names. The request accepts any that is cached, so another must be validated.
+    /// The version that the listing names. The request accepts any cached version, so a version that differs from this
+    /// one must be validated.
     pub(super) expected: Option<VersionId>,
     /// The name of the content, if the URL can have no other.
     pub(super) pinned: Option<VersionId>,

@@ -145,7 +145,8 @@ pub(super) fn binds_length(entry: &Entry) -> bool {
         && ![FILE_SCHEME, "gs"].contains(&entry.url.scheme())
 }
 
-/// Judges a download for which `entry` names another length. That is right if the file has changed since.
+/// Checks a download whose length differs from the one in `entry`. The download is correct if the file has changed
+/// since it was listed.
 ///
 /// While the source is down altogether, the cluster's newest version counts. This then returns a warning for the user.
 pub(super) async fn check_change(

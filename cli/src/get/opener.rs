@@ -213,7 +213,8 @@ impl Opened {
                 self.request.url.scheme() == FILE_SCHEME
             }
             (Some(GetError::SourceRefused { .. }), Some(login)) if self.auth.is_some() => {
-                // One lookup serves all downloads that began before it, unless they have worked for a while.
+                // One lookup of the credential serves all downloads that began before it. A download that has made
+                // progress needs a lookup made after the refusal, because the credential may have expired meanwhile.
                 let since = if has_progressed { refused } else { self.at };
                 login
                     .renew(&self.named, since)

@@ -44,7 +44,7 @@ pub(super) struct Plan {
     pub(super) missing: Vec<(usize, PathBuf, Failure)>,
     /// The indexes of the bases whose listing the source has not confirmed.
     pub(super) unconfirmed: Vec<usize>,
-    /// The folder that the user is told.
+    /// The folder that messages name to the user.
     pub(super) folder: PathBuf,
 }
 
@@ -135,7 +135,7 @@ fn no_file(exit: Exit) -> Failure {
     Failure::new(exit, what)
 }
 
-/// The methods work on the base that is pushed next.
+/// These methods add the files of one base, before that base is pushed to the plan.
 impl Plan {
     fn miss(&mut self, path: PathBuf, failure: Failure) {
         self.missing.push((self.bases.len(), path, failure));

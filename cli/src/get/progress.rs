@@ -45,7 +45,7 @@ const MAX_NAME_COLUMNS: usize = 60;
 pub(super) struct Progress {
     display: Option<Arc<Mutex<Display>>>,
     timer: Option<AbortOnDropHandle<()>>,
-    /// For one file of several: what it has added to their sum.
+    /// Set if this is one file of several: the progress that it has already added to their total.
     part: Option<Mutex<GetProgress>>,
 }
 

@@ -332,7 +332,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Ends a download whose output is there already. A probe runs to its end, which tells of an outage.
+    /// Ends a download whose output already exists. A probe still runs to its end, because its summary says whether the
+    /// source is down.
     async fn leave_unchanged(
         &mut self,
         mut download: ActiveDownload,

@@ -167,7 +167,7 @@ impl Line {
             .or_else(|| name_first(line, bare))?;
         let name = match escaped {
             Some(_) => name.replace("\\\\", "\\"),
-            // Windows separates folders so.
+            // Windows separates folders with backslashes.
             None => name.replace('\\', "/"),
         };
         let name = plain(&name).to_owned();

@@ -176,7 +176,7 @@ pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
     if steer.is_json {
         print::line(serde_json::to_string(&job)?)?;
     } else if job.state == JobState::Ready {
-        // An end that this command has waited for is current.
+        // If this command has waited for the job, the job has only just ended.
         print::line(summary(&JobView {
             ended_unix_ms,
             ..job.clone()

@@ -37,7 +37,7 @@ impl Keyboard {
     pub(super) async fn quit(&self) {
         let (pressed, quit) = oneshot::channel();
         if self.0.is_some() {
-            // The runtime would wait for a thread of its own, and so for a key, before the process ends.
+            // Use a plain thread. At exit the runtime would wait for one of its own threads, and so for a key press.
             std::thread::spawn(move || {
                 let mut keys = stdin().lock().bytes().map_while(Result::ok);
                 if keys.any(|key| matches!(key, b'q' | b'Q')) {

@@ -2,7 +2,7 @@
 
 use unicode_width::UnicodeWidthChar as _;
 
-/// A line goes on below its value, after the column of topics.
+/// The indent of a wrapped line, so that it continues below its value and not in the column of topics.
 const INDENT: usize = 11;
 
 /// Some whole lines of a page.

@@ -38,7 +38,7 @@ pub(super) async fn run(args: &SteerArgs) -> Result<Exit, Failure> {
     }
     let keyboard = Keyboard::of_stdin();
     let outcome = tokio::select! {
-        // The handlers must be there before the screen is.
+        // Poll the signals first, so that their handlers are installed before `watch` takes over the screen.
         biased;
         () = signals::shutdown_requested() => Ok(Exit::Ok),
         failed = Box::pin(watch(&steer, &keyboard, first)) => failed,

@@ -11,7 +11,8 @@ use super::{Origin, Settings, overlay, table_of};
 use crate::log;
 use crate::settings::{KeepFree, NodeArgs, Scope, keys, keys_with};
 
-/// A lower rate limit, a smaller cache, a larger free share and a shorter lifetime get a warning.
+/// The thresholds for warnings. A rate limit, cache size or lifetime gets one if it is below its threshold, and the
+/// share of the disk to keep free gets one if it reaches its threshold.
 const LOW_RATE: u64 = 1_000_000;
 const SMALL_CACHE: u64 = 1_000_000_000;
 const LARGE_FREE_PERCENT: u8 = 80;
@@ -20,7 +21,7 @@ const SHORT_TTL: Duration = Duration::from_mins(10);
 /// Checks a setting for the cluster, and fails with a message for the user. Returns the warning about its value.
 pub(crate) fn check(key: &str, text: &str) -> Result<Option<String>, String> {
     let value = value_of(key, text)?;
-    // Any other word counts as a module's name, and would silence all hosts.
+    // The log filter would take any other word for a module's name, which would silence the log of every host.
     if key == "log-level"
         && let Some(word) = value.as_str()
         && word.chars().all(char::is_alphabetic)
@@ -71,7 +72,7 @@ fn risk(values: NodeArgs) -> Option<String> {
     ))
 }
 
-/// The settings that have only this value.
+/// Returns settings in which `key` has `value` and nothing else is set.
 fn only(key: &str, value: &Value) -> Result<NodeArgs, toml::de::Error> {
     Table::from_iter([(key.to_owned(), value.clone())]).try_into()
 }

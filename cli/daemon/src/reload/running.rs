@@ -130,7 +130,7 @@ impl Running {
         }
     }
 
-    /// The host's settings over the cluster's.
+    /// Returns the host's own settings merged over those of the cluster.
     pub(crate) fn in_effect(&self) -> Settings {
         self.over_cluster(&self.settings)
     }

@@ -170,8 +170,8 @@ impl Config {
         (has_tls && self.version < (2, 0)).then_some("registry.configs.tls")
     }
 
-    /// Whether `config_path` may be a list. From 2.1 the transfer service pulls, and takes a list for the name of one
-    /// folder, unless a setting that it lacks turns it off.
+    /// Whether `config_path` may be a list. From containerd 2.1 on, the transfer service does the pulls, and it
+    /// mistakes a list for the name of one folder. A setting that the service does not support turns the service off.
     pub(super) fn reads_several_roots(&self) -> bool {
         self.version < (2, 1) || self.avoids_transfer_service()
     }

@@ -167,7 +167,8 @@ impl Docker {
         let chosen = self.settings["features"]["containerd-snapshotter"]
             .as_bool()
             .or_else(|| by_flag.map(|value| value != "=false"));
-        // From 29 it is the default, except on hosts that have or need the classic store.
+        // From docker 29 on, containerd's image store is the default, except on hosts that have or need the classic
+        // store.
         let data = Path::new(
             self.values("data-root", &["--data-root"])
                 .pop()

@@ -114,7 +114,7 @@ impl Route {
         let mirrors = &others[..end.unwrap_or(others.len())];
         route.add_mirrors(&context.host, &file.folder, mirrors);
         let headers = last.headers();
-        // The node would send them to the mirrors too.
+        // The node would send the registry's headers, which may hold credentials, to the mirrors too.
         if !headers.is_empty() && !route.mirrors.is_empty() {
             return Err(Obstacle::Credentials);
         }

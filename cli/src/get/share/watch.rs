@@ -92,7 +92,8 @@ impl Watcher<'_> {
             return Ok(());
         }
         let downloading = download(self.args, *address, versions, self.output.to_owned());
-        // A first attempt runs to its end. Otherwise no version would arrive of a name that moves faster than that.
+        // A newer version does not interrupt the first attempt. Otherwise no version would ever arrive if the name
+        // changes faster than a download takes.
         tokio::select! {
             outcome = Box::pin(downloading) => outcome.map(drop)?,
             () = self.next_version(), if was_seen => {
