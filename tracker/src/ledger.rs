@@ -131,7 +131,8 @@ impl Ledger {
         self.known.remove(block);
     }
 
-    /// The batches, if they are of `version` and entering them again gives this ledger. It does not after a removal.
+    /// Returns the batches if all are of `version` and entering them again would rebuild this ledger. That is not the
+    /// case after a digest was removed.
     pub(crate) fn replayable(&self, version: VersionId) -> Option<&[SignedBatch]> {
         let mut again = Self::default();
         for batch in self.batches.iter().filter(|one| one.version == version) {

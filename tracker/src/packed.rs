@@ -226,7 +226,8 @@ impl<V: Pack> PackedMap<V> {
             let Some(bytes) = bytes.filter(|bytes| bytes.len() <= MAX_PACKED_BYTES) else {
                 return true;
             };
-            // A copy fits a hole in the heap, whereas shrinking the vector would leave one.
+            // Copy the bytes to an allocation of their exact size, because shrinking the vector would fragment the
+            // heap.
             (slot.open, slot.packed) = (OnceLock::new(), bytes.as_slice().into());
             false
         });

@@ -55,7 +55,8 @@ impl Class {
 pub(crate) struct Priorities {
     /// The tasks whose local callers are all background.
     pub(crate) background: BTreeSet<TaskId>,
-    /// By sender and `precedes_hello`, because a `Register` may overtake the messages of a link.
+    /// The priorities that await their message. The key is the sender and `precedes_hello`, because a `Register` may
+    /// overtake the messages of a link.
     pending: BTreeMap<(PeerId, bool), Priority>,
 }
 

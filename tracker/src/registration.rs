@@ -348,8 +348,8 @@ impl Registration {
         self.asked.is_some()
     }
 
-    /// Whether a failure that came unasked may be that of an earlier attempt, so that the response to the pending
-    /// request decides. An outage holds for every node that waited through it; to ask again would restart the retries.
+    /// Whether an unsolicited failure may belong to an earlier attempt. If so, the response to the pending request
+    /// decides. An outage applies to every node that waited through it, because asking again would restart the retries.
     pub(crate) const fn may_be_outdated(&self, is_outage: bool) -> bool {
         self.is_asking() && !(is_outage && self.is_known_to_wait)
     }

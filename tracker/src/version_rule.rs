@@ -205,7 +205,8 @@ impl Knowledge {
             .is_some_and(|known| known.is_newer_than(evidence))
     }
 
-    /// Whether the other version was probably confirmed later. That must do if the source cannot be asked.
+    /// Whether `other` is about the newest known version, or was probably confirmed later than that version. This
+    /// estimate has to suffice if the source cannot be asked.
     pub(crate) fn is_likely_older_than(&self, other: &Evidence) -> bool {
         self.newest().is_some_and(|known| {
             known.version == other.version
@@ -277,7 +278,7 @@ impl Knowledge {
     }
 }
 
-/// A longer lifetime stands for none.
+/// A lifetime longer than this means that there is no limit.
 const NO_LIMIT: Duration = Duration::from_secs(u32::MAX as u64);
 /// Set in a `validated_ms` that only orders versions. To older releases it is an age beyond any limit.
 const ONLY_ORDERS: u64 = 1 << 62;

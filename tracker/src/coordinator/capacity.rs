@@ -78,7 +78,7 @@ impl Coordinators {
         }
     }
 
-    /// The next task that has lost or not got a table, with some nodes that have blocks of it.
+    /// Returns the next task whose table was evicted or did not fit, with some nodes that have blocks of it.
     pub(crate) fn poll_displaced(&mut self) -> Option<(TaskId, Vec<PeerId>)> {
         self.displaced.pop()
     }

@@ -77,7 +77,8 @@ impl Table {
         }
     }
 
-    /// Marks all blocks as unread when the last registrant has removed them, so that the next need not stall first.
+    /// Marks all blocks as unread when the last registrant has removed them, so that the next registrant does not have
+    /// to stall before they are leased again.
     pub(super) fn lose_all(&mut self, cx: &mut Context<'_>, limits: SourceLimits) {
         // Nothing was read, and a search would delay the next probe.
         if self.leases.meta.is_none() {

@@ -184,7 +184,7 @@ impl Table {
         };
         let rests = |peer| self.registrants.get(peer).is_some_and(|it| it.is_resting);
         match self.leases.failure() {
-            // Its next registration says whether it reads.
+            // The next registration of a resting registrant says whether it will read the source.
             None if lacking.iter().any(rests) => {}
             Some(failure) if failure.is_reader_specific() => {
                 // The source refused only these callers. A later one may have other credentials.

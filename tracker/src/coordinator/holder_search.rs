@@ -60,7 +60,8 @@ impl HolderSearch {
         holders.clone_into(&mut self.listed);
     }
 
-    /// Notes a stall for blocks that only a listed holder could have. Returns whether those have had their time.
+    /// Records that a registrant is stalled on blocks that only a listed holder could have. Returns whether such stalls
+    /// have lasted for `LISTED_TIMEOUT`.
     pub(super) fn note_starved(&mut self, now: Now) -> bool {
         let first = match self.starved {
             Some((first, latest)) if now.saturating_since(latest) < STALL_TTL => first,
@@ -151,7 +152,7 @@ impl Table {
         for peer in &last.waiting {
             self.send_outcome(cx, *peer, 0, Outcome::Report);
         }
-        // Ranks that left the probe unanswered have had their time.
+        // Once the probe has timed out, stop waiting for the ranks that did not answer it.
         if !matches!(self.role, Role::Asking { until, .. } if cx.now < until) {
             last.waiting.retain(|peer| !self.waiting.contains(peer));
         }

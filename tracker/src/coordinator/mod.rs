@@ -88,7 +88,8 @@ impl Coordinators {
             return;
         }
         let is_known = self.tables.contains(&register.task);
-        // A holder evicts nothing. Thousands of them would evict each other's tables before any is welcomed.
+        // No table is evicted for a mere holder. Thousands of holders would evict each other's tables before any of
+        // them is welcomed.
         if !self.make_room(cx.now, &register.task, register.wants || is_known) {
             let outcome = self.answer_without_table(from, &register);
             cx.send(from, answer(outcome));

@@ -262,7 +262,8 @@ impl Table {
             self.leases.note_ended(&from, &register.leases);
             self.leases.unread.subtract(&holds);
             self.leases.unread.subtract(&nearby);
-            // A read may end early because peers have the rest, so its end does not show this.
+            // Reset the count of version changes once a registrant has the whole file. The end of a read does not prove
+            // that, because a read may end early when peers have the rest.
             let known = version.and_then(|version| self.leases.knowledge.of(version));
             if register.holds == Holds::All && known.is_some_and(|known| known.reply.is_some()) {
                 self.leases.versions = 0;

@@ -83,7 +83,8 @@ impl Table {
         if max_age_ms.is_some() && is_repeated {
             return;
         }
-        // The rest of a file that nobody is reading may be gone at the source, which a stream would not survive.
+        // Resuming a file that nobody is reading needs a validation. The source may no longer have the rest of this
+        // version, and a caller that has begun to stream it could not continue.
         let resumes = known.wants_all()
             && self.leases.readers() == 0
             && self.leases.not_before.is_none()
@@ -135,7 +136,7 @@ impl Table {
         } else if !meta.single && !is_read_anew {
             return Some(Extent::Validate { meta });
         } else if !meta.single && self.search.is_open() {
-            // A holder may yet be found. The end of the search serves those who wait.
+            // A holder may still be found. The waiting registrants are served when the search ends.
         } else if self.is_downloading() {
             // A new response would restart these downloads.
             self.validations.released = Some(cx.now.into());
@@ -170,7 +171,7 @@ impl Table {
                 )
             })
             .collect();
-        // Those who can validate come first, because any other would start a survey.
+        // Registrants that can validate come first, because any other registrant would start a survey.
         withheld.sort_unstable();
         for (_, peer) in withheld {
             let lease = self.next_lease(cx, limits, peer);
@@ -263,7 +264,7 @@ impl Table {
         let answers = survey.answers.into_iter();
         let (ours, others): (Vec<_>, Vec<_>) =
             answers.partition(|(_, found)| Some(found.meta.version) == self.leases.version());
-        // The table's own date may stem from a copy that was held up.
+        // Prefer the reported confirmation times, because the table's own time may come from a delayed copy.
         let known = self.leases.knowledge.newest().map(|known| known.earliest);
         let reported = ours.iter().map(|(_, found)| found.confirmed).max();
         let mut confirmed = reported

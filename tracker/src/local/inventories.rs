@@ -113,11 +113,11 @@ impl LocalTracker {
         }
     }
 
-    /// Has known holders register with `coordinator`, if that is rank 1 or stands in because this node is full. It may
-    /// not have their inventories yet.
+    /// Tells known holders to register with `coordinator`, if that is rank 1 or stands in because this node is full.
+    /// That coordinator may not have their inventories yet.
     ///
-    /// Returns whether its probe should stay unanswered. An answer without a table would let such a newcomer read the
-    /// source before the holders arrive; without an answer it waits for them, and searches.
+    /// Returns whether the coordinator's probe should stay unanswered. An answer without a table would let it read the
+    /// source before the holders arrive. Without an answer, it waits for the holders and searches for them.
     pub(super) fn refer_holders(&mut self, now: Now, id: &TaskId, coordinator: PeerId) -> bool {
         let holders = self.holders_of(id);
         let mut cx = context!(self, now);

@@ -11,8 +11,8 @@ use crate::task::Task;
 
 /// Maximum number of tasks handled per timeout. Thousands may be due at once, which would block the event loop.
 const MAX_DUE: usize = 1024;
-/// Tasks at rest are packed after one to two times this many others were opened. Packing ends a session, so it spares
-/// the files that hosts are still working through.
+/// A task at rest is packed after one to two times this many other tasks were opened. Packing ends the task's session,
+/// so the delay protects the files that other hosts are still downloading.
 const PACK_PERIOD: usize = 1024;
 
 /// Tasks indexed by id and by deadline, so that a timeout visits only those that are due.
@@ -28,7 +28,7 @@ pub(super) struct Tasks {
     active: BTreeSet<TaskId>,
     /// Tasks that may have changed since [`Tasks::refresh`].
     touched: Vec<TaskId>,
-    /// How many tasks came while there were too many.
+    /// How often a new task arrived while the number of tasks was at its limit.
     pub(super) times_full: u64,
 }
 

@@ -69,9 +69,10 @@ impl Session {
         meta.is_some_and(|meta| meta.is_content(&self.task))
     }
 
-    /// Handles a signer whose digest of a block the source, or the signer itself, has contradicted.
+    /// Handles a signer whose digest of a block was contradicted by the source or by the signer itself.
     ///
-    /// The source may have sent both. Where the digest in the name protects the callers, nobody is isolated for that.
+    /// The source may have sent different bytes at different times. If the task is named by its digest, that digest
+    /// protects the callers, so the signer is not isolated.
     pub(crate) fn handle_false_digest(&mut self, cx: &mut Context<'_>, signer: PeerId) {
         if self.is_content() {
             self.ledger

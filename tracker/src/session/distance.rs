@@ -4,8 +4,9 @@ use std::time::Duration;
 
 /// A shorter round trip adds no transfers. A busy host takes a few milliseconds to answer at any distance.
 const NEAR: Duration = Duration::from_millis(8);
-/// The added transfers hold what the host moves in this many round trips. An upload's slot waits one for `Want` and one
-/// for the lane's answer, and up to four more while TCP's window opens. More transfers only delay each block.
+/// Enough transfers are added to carry what the host moves in this many round trips. An upload's slot waits one round
+/// trip for `Want`, one for the lane's answer, and up to four more while TCP's window opens. More transfers would only
+/// delay each block.
 const ROUND_TRIPS: u32 = 4;
 
 /// What this node knows of the round trip to its nearest neighbour.

@@ -154,7 +154,7 @@ impl Session {
             self.distance.note_greeting(now.saturating_since(at));
         }
         let greeted = known.state != HandshakeState::Dialling;
-        // The id says nothing if it is this node's with another length.
+        // Ignore the neighbour's version if it has the same id as ours but a different length.
         let both = self.meta.as_ref().zip(hello.meta.as_ref());
         let is_void = both.is_some_and(|(a, b)| a.version == b.version && !a.is_same_version(b));
         let theirs = hello.meta.as_ref().filter(|_| !is_void);

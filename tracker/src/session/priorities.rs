@@ -47,8 +47,8 @@ impl Session {
         self.request_offers(cx);
     }
 
-    /// Passes on at once that a caller has come nearer. The opposite waits for the next tick, which bounds the rate of
-    /// changes.
+    /// Tells the neighbours at once if the hops to a waiting caller have decreased. An increase is sent at the next
+    /// tick, which bounds the rate of changes.
     pub(super) fn raise_priority(&mut self, cx: &mut Context<'_>) {
         if self.wants && self.hops > 0 && self.count_hops(cx) < self.hops {
             self.update_priority(cx);

@@ -22,7 +22,7 @@ const MAX_RUN_BYTES: u64 = 1 << 20;
 const SLOW_RATE: u64 = 25_000_000;
 /// The same in a small swarm, where a block makes few hops.
 const SLOW_RATE_OF_FEW: u64 = 15_000_000;
-/// A run holds what the rate above the slow one carries in this many milliseconds.
+/// A run's size in bytes is this many milliseconds times the amount by which the host's rate exceeds the slow rate.
 const RUN_MILLIS: u64 = 20;
 
 /// The id of the offer with this serial number that allows `blocks` blocks.

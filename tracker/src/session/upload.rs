@@ -52,7 +52,7 @@ impl Session {
             return;
         };
         let max_transfers = if self.straggles() {
-            // So many uploads wait for a `Want` or an answer, and not in the queue.
+            // The uploads added for distance wait for a `Want` or an answer, so they do not fill the outgoing queue.
             FEW_TRANSFERS + self.concurrency.for_distance / 2
         } else {
             self.max_transfers()
@@ -201,7 +201,7 @@ impl Session {
                 candidate,
             );
             best.truncate(SUGGESTED);
-            // Nothing beats blocks that were never sent and that no neighbour holds.
+            // Stop early, because no block is better than one that was never sent and that no neighbour holds.
             if matches!(best.get(SUGGESTED - 1), Some((0, 0, _))) {
                 break;
             }

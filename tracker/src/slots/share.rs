@@ -13,7 +13,7 @@ const SHARE_DIVISOR: u64 = 40;
 const LEAST_RATE: u64 = 64 * 1024;
 /// The foreground counts as active for this long after a transfer, which bridges its waits for the next one.
 const HOLD: Duration = Duration::from_millis(500);
-/// The background may make up for this much time, such as a wait for the other end's turn.
+/// Background transfers may catch up on at most this much unused time, such as a wait for the other end's turn.
 const MAX_CREDIT_MICROS: u64 = 500_000;
 /// The longest pause, even after many large blocks that were under way when the foreground began.
 const MAX_PAUSE: Duration = Duration::from_secs(20);
@@ -26,7 +26,7 @@ const SAMPLE_GAP: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Share {
     foreground_until: Now,
-    /// When the background's blocks so far are paid for.
+    /// The time at which the background blocks transferred so far would have finished at the background's rate.
     paid_at: Now,
     /// The best rate measured, in bytes per second.
     link_rate: u64,

@@ -21,7 +21,8 @@ use crate::version_rule::{Evidence, Moment, Need, Reply, Ruling};
 const VALIDATION_LIMIT: Duration = Duration::from_secs(30);
 /// A validation that fails counts for the callers that came before it began, or at least this long before it failed.
 const OUTAGE_WAIT: Duration = Duration::from_secs(2);
-/// After the source contradicted the coordinator, it gets this long to find out before the source is asked again.
+/// After the source has contradicted the coordinator, this node waits this long before it asks the source again, so
+/// that the coordinator can learn of the change.
 const DISPUTE_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum number of registrations whose time is remembered. That covers the longest wait for a source.
 const MAX_ANCHORS: usize = 1024;
@@ -112,7 +113,8 @@ impl Task {
         }
     }
 
-    /// Applies new knowledge. If that is not enough for the newest caller, it may be for earlier ones.
+    /// Applies the rule for versions again. If the newest caller must still wait, this emits `Meta`, because earlier
+    /// callers may be able to go on.
     pub(super) fn knowledge_changed(&mut self, cx: &mut Context<'_>) {
         self.apply_rule(cx);
         if let Some(meta) = self.session.meta.clone().filter(|_| !self.current) {
@@ -182,7 +184,8 @@ impl Task {
                 self.knowledge.accept(offered);
             }
             Some(offered) => self.knowledge.learn(offered),
-            // A coordinator of an older release sends no evidence, and its word must do for a single response.
+            // A coordinator of an older release sends no evidence. The source cannot confirm a version that comes from
+            // a single response, so this node trusts the coordinator.
             None if meta.single && !is_ours && !self.has_seen_other() => {
                 let reply = Reply {
                     asked: cx.now.into(),
@@ -340,7 +343,8 @@ impl Task {
             asked: read.asked.into(),
             lifetime: freshness.rest().unwrap_or(Duration::MAX),
         };
-        // Only the paused or overtaken reader of an earlier reply can know a later one.
+        // Another version may have been confirmed after this request was made, if this node paused or another reader
+        // overtook it.
         let is_overtaken =
             |known: &Evidence| known.version != meta.version && known.earliest > reply.asked;
         if !self.is_named() && self.knowledge.newest().is_some_and(is_overtaken) {
@@ -364,7 +368,7 @@ impl Task {
         }
     }
 
-    /// Handles the source's word that it has another version than the one asked for.
+    /// Handles a reply in which the source has another version than the one that was asked for.
     pub(super) fn note_change(
         &mut self,
         cx: &Context<'_>,

@@ -60,9 +60,10 @@ impl Task {
         self.fail_if_stranded(cx);
     }
 
-    /// Ends the wait for holders that send nothing, such as one without descriptors, if the source cannot stand in.
+    /// Fails the download if this node may not read the source and the holders send nothing, for example because they
+    /// have run out of descriptors.
     ///
-    /// Jobs have limits of their own, and yield to others for as long as those wait.
+    /// Background downloads are exempt. Jobs have their own limits, and yield for as long as other callers wait.
     fn fail_if_stranded(&mut self, cx: &mut Context<'_>) {
         let session = &self.session;
         let needs_holders = self.wish.is_some_and(|wish| !wish.can_read)

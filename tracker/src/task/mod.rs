@@ -347,7 +347,8 @@ impl Task {
             self.emit(cx, TaskEvent::Complete);
             self.registration.register_now(cx.now);
             if self.is_single() {
-                // The coordinator must hear of this end before the next caller, or it spares a download that is over.
+                // Tell the coordinator before the next caller registers. Otherwise it would still protect this finished
+                // download from a new response.
                 self.ask_if_due(cx, 0);
             }
             self.announce(cx);

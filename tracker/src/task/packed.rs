@@ -18,7 +18,7 @@ pub(crate) struct PackedTask {
     meta: Meta,
     /// Each batch's signer, first block, digests and signature.
     batches: Vec<(PeerId, BlockIndex, Vec<BlockDigest>, Vec<u8>)>,
-    /// The knowledge without its newest evidence, which follows.
+    /// The knowledge without its newest evidence, which is stored separately below.
     knowledge: Knowledge,
     newest: Option<(Version, Moment, Moment, Option<Reply>)>,
     authorized: Option<Version>,

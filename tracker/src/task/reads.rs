@@ -13,8 +13,8 @@ use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::output::{Output, ReadPlan, TaskFailure, Verdict};
 use crate::reads::{Purpose, Read, Unsigned};
 
-/// Beside other hosts, a read requests ahead the rest of its lease divided by this, or a piece. Two hosts can then take
-/// over half of it, one after the other, and meet nothing that is requested already.
+/// While other hosts want the file, a read requests ahead the rest of its lease divided by this, but at least a piece.
+/// Two hosts can then each take over half of the rest, one after the other, without reaching requested bytes.
 const READ_AHEAD_DIVISOR: u32 = 4;
 /// No read requests more blocks ahead, which bounds the search for blocks that another host has taken over.
 const MAX_READ_AHEAD_BLOCKS: u32 = 512;
@@ -213,7 +213,7 @@ impl Task {
         if taken.is_none() && self.session.is_unused() {
             return None;
         }
-        // A read that has not been stopped at such a block passes it.
+        // If the read stands at a block that is already here or nearby and was not stopped, it goes on for a piece.
         let own = taken.map(|end| end - read.done_to);
         let own = own.map_or(rest, |own| if own == 0 { piece } else { own });
         let ahead = (own / READ_AHEAD_DIVISOR).max(piece);
