@@ -10,9 +10,9 @@ const REFUSE: Duration = Duration::from_hours(1);
 
 #[derive(Debug)]
 enum Absence {
-    /// Its slots are kept until then.
+    /// The origin's slots are kept until this time.
     Kept(Now),
-    /// Its slots up to this clock are refused, until then.
+    /// The origin's slots with a clock up to `horizon` are refused until the time `until`.
     Refused { horizon: u64, until: Now },
 }
 

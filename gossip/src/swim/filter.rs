@@ -23,7 +23,7 @@ pub(super) struct RecordFilter {
     suspected: bool,
     /// The highest generation seen in a record of ours other than the current one.
     other_generation: Option<u64>,
-    /// The newest live record among those.
+    /// The newest live record that has our id but is not our current record.
     rival: Option<Rival>,
 }
 

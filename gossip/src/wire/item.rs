@@ -23,7 +23,7 @@ impl KindCode {
     /// The lowest of all codes; no kind has it.
     pub(crate) const FIRST: Self = Self(0);
 
-    /// A member's card. It is no [`EventKind`], because that public enum cannot grow.
+    /// A member's card. It is not an [`EventKind`], because that public enum cannot get new variants.
     pub(crate) const CARD: Self = Self(0x04);
 
     pub(crate) const fn known(self) -> Option<EventKind> {

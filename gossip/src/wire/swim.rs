@@ -28,7 +28,8 @@ impl Dst {
         self.peer == first_bytes(peer)
     }
 
-    /// A peer that shares the named bytes; enough to see that a packet is not for us.
+    /// Returns a placeholder id that starts with the destination's bytes. It suffices to see that a packet is not for
+    /// us.
     pub(crate) fn stand_in(&self) -> PeerId {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&self.peer);
