@@ -41,7 +41,7 @@ impl Drop for ResetOnDrop {
     }
 }
 
-/// What of a link's window blocks may fill; the rest is kept for messages.
+/// The part of a link's window that blocks may fill. The rest is kept for messages.
 ///
 /// QUIC's windows count what was written, not what was sent: once blocks have filled one, a message would wait until
 /// enough of them is acknowledged (seconds on a busy link), whatever its priority.

@@ -148,7 +148,7 @@ struct Shared {
     twins: Twins,
     arrivals: Arrivals,
     stop: CancellationToken,
-    /// Fires after `stop`, once the peers know of it or have had their time.
+    /// Fires after `stop`, once the peers have been told or the time for telling them has run out.
     ended: CancellationToken,
 }
 

@@ -198,7 +198,8 @@ impl Links {
     }
 }
 
-/// Whether the two were dialled by the same two processes at about the same time.
+/// Whether `new` duplicates the open link `before`: both connect the same two processes, and were made at about the
+/// same time.
 fn is_superfluous(new: &Link, before: &Link) -> bool {
     !before.is_closed()
         && before.peer_start() == new.peer_start()

@@ -13,7 +13,8 @@ const WORDS: usize = 8;
 /// How many starts of one sender are remembered. Packets of a remembered start cannot be replayed.
 const STARTS_PER_SENDER: usize = 4;
 
-/// A start that sent a packet this recently keeps the sender's address, because another start may be a replay.
+/// If the sender's current start sent a packet within this time, a packet from another start does not change the
+/// sender's address, because that packet may be a replay.
 pub(super) const ALIVE: Duration = Duration::from_secs(3);
 
 /// The limit on senders. Each takes at most 600 bytes, for four starts and four addresses. An evicted sender is treated

@@ -29,7 +29,7 @@ const CLEAR_GAIN: usize = 16;
 /// Which bytes of the base a delta may refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// Those at the block's own offset. Release 2059bc71 knows no others.
+    /// Only the bytes at the block's own offset. Release 2059bc71 supports only this reach.
     InPlace,
     /// All.
     Anywhere,
@@ -236,7 +236,7 @@ fn changes(block: &[u8], old: &[u8]) -> Vec<u8> {
     let (mut gaps, mut values, mut next) = (Vec::new(), Vec::new(), 0);
     let mut note = |at: usize, value: u8| {
         while next <= at {
-            // A longer gap is bridged by changes of zero.
+            // A gap that does not fit in one byte is split by entries whose value is zero.
             let gap = u8::try_from(at - next).unwrap_or(u8::MAX);
             next += usize::from(gap) + 1;
             gaps.push(gap);

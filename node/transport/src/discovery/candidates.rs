@@ -38,7 +38,7 @@ pub enum FoundBy {
     Join,
     /// `--join-file`.
     JoinFile,
-    /// On the local network. Whether it is of this cluster shows only at admission.
+    /// Found on the local network. Only admission shows whether the node belongs to this cluster.
     Mdns,
 }
 

@@ -93,7 +93,7 @@ async fn serve_further(link: Link, opener: Opener, jobs: Arc<JobQueue>) {
     };
     if let Err(error) = serving.await {
         tracing::debug!(peer = %link.peer().short(), %error, "a further lane failed");
-        // A running task counts as a lane, so this delays the next attempt.
+        // This task counts as a lane while it runs, so sleeping here delays the next attempt to open one.
         sleep(RETRY_DELAY).await;
     }
 }

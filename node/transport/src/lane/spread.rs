@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The most lanes that one end of a link sends on. Version 5 of the lane protocol promises to read so many.
+/// The most lanes that one end of a link sends on. A peer with version 5 of the lane protocol reads this many at once.
 pub(super) const MAX_LANES_PER_LINK: usize = 4;
-/// A host sends on one lane for so many of its processors, because the disk and the program need some too.
+/// The number of processors that a host needs for each lane it sends on. The disk and the program need some too.
 const PROCESSORS_PER_LANE: usize = 4;
-/// A lane's speed is the time that it takes for so many bytes. That is more than a socket's buffers hold.
+/// A lane's speed is measured as the time that it takes to send this many bytes, which is more than a socket's buffers
+/// hold.
 const SAMPLE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The limits for a link's further lanes.

@@ -35,7 +35,8 @@ pub struct Visit {
     pub is_heard: bool,
     /// Whether it accepts this node's key, if that could be tested.
     pub same_key: Option<bool>,
-    /// By how much its clock is ahead at least; negative if it is behind. `None` if it did not respond.
+    /// The minimum by which the visited node's clock is ahead; negative if it is behind. `None` if the node did not
+    /// respond.
     pub clock_ahead_ms: Option<i64>,
     /// The paths from the visited node to others.
     pub onward: Vec<PathProbe>,

@@ -42,7 +42,8 @@ impl Index {
     }
 }
 
-/// A value that repeats, such as padding, says nothing about its place and is no key.
+/// Returns the first eight bytes as a key, or `None` if they repeat. Repeating bytes, such as padding, do not identify
+/// a position.
 fn key(bytes: &[u8]) -> Option<u64> {
     let key = u64::from_le_bytes(*bytes.first_chunk()?);
     (key != key.rotate_left(32)).then_some(key)

@@ -27,10 +27,11 @@ pub(crate) const MAX_SEGMENTS: usize = 4096;
 const MAX_FAR_SHIFTS: usize = 4;
 /// The limit on a file's remembered shifts.
 const MAX_KNOWN_SHIFTS: usize = 1024;
-/// A gap is worth a search of its own if it has this many bytes, and one in [`MAX_GAPS`] of the block's.
+/// A gap gets its own search if it has at least this many bytes, and at least the block's length divided by
+/// [`MAX_GAPS`].
 const MIN_GAP_BYTES: usize = 1024;
 const MAX_GAPS: usize = 64;
-/// A gap is compared with a place in the base at so many points, of [`PROBE_BYTES`] each.
+/// A gap is compared with a position in the base at this many points, each [`PROBE_BYTES`] long.
 const PROBES: usize = 4;
 const PROBE_BYTES: usize = MIN_GAP_BYTES / PROBES;
 /// They are related if one byte in this many is equal. A float that changes a little keeps one byte in four.
@@ -46,7 +47,8 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// The offset of bytes that are new. Zeros follow the end of every base.
+    /// The offset for bytes that the base does not have. It lies past the end of every base, where all bytes count as
+    /// zero.
     const NOWHERE: u64 = u64::MAX;
 
     pub(crate) const fn span(self) -> Range<u64> {
@@ -189,7 +191,7 @@ impl Search<'_> {
         gap.len() >= MIN_GAP_BYTES.max(length / MAX_GAPS).min(length)
     }
 
-    /// Where the block's byte `at` lay, if it has moved by `shift`.
+    /// Returns the offset in the base of the block's byte `at`, assuming that it has moved by `shift`.
     fn place(&self, at: usize, shift: i64) -> Option<u64> {
         (self.offset + at as u64).checked_add_signed(shift)
     }

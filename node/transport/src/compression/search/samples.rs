@@ -5,9 +5,10 @@ use super::index::{Index, differences, is_match};
 use super::{Old, shift_between};
 
 const SAMPLE_BYTES: usize = 64;
-/// Every place in a sample is indexed, so a look at one place in this many of a block has three chances.
+/// One position in this many of a block is looked up. Every position in a sample is indexed, so a sample that the block
+/// contains has three chances to be found.
 const LOOKUP_STEP: usize = 17;
-/// A base has so many samples, about two for each block, while their spacing stays within the next two limits.
+/// The usual number of samples of a base, about two for each block. The next two constants limit their spacing.
 const USUAL_SAMPLES: u64 = 1024;
 const MIN_SPACING_BYTES: u64 = 16 * 1024;
 const MAX_SPACING_BYTES: u64 = 256 * 1024;
@@ -58,7 +59,7 @@ impl Samples {
             let place = self.index.find(&self.bytes, &new[at..])?;
             let (sample, start) = (place / SAMPLE_BYTES, at.checked_sub(place % SAMPLE_BYTES)?);
             let old = &self.bytes[sample * SAMPLE_BYTES..][..SAMPLE_BYTES];
-            // Similar records, such as lines of JSON, must not pass for the same.
+            // Differences count double, so that similar records, such as lines of JSON, are not taken for a match.
             is_match(2 * differences(old, &new[start..]), SAMPLE_BYTES)
                 .then(|| shift_between(offset + start as u64, sample as u64 * self.spacing))
         })

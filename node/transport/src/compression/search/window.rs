@@ -8,15 +8,16 @@ use bytes::Bytes;
 use super::index::{Index, differences, is_match};
 use super::{Match, Search, shift_between};
 
-/// A window reaches so far beyond the likely place, on both sides.
+/// How far a window extends beyond the likely position in the base, on both sides.
 pub(super) const MARGIN_BYTES: u64 = 32 * 1024;
 /// The bytes that are compared at a time.
 const CELL_BYTES: usize = 64;
-/// One place in this many is indexed, so a cell has two chances. It is odd, to meet all fields of aligned records.
+/// One position in this many is indexed, so each cell has two chances to be found. The step is odd, so that it reaches
+/// all fields of aligned records.
 const INDEX_STEP: usize = 31;
-/// A further segment must spare more differences than this.
+/// A new segment is started only if it avoids more than this many differing bytes.
 const SEGMENT_COST: usize = 8;
-/// Each cell in a row without a match skips more bytes, up to this many.
+/// With each consecutive cell that has no match, the search skips more bytes, up to this many.
 const MAX_SKIP_BYTES: usize = 512;
 /// The look back for the start of a match ends once differences outweigh gains by this many bytes.
 const MAX_LOSS: isize = 32;
