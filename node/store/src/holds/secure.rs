@@ -202,12 +202,15 @@ impl Inner {
             return Ok(());
         };
         // A file system that has failed may still answer `stat` from memory.
-        match File::open(&path).and_then(|file| file.metadata()) {
-            Ok(found) if found.len() < length => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        let found = match File::open(&path) {
             Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => return Err(error),
             // A lack of descriptors says nothing about the file.
-            Ok(_) | Err(_) => return Ok(()),
+            Ok(_) | Err(_) => path.metadata(),
+        };
+        match found {
+            Ok(found) if found.len() >= length => return Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(_) | Err(_) => {}
         }
         let entry = self.entry(task).filter(|it| it.path == path);
         entry.map_or(Ok(()), |entry| {

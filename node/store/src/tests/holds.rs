@@ -1,7 +1,7 @@
 //! What a hold protects its content from.
 
 use std::fs::{self, File};
-use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::path::PathBuf;
 
 use dfnode_base::limits::Limiter;
@@ -303,6 +303,17 @@ async fn an_overwritten_reference_is_lost_without_a_reader() {
     let scene = scene.restart("printf other 1<>a").await;
     scene.store.tend_outside_once().await;
     assert!(!scene.store.has_whole(touched, Keeping::MayRefer));
+}
+
+#[tokio::test]
+async fn a_file_that_cannot_be_reached_is_not_secure() {
+    let scene = Scene::new();
+    let held = scene.share("a", 1, Keeping::OwnCopy).await;
+    let path = scene.store.inner().entry(held).unwrap().path.clone();
+    fs::remove_file(&path).unwrap();
+    // A link to itself is an error even for root.
+    symlink(&path, &path).unwrap();
+    assert!(scene.store.secure(&[held], Keeping::OwnCopy).await.is_err());
 }
 
 #[tokio::test]
