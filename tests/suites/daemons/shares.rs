@@ -336,6 +336,9 @@ fn a_block_covers_a_pinned_share_that_has_ended() {
     wait_until("the end of the share", || {
         other.run(&["shares", "team/model"]).code == NOT_FOUND
     });
+    let by_name = other.run(&["get", NAME, "--dry-run"]);
+    let is_told = by_name.stderr.contains("only under its address");
+    assert!(by_name.code == NOT_FOUND && is_told, "{by_name:#?}");
     other.ok(&["get", &address, "-o", &other.path("before")]);
     other.wait_until_idle();
 

@@ -114,7 +114,13 @@ async fn versions_from(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Sh
             catch_up(jobs, name).await;
             wait_for_other(jobs, name, None, SPREAD_TIMEOUT).await;
             let found = Some(versions_of(jobs, name)).filter(|it| !it.is_empty());
-            found.ok_or_else(|| not_found(target))
+            // The list of jobs needs a role, so this does not tell whether there is such a pin.
+            found.ok_or_else(|| {
+                Error::NotFound(format!(
+                    "{} is not shared; `dfnode jobs` lists the shares, and a pin keeps an ended one only under its address",
+                    plain(&target.url())
+                ))
+            })
         }
         Target::Address(address) => {
             // The block of a name does not cover the other shares of the same content.
