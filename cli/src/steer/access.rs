@@ -15,6 +15,8 @@ use crate::exit::{Exit, Failure};
 use crate::print;
 
 const KEPT: &str = "kept in your name";
+const STAYS_ADMIN: &str =
+    "but the key keeps all rights until you remove it from `admin-key` on every host";
 
 pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
     match command {
@@ -47,6 +49,9 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
                 Some(token) => {
                     print::note(format!("{done}; no node keeps this token, so store it now"));
                     format!("{}\n", token.reveal())
+                }
+                None if granted.stays_admin => {
+                    format!("{done}, {STAYS_ADMIN}\n{}", lines(KEPT, &granted.kept))
                 }
                 None => format!("{done}\n{}", lines(KEPT, &granted.kept)),
             });

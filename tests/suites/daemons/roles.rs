@@ -297,7 +297,8 @@ fn a_users_refused_look_is_not_logged() {
 fn start_with_bob(cluster: &Cluster, is_admin_too: bool) -> (String, String) {
     let [node] = cluster.each();
     let [(admin, anchored), (bob, public)] = ["admin", "bob"].map(|name| new_key(node, name));
-    node.configure(&format!("admin-key = ['{anchored}']"));
+    let second = if is_admin_too { &public } else { &anchored };
+    node.configure(&format!("admin-key = ['{anchored}', '{second}']"));
     cluster.start_first(1);
     let grant = [
         "access",
@@ -310,10 +311,6 @@ fn start_with_bob(cluster: &Cluster, is_admin_too: bool) -> (String, String) {
     ];
     with_key(node, &admin, &grant);
     with_key(node, &bob, &["block", "files.example"]);
-    if is_admin_too {
-        node.configure(&format!("admin-key = ['{anchored}', '{public}']"));
-        node.ok(&["reload"]);
-    }
     (admin, public)
 }
 
@@ -321,14 +318,27 @@ fn start_with_bob(cluster: &Cluster, is_admin_too: bool) -> (String, String) {
 fn an_admin_key_is_not_called_revoked_or_lowered() {
     let cluster = Cluster::prepare(&[""]);
     let (admin, public) = start_with_bob(&cluster, true);
-    let lower = ["grant", "bob", "--role", "viewer", "--public-key", &public];
-    for args in [&["revoke", "bob"][..], &lower] {
-        let done = cluster.nodes[0].run(&[&["access"], args, &["--access-key", &admin]].concat());
-        assert!(
-            done.code == Some(2) && done.stderr.contains("admin-key"),
-            "{done:#?}"
-        );
-    }
+    let lower = [
+        "access",
+        "grant",
+        "bob",
+        "--role",
+        "viewer",
+        "--public-key",
+        &public,
+        "--access-key",
+        &admin,
+    ];
+    let done = cluster.nodes[0].run(&lower);
+    assert!(
+        done.code == Some(0) && done.stdout.contains("keeps all rights"),
+        "{done:#?}"
+    );
+    let done = cluster.nodes[0].run(&["access", "revoke", "bob", "--access-key", &admin]);
+    assert!(
+        done.code == Some(2) && done.stderr.contains("admin-key"),
+        "{done:#?}"
+    );
 }
 
 #[test]

@@ -42,6 +42,9 @@ pub struct Granted {
     /// What a key that gets a lower role had created. It is in the admin's name now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
+    /// Whether the key is an `admin-key` of this host, and so keeps all rights.
+    #[serde(default)]
+    pub stays_admin: bool,
 }
 
 /// Ends a role.
@@ -119,11 +122,6 @@ pub(crate) async fn grant(
     let expires = seconds.map(|it| unix_millis().saturating_add(it.saturating_mul(1000)));
     let mut drafts = {
         let record = record.lock();
-        if record.admins().contains(&holder) {
-            return invalid(
-                "that key is an admin key, and would keep all rights; remove it from `admin-key` on every host, and then grant the role",
-            );
-        }
         if record.grant_of(&holder).is_some_and(|it| it.is_revoked) {
             return invalid(
                 "that key is revoked for good; make another with `dfnode access new-key`",
@@ -161,6 +159,7 @@ pub(crate) async fn grant(
     Ok(Granted {
         kept: Resigned::of(&entries).entries,
         token: public_key.is_none().then_some(token),
+        stays_admin: record.lock().admins().contains(&holder),
     })
 }
 
