@@ -28,7 +28,7 @@ declare namespace Api {
   type DownloadList = { asked: Asked; downloads: Array<Download>; more: boolean; private: number; running: number };
   type Explained = { asked: Asked; cells: number; copies: Array<number>; download: Download; host_count: number; hosts: Array<Run>; others: Array<Other> };
   type Forecast = { limit: string; seconds: number };
-  type Granted = { kept?: Array<string>; token: string | null };
+  type Granted = { kept?: Array<string>; stays_admin: boolean; token: string | null };
   type HasReply = { has: boolean };
   type Hidden = { bytes: number; files: number };
   type Host = { address: string; down_since_unix_ms: number | null; labels: Record<string, string>; load: Load | null; name: string; peer: string; state: HostState; version: string | null; zone: string };
