@@ -202,10 +202,13 @@ impl Inner {
             return Ok(());
         };
         // A file system that has failed may still answer `stat` from memory.
-        let found = match File::open(&path) {
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => return Err(error),
-            // A lack of descriptors says nothing about the file.
-            Ok(_) | Err(_) => path.metadata(),
+        let opened = File::open(&path);
+        let errno = opened.as_ref().err().and_then(Errno::from_io_error);
+        // A lack of descriptors says nothing about the file.
+        let found = if matches!(errno, Some(Errno::MFILE | Errno::NFILE)) {
+            path.metadata()
+        } else {
+            opened.and_then(|file| file.metadata())
         };
         match found {
             Ok(found) if found.len() >= length => return Ok(()),
