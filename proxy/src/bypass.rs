@@ -224,7 +224,7 @@ impl Bypasses {
             .add(BYPASSES, &[("reason", bypass.words().0)], 1);
     }
 
-    /// Records a bypass that loses shareable content, and logs the first of its kind for `host`.
+    /// Records a bypass that loses shareable content. Until the list is full, it logs the first of its kind for `host`.
     pub(crate) fn add_loss(&self, host: &Authority, bypass: Bypass) {
         let (reason, Some(why)) = bypass.words() else {
             return;

@@ -24,8 +24,8 @@ pub(super) fn find(subject: &Subject, args: &DoctorArgs, root: Option<&Path>) ->
     inspect::engines(&survey, &args.skip)
 }
 
-/// Whether this system must trust the certificate authority. On a host without any engine it must, because the
-/// authority then serves other clients.
+/// Whether this system must trust the certificate authority. If no engine was found and none was skipped, it must,
+/// because the authority then serves other clients.
 pub(super) fn need_trust(reports: &[EngineReport], args: &DoctorArgs) -> bool {
     let needs =
         |report: &EngineReport| report.unused.is_none() && report.route != Some(Mode::Mirror);

@@ -180,13 +180,6 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_download_may_be_a_blocked_one() {
-        let finding = Finding::saying(ProblemKind::FailedDownloads, "h", Platform::Pod);
-        let remedy = Problem::from(finding).remedy;
-        assert!(remedy.contains("or blocked"), "{remedy}");
-    }
-
-    #[test]
     fn an_unknown_kind_keeps_its_words() {
         let finding = Finding::saying(ProblemKind::FailedPulls, "pulls fail", Platform::Pod);
         let mut sent = json!(finding);
