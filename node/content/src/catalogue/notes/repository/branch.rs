@@ -90,11 +90,18 @@ impl Repository {
             Reach::Keepers
         };
         let (branch, earlier) = (self.branch_name(), self.earlier_name());
-        let (latest, earlier) = tokio::join!(
-            self.topic
-                .find(&branch, if has_job { Reach::Here } else { reach }),
-            self.topic.find(&earlier, near)
+        let far = if has_job { Reach::Here } else { reach };
+        let (latest, earlier) = (
+            self.topic.find(&branch, far),
+            self.topic.find(&earlier, near),
         );
+        // A move writes the past first and the branch second, so reading them in the other order misses no commit. A wide
+        // search is for a caller that waits in an outage, when the branch does not move.
+        let (latest, earlier) = if reach == Reach::Wide {
+            tokio::join!(latest, earlier)
+        } else {
+            (latest.await, earlier.await)
+        };
         if !has_job && let Some(note) = latest.youngest {
             notes.push((note, Promise::None));
         }
