@@ -4,11 +4,11 @@ use std::sync::{Arc, Weak};
 
 use dfnode_api::get::{Caller, Ending, Fetch, GetError, Outcome, SourcePolicy, TraceParent};
 use dfnode_base::metrics::{Metric, Metrics};
+use dfnode_http::Incident;
 use dfnode_source::Redacted;
 use serde_json::json;
 use tracing::{debug, info, warn};
 
-use crate::incidents::Incident;
 use crate::journal::Ticket;
 use crate::names::shorten;
 use crate::ops::Operations;

@@ -11,6 +11,7 @@ use dfnode_api::names::Confidential;
 use dfnode_api::policy::Policy;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
+pub use dfnode_http::{Incident, Incidents, Occurrences};
 use dfnode_source::share::Key;
 use dfnode_store::Store;
 pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
@@ -22,7 +23,6 @@ use dfnode_transport::requests;
 use url::Url;
 
 use crate::driver::Command;
-pub use crate::incidents::{Incident, Incidents, Occurrences};
 pub use crate::journal::{Journal, Record, Request as RecordedRequest};
 pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;

@@ -15,7 +15,6 @@ mod handle;
 mod here;
 #[doc(hidden)]
 pub mod hooks;
-mod incidents;
 mod journal;
 pub mod json;
 mod listeners;

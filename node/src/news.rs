@@ -1,10 +1,12 @@
 //! What the driver's loop tells the rest of the program.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dfnode_gossip::PeerId;
+use dfnode_http::Incidents;
 use tokio::sync::{Mutex, Notify, mpsc};
 
-use crate::incidents::Incidents;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
 use crate::names::Names;
@@ -18,20 +20,20 @@ pub(crate) struct News {
     pub(crate) members: Notify,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
-    pub(crate) incidents: Incidents,
+    pub(crate) incidents: Arc<Incidents>,
     pub(crate) bursts: Bursts,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
     pub(crate) waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
 
-impl Default for News {
-    fn default() -> Self {
+impl News {
+    pub(crate) fn new(incidents: Arc<Incidents>) -> Self {
         let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
         Self {
             members: Notify::new(),
             names: Names::default(),
             journal: Journal::default(),
-            incidents: Incidents::default(),
+            incidents,
             bursts: Bursts::default(),
             hints,
             waiting_hints: Mutex::new(waiting),

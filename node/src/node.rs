@@ -41,6 +41,7 @@ use crate::full_disk;
 use crate::handle::Handle;
 use crate::here::HostLocal;
 use crate::listeners::Listeners;
+use crate::news::News;
 use crate::ops::{self, Operations};
 use crate::settings::Settings;
 use crate::start_error::StartError;
@@ -402,7 +403,7 @@ impl Resources {
             here: Arc::new(HostLocal::new(self.source.clone())),
             limits: Limits::new(&config.limits),
             policy: options.policy.clone().unwrap_or_default(),
-            news: Arc::default(),
+            news: Arc::new(News::new(Arc::clone(options.routes.incidents()))),
             traces: Arc::default(),
             credential_key: config.keys.current().derive(CREDENTIAL_PURPOSE),
             settings,

@@ -47,7 +47,7 @@ pub struct Config {
 /// The proxy's timeouts. Users cannot set them; tests shorten them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
-    /// Timeout for a registry's response head when other clients may be waiting for it too. Default: 10 s.
+    /// How long a client waits for the response to another's equal request, before it sends its own. Default: 10 s.
     ///
     /// Shorter than clients' own timeouts, but long enough for a busy registry.
     pub response: Duration,
@@ -98,7 +98,7 @@ impl Config {
             cacert: self.cacert.clone(),
             registries: self.registries.clone(),
             prefetch: self.prefetch,
-            response_timeout: self.timeouts.response,
+            turn_timeout: self.timeouts.response,
             stall_timeout: self.timeouts.node,
         }
     }

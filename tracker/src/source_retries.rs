@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::meta::SourceFailure;
+
 /// A task fails after this many consecutive failures without any data.
 pub const MAX_FAILURES: u32 = 5;
 /// A task fails after this long without data, regardless of the failure count. A single read times out after five
@@ -16,3 +18,21 @@ pub const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 pub const MAX_DOUBLINGS: u32 = 3;
 /// The task fails if the source's `Retry-After` exceeds this.
 pub const MAX_RETRY_AFTER: Duration = Duration::from_mins(1);
+
+/// Ends the text of a failure in which nothing was heard of the source. A text passes through coordinators of all releases.
+const GAP: &str = "; check the address and the network";
+
+impl SourceFailure {
+    /// The failure of a request that found no way to its source.
+    #[doc(hidden)]
+    pub fn gap(cause: &str) -> Self {
+        let what = format!("{cause}{GAP}");
+        Self::Transient { what }
+    }
+
+    /// Whether this is such a failure. A download that has made progress outlasts them for [`NO_BYTE_TIMEOUT`].
+    #[doc(hidden)]
+    pub fn is_gap(&self) -> bool {
+        matches!(self, Self::Transient { what } if what.ends_with(GAP))
+    }
+}

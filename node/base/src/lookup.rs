@@ -121,6 +121,8 @@ impl Names {
             let found = resolve(&name).await;
             if found.is_err() || since.elapsed() < SLOW {
                 names.forget(&name);
+            } else if let Some((cached, _)) = names.lock().get_mut(&name) {
+                *cached = Instant::now();
             }
             found
         });

@@ -24,8 +24,10 @@ use crate::issuers;
 
 /// The limit on a file or a response with credentials.
 const MAX_TEXT_BYTES: usize = 1024 * 1024;
-/// How long a service that issues credentials may take.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a service that issues credentials may take. botocore waits as long.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
+/// No further attempt begins after this time.
+const RETRY_TIME: Duration = Duration::from_secs(20);
 /// The limit on the attempts at a service that says that it is busy.
 const MAX_ATTEMPTS: u32 = 6;
 /// The limit on the attempts at one that cannot be reached.
@@ -247,7 +249,7 @@ impl HttpSend for Environment {
                 Ok(response) => attempts < MAX_ATTEMPTS && issuers::is_passing(response),
                 Err(_) => attempts < MAX_CONNECTIONS,
             };
-            if !may_retry || began.elapsed() >= REQUEST_TIMEOUT {
+            if !may_retry || began.elapsed() >= RETRY_TIME {
                 break sent;
             }
             // Pods that start together must not ask again together.

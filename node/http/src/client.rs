@@ -1,5 +1,7 @@
 //! An HTTP/1.1 client with connection pooling.
 
+mod questions;
+
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +16,14 @@ use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
+use self::questions::question_for;
 use super::budgeted::Budgeted;
 use super::client_certificate::CertificateRequest;
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
-use super::dial::{DialError, Dialer, Forwarding};
+use super::dial::{CONNECT_LIMIT, DialError, Dialed, Dialer, Forwarding};
+use super::health::says_down;
 use super::old_tls;
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
@@ -32,10 +37,12 @@ use super::via::Via;
 const MAX_HEAD_BYTES: usize = 256 * 1024;
 /// Maximum number of response headers.
 const MAX_HEADERS: usize = 1000;
-/// How soon the server's host must acknowledge a request on a new connection.
-const NEW_ACK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a pooled connection, which is more likely to be dead and is cheap to replace.
+/// How soon the server's host must acknowledge a request on a pooled connection. Otherwise a new one takes the request.
 const POOLED_ACK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection takes new requests for this long, so that they follow a name that moves to another server.
+const MIN_AGE: Duration = Duration::from_secs(15);
+/// A connection that was slow to open takes them for this many times that time, if that is longer.
+const AGE_PER_OPENING: u32 = 10;
 
 /// An error while streaming a body.
 pub type BodyError = Box<dyn Error + Send + Sync>;
@@ -67,6 +74,14 @@ pub enum HttpError {
     },
 }
 
+impl HttpError {
+    /// Whether the network seems to be interrupted, so that nothing was heard of the server.
+    #[doc(hidden)]
+    pub fn is_gap(&self) -> bool {
+        matches!(self, Self::Dial(error) if error.is_gap())
+    }
+}
+
 /// Sends requests. Clones share their connections.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
@@ -88,6 +103,8 @@ pub(super) struct Connection {
     forwarding: Option<Forwarding>,
     /// Whether the server may treat further requests as those of a user who logged in.
     is_logged_in: bool,
+    /// When the pool stops giving it out.
+    expires: Instant,
 }
 
 impl HttpClient {
@@ -158,7 +175,14 @@ impl HttpClient {
         let again = (is_forwarded && request.body().is_end_stream()).then(|| copy(&request));
         let logins = request.extensions().get().cloned();
         let logins: Option<&ConnectionLogins> = logins.as_ref();
-        let answer = self.send_to(origin.clone(), request, logins).await?;
+        let question = question_for(request.uri().path());
+        let sent = self.send_to(origin.clone(), request, logins).await;
+        match sent.as_ref().map(Response::status) {
+            Ok(status) if !says_down(status) => self.health().answered(&origin, status),
+            Err(HttpError::Dial(error)) if error.is_final() => {}
+            Ok(_) | Err(_) => self.recheck(&origin, question),
+        }
+        let answer = sent?;
         // The status alone proves no loop: a server could send it to make the node bypass the proxy.
         match again.filter(|_| answer.status().is_server_error() && routes.is_looping(&origin)) {
             Some(again) => self.send_to(origin, again, logins).await,
@@ -183,10 +207,11 @@ impl HttpClient {
         let idle = own.or_else(|| self.connector.pool.take(&origin));
         if let Some(mut connection) = idle.filter(is_usable) {
             let copy = is_repeatable(&request).then(|| copy(&request));
-            match connection
-                .send(request, routes.via(), POOLED_ACK_TIMEOUT)
-                .await
-            {
+            // Requests with a body get no deadline, because the server may read the body slowly.
+            if request.body().is_end_stream() {
+                connection.ack_deadline.expect_within(POOLED_ACK_TIMEOUT);
+            }
+            match connection.send(request, routes.via()).await {
                 Ok(answer) => {
                     self.keep(origin, connection, logins);
                     return Ok(answer);
@@ -203,9 +228,7 @@ impl HttpClient {
             self.connector.dialer.forget(&origin.authority);
         }
         let mut connection = self.connect(&origin, None).await?;
-        let answer = connection
-            .send(request, routes.via(), NEW_ACK_TIMEOUT)
-            .await;
+        let answer = connection.send(request, routes.via()).await;
         let answer = answer.map_err(|(error, _unsent)| self.broken(&origin, &error))?;
         self.keep(origin, connection, logins);
         Ok(answer)
@@ -247,20 +270,31 @@ impl HttpClient {
         origin: &Origin,
         request: Option<&Arc<CertificateRequest>>,
     ) -> Result<Connection, HttpError> {
-        let Connector { dialer, trust, .. } = &*self.connector;
-        let dialed = dialer.dial_origin(origin, trust).await?;
+        let began = Instant::now();
+        let dialed = Box::pin(self.dialer().dial_origin(origin, self.trust())).await?;
+        self.greet(origin, dialed, began, request).await
+    }
+
+    /// Starts TLS and HTTP on a connection whose dialling `began` then.
+    async fn greet(
+        &self,
+        origin: &Origin,
+        dialed: Dialed,
+        began: Instant,
+        request: Option<&Arc<CertificateRequest>>,
+    ) -> Result<Connection, HttpError> {
         let socket = dialed.stream;
         let ack_deadline = socket.ack_deadline();
         let requests = match origin.scheme {
             Scheme::Http => start(origin, socket).await?,
             Scheme::Https => {
-                let limit = dialer.connect_limit();
                 let watch = |config: Arc<_>| match request {
                     Some(request) => request.watch(&config),
                     None => config,
                 };
-                let stream = trust
-                    .handshake(&origin.authority, socket, limit, watch)
+                let stream = self
+                    .trust()
+                    .handshake(&origin.authority, socket, CONNECT_LIMIT, watch)
                     .await?;
                 start(origin, stream).await?
             }
@@ -270,6 +304,7 @@ impl HttpClient {
             ack_deadline,
             forwarding: dialed.forwarding,
             is_logged_in: false,
+            expires: Instant::now() + MIN_AGE.max(began.elapsed() * AGE_PER_OPENING),
         })
     }
 }
@@ -301,7 +336,6 @@ impl Connection {
         &mut self,
         mut request: Request<Body>,
         via: &Via,
-        acknowledged: Duration,
     ) -> Result<Response<Incoming>, (hyper::Error, Option<Request<Body>>)> {
         if let Some(host) = host_header(request.uri()) {
             request.headers_mut().entry(HOST).or_insert(host);
@@ -316,10 +350,6 @@ impl Connection {
                 }
             }
             None => *request.uri_mut() = path_of(request.uri()),
-        }
-        // Requests with a body get no deadline, because the server may read the body slowly.
-        if request.body().is_end_stream() {
-            self.ack_deadline.expect_within(acknowledged);
         }
         self.is_logged_in |= logs_in(request.headers());
         let asked = self.requests.try_send_request(request).await;
@@ -342,8 +372,9 @@ impl Connection {
         self.requests.ready().await.is_ok()
     }
 
+    /// Whether the connection is open, idle and young enough for another request.
     pub(super) fn is_ready(&self) -> bool {
-        self.requests.is_ready()
+        self.requests.is_ready() && Instant::now() < self.expires
     }
 }
 

@@ -6,12 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::lookup::{self, LookupError, Names};
+use dfnode_base::lookup::{LookupError, Names};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::header::{HeaderMap, HeaderValue};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::select;
+use tokio::time::{sleep, timeout};
 
 use super::allowlist::{Allowlist, Forbidden};
 use super::http_proxy::HttpProxy;
@@ -22,7 +23,11 @@ use super::stream::Stream;
 use super::tls::{TlsError, TlsTrust};
 
 /// Maximum number of addresses tried per name.
-const MAX_ADDRESSES: usize = 8;
+const MAX_ADDRESSES: usize = 32;
+/// The limit on each step of opening a connection for a download. Linux itself gives up on a silent address after 127 s.
+pub const CONNECT_LIMIT: Duration = Duration::from_secs(150);
+/// How often a new attempt starts beside the first. The kernel's own retries grow to a minute apart, and keep the address.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The next address is tried after this long, or as soon as an attempt fails.
 const STAGGER: Duration = Duration::from_millis(250);
 /// Timeout for resolving a name that a proxy on another host connects to. Such a host often has no working DNS.
@@ -37,7 +42,7 @@ pub struct DialConfig {
     pub own: Option<SocketAddr>,
     /// Upper bound on the DNS timeout, which otherwise follows the resolver's settings.
     pub lookup_limit: Duration,
-    /// Connect timeout, excluding the DNS lookup. Default: 5 s.
+    /// Connect timeout, excluding the DNS lookup and the TLS handshake. Default: 5 s.
     pub connect_limit: Duration,
 }
 
@@ -94,6 +99,23 @@ impl DialError {
         error
             .get_ref()
             .is_some_and(<dyn Error + Send + Sync>::is::<Forbidden>)
+    }
+
+    /// See [`HttpError::is_gap`](super::HttpError::is_gap).
+    pub(super) fn is_gap(&self) -> bool {
+        use io::ErrorKind::{
+            AddrNotAvailable, HostUnreachable, NetworkDown, NetworkUnreachable, TimedOut,
+        };
+        match self {
+            Self::Unknown(..) | Self::Silent(..) => true,
+            Self::Refused(_, error) => matches!(
+                error.kind(),
+                AddrNotAvailable | HostUnreachable | NetworkDown | NetworkUnreachable | TimedOut
+            ),
+            Self::Proxy(error) => error.is_gap(),
+            Self::Tunnel { status, .. } => matches!(status, Some(502..=504)),
+            Self::Loop(_) => false,
+        }
     }
 
     /// Whether the upstream proxy forbids the connection or is not trusted, so that a retry fails too.
@@ -169,10 +191,6 @@ impl Dialer {
     /// Returns the upstream proxies.
     pub fn routes(&self) -> &Routes {
         &self.config.routes
-    }
-
-    pub(super) const fn connect_limit(&self) -> Duration {
-        self.config.connect_limit
     }
 
     /// Like [`HttpClient::tunnel`](super::HttpClient::tunnel), but returns the TCP connection itself.
@@ -290,9 +308,8 @@ impl Dialer {
         trust: Option<&TlsTrust>,
     ) -> Result<Stream, DialError> {
         let trust = trust.ok_or_else(|| needs_tls(proxy))?;
-        let limit = self.config.connect_limit;
         let secured = trust
-            .handshake(proxy, Socket::new(stream), limit, |config| config)
+            .handshake(proxy, Socket::new(stream), CONNECT_LIMIT, |config| config)
             .await;
         let failed = |error| DialError::Refused(proxy.to_string(), io::Error::other(error));
         secured.map(Stream::tls).map_err(failed)
@@ -307,7 +324,7 @@ impl Dialer {
     }
 
     fn lookup_limit(&self) -> Duration {
-        lookup::time_limit().min(self.config.lookup_limit)
+        CONNECT_LIMIT.min(self.config.lookup_limit)
     }
 
     fn silent(&self, authority: &Authority) -> DialError {
@@ -319,13 +336,13 @@ impl Dialer {
         authority: &Authority,
         allowlist: Option<&Allowlist>,
     ) -> Result<TcpStream, DialError> {
-        allowlist.map_or(Ok(()), |list| list.check(authority, []))?;
-        let found = self.names.find(authority.host(), self.lookup_limit()).await;
-        let found = found.map_err(|error| DialError::Unknown(authority.to_string(), error))?;
-        // These are the addresses that are dialled, so a name cannot change after its check.
-        let addresses = found.iter().map(SocketAddr::ip);
-        allowlist.map_or(Ok(()), |list| list.check(authority, addresses))?;
-        let connecting = self.connect(authority, &found);
+        let found = self.resolve(authority, allowlist).await?;
+        let connecting = async {
+            select! {
+                first = self.connect(authority, &found) => first,
+                later = self.redial(authority, allowlist) => Ok(later),
+            }
+        };
         let connected = timeout(self.config.connect_limit, connecting).await;
         let connected = connected.unwrap_or_else(|_| Err(self.silent(authority)));
         if connected.is_err() {
@@ -334,12 +351,41 @@ impl Dialer {
         connected
     }
 
+    async fn resolve(
+        &self,
+        authority: &Authority,
+        allowlist: Option<&Allowlist>,
+    ) -> Result<Vec<SocketAddr>, DialError> {
+        allowlist.map_or(Ok(()), |list| list.check(authority, []))?;
+        let found = self.names.find(authority.host(), self.lookup_limit()).await;
+        let found = found.map_err(|error| DialError::Unknown(authority.to_string(), error))?;
+        // These are the addresses that are dialled, so a name cannot change after its check.
+        let addresses = found.iter().map(SocketAddr::ip);
+        allowlist.map_or(Ok(()), |list| list.check(authority, addresses))?;
+        Ok(alternating(&found))
+    }
+
+    /// Makes further attempts while the first has no answer. Only the first can fail the connection.
+    async fn redial(&self, authority: &Authority, allowlist: Option<&Allowlist>) -> TcpStream {
+        sleep(REDIAL_INTERVAL).await;
+        loop {
+            let attempt = async {
+                let found = self.resolve(authority, allowlist).await?;
+                self.connect(authority, &found).await
+            };
+            select! {
+                Ok(stream) = Box::pin(attempt) => return stream,
+                () = sleep(REDIAL_INTERVAL) => {}
+            }
+        }
+    }
+
     async fn connect(
         &self,
         authority: &Authority,
         found: &[SocketAddr],
     ) -> Result<TcpStream, DialError> {
-        let mut untried = found.iter().take(MAX_ADDRESSES).copied();
+        let mut untried = found.iter().copied();
         let mut tries = FuturesUnordered::new();
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         loop {
@@ -352,9 +398,12 @@ impl Dialer {
                     keep_alive(&stream);
                     return Ok(stream);
                 }
-                Ok(Some(Err(error))) => last = error,
+                // A refusal is the server's own answer, so it says more than a missing route to another address.
+                Ok(Some(Err(error))) if last.kind() != io::ErrorKind::ConnectionRefused => {
+                    last = error
+                }
                 Ok(None) => return Err(DialError::Refused(authority.to_string(), last)),
-                Err(_) => {}
+                Ok(Some(Err(_))) | Err(_) => {}
             }
         }
     }
@@ -373,110 +422,18 @@ impl Dialer {
     }
 }
 
+/// Lets IPv6 and IPv4 take turns, beginning with the resolver's choice, because one of them may not work (RFC 8305).
+fn alternating(found: &[SocketAddr]) -> Vec<SocketAddr> {
+    let is_preferred = |address: &SocketAddr| address.is_ipv6() == found[0].is_ipv6();
+    let (preferred, others): (Vec<_>, Vec<_>) = found.iter().copied().partition(is_preferred);
+    let turns = (0..found.len()).flat_map(|turn| [preferred.get(turn), others.get(turn)]);
+    turns.flatten().take(MAX_ADDRESSES).copied().collect()
+}
+
 fn needs_tls(authority: &Authority) -> DialError {
     let why = "a bare TCP connection cannot lead through an https:// proxy";
     DialError::Refused(authority.to_string(), io::Error::other(why))
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn dialing_skips_a_dead_address_at_once() {
-        // The clock stands still while a blocking task runs.
-        let (_running, ended) = std::sync::mpsc::channel::<()>();
-        tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_mins(1)));
-        let began = tokio::time::Instant::now();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let dialer = Dialer::new(DialConfig::default());
-        let authority = Authority::parse(&format!("two.example:{port}"), None).unwrap();
-        // Nothing listens on the first address.
-        let found = ["127.0.0.2:0", "127.0.0.1:0"].map(|address| address.parse().unwrap());
-        let stream = dialer.connect(&authority, &found).await.unwrap();
-        assert_eq!(stream.peer_addr().unwrap(), listener.local_addr().unwrap());
-        let nowhere = dialer.connect(&authority, &found[..1]).await;
-        assert!(matches!(nowhere, Err(DialError::Refused(..))));
-        assert_eq!(began.elapsed(), Duration::ZERO);
-    }
-
-    #[tokio::test]
-    async fn an_allowlist_holds_behind_an_upstream_proxy() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let proxy = HttpProxy::new(&url.parse().unwrap()).ok();
-        let dialer = Dialer::new(DialConfig {
-            routes: Arc::new(Routes::new(proxy.clone(), proxy, Vec::new())),
-            ..DialConfig::default()
-        });
-        let named = ["192.0.2.1", "localhost"].map(|host| host.parse().unwrap());
-        let dialer = dialer.confined_to(Arc::new(Allowlist::new(named.into())));
-        let trust = TlsTrust::new([]).unwrap();
-        for (host, is_allowed) in [
-            ("192.0.2.1", true),
-            ("192.0.2.2", false),
-            ("localhost", false),
-        ] {
-            let url = format!("http://{host}:{}/", listener.local_addr().unwrap().port());
-            let origin = Origin::of_url(&url.parse().unwrap()).unwrap();
-            let opened = dialer.dial_origin(&origin, &trust).await;
-            let outcome = opened.map(drop).map_err(|error| error.is_forbidden());
-            assert_eq!(
-                outcome,
-                if is_allowed { Ok(()) } else { Err(true) },
-                "{host}"
-            );
-        }
-    }
-
-    #[tokio::test]
-    async fn upstream_proxy_tunnels_https_and_forwards_http() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let there = listener.local_addr().unwrap();
-        let proxy = HttpProxy::new(&format!("http://me:secret@{there}").parse().unwrap()).ok();
-        let direct = vec!["127.0.0.1".parse().unwrap()];
-        let dialer = Dialer::new(DialConfig {
-            routes: Arc::new(Routes::new(proxy.clone(), proxy, direct)),
-            ..DialConfig::default()
-        });
-        let trust = TlsTrust::new([]).unwrap();
-        let origin = |text: &str| Origin::of_url(&text.parse().unwrap()).unwrap();
-
-        let plain = dialer
-            .dial_origin(&origin("http://a.invalid/"), &trust)
-            .await;
-        let plain = plain.unwrap();
-        let login = plain.forwarding.unwrap().login.unwrap();
-        assert_eq!(login, "Basic bWU6c2VjcmV0");
-        drop(listener.accept().await.unwrap());
-
-        let served = tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let mut head = vec![0; 1000];
-            let count = stream.read(&mut head).await.unwrap();
-            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nX").await.unwrap();
-            String::from_utf8(head[..count].to_vec()).unwrap()
-        });
-        let secure = dialer
-            .dial_origin(&origin("https://a.invalid/"), &trust)
-            .await;
-        let mut secure = secure.unwrap();
-        assert!(secure.forwarding.is_none());
-        assert_eq!(secure.stream.read_u8().await.unwrap(), b'X');
-        let head = served.await.unwrap();
-        assert!(
-            head.starts_with("CONNECT a.invalid:443 HTTP/1.1\r\n"),
-            "{head}"
-        );
-        assert!(head.contains("Proxy-Authorization: Basic "), "{head}");
-
-        let direct = dialer
-            .dial_origin(&origin("http://127.0.0.1:1/"), &trust)
-            .await;
-        assert!(matches!(direct, Err(DialError::Refused(..))));
-    }
-}
+mod tests;

@@ -11,6 +11,7 @@ use rustls::ClientConfig;
 use tokio::sync::Mutex;
 
 use super::client::{Body, HttpClient, HttpError};
+use super::dial::CONNECT_LIMIT;
 use super::origin::Origin;
 
 const HTTP2: &[u8] = b"h2";
@@ -83,8 +84,7 @@ async fn connect(
         config.alpn_protocols.insert(0, HTTP2.to_vec());
         Arc::new(config)
     };
-    let limit = dialer.connect_limit();
-    let stream = trust.handshake(&origin.authority, socket, limit, offer_http2);
+    let stream = trust.handshake(&origin.authority, socket, CONNECT_LIMIT, offer_http2);
     let stream = stream.await?;
     if stream.get_ref().1.alpn_protocol() != Some(HTTP2) {
         return Ok(None);

@@ -7,6 +7,7 @@
 //! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - [`Allowlist`] confines a dialer to the upstreams that pods may reach.
+//! - `health` records which upstreams are down, and tells them from slow ones.
 //! - `socket` detects requests that TCP never acknowledges.
 //! - `budgeted` limits each read to the response's share of memory.
 //! - `reads_on` saves a response that came before the end of its request.
@@ -25,6 +26,7 @@ mod dial;
 mod direct_rule;
 mod drain;
 mod engine_certificates;
+mod health;
 mod host_pattern;
 mod http2;
 mod http_proxy;
@@ -46,9 +48,10 @@ mod via;
 pub use self::allowlist::Allowlist;
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
-pub use self::dial::{DialConfig, DialError, Dialer};
+pub use self::dial::{CONNECT_LIMIT, DialConfig, DialError, Dialer};
 pub use self::direct_rule::{DirectRule, ParseDirectError};
 pub use self::drain::drain;
+pub use self::health::{Incident, Incidents, Lapse, Occurrences, Wait};
 pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http_proxy::LOGIN_ADVICE;
 pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};

@@ -5,21 +5,19 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::client::Connection;
 use super::origin::Origin;
 
 /// Maximum number of idle connections per origin.
 const MAX_PER_ORIGIN: usize = 32;
-/// How long an idle connection is kept.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
 /// Interval between sweeps for expired connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 struct Idle {
-    connections: BTreeMap<Origin, Vec<(Instant, Connection)>>,
+    connections: BTreeMap<Origin, Vec<Connection>>,
     /// Whether the expiry task is running.
     is_watched: bool,
 }
@@ -35,8 +33,8 @@ impl Pool {
     pub(super) fn take(&self, origin: &Origin) -> Option<Connection> {
         let mut idle = self.idle.lock();
         let connections = idle.connections.get_mut(origin)?;
-        while let Some((since, connection)) = connections.pop() {
-            if since.elapsed() < IDLE_TIMEOUT && connection.is_ready() {
+        while let Some(connection) = connections.pop() {
+            if connection.is_ready() {
                 return Some(connection);
             }
         }
@@ -74,7 +72,7 @@ fn keep(idle: &Arc<Mutex<Idle>>, origin: Origin, connection: Connection) {
     }
     let connections = all.connections.entry(origin).or_default();
     if connections.len() < MAX_PER_ORIGIN {
-        connections.push((Instant::now(), connection));
+        connections.push(connection);
     }
 }
 
@@ -87,9 +85,7 @@ async fn expire(idle: Weak<Mutex<Idle>>) {
         };
         let mut all = idle.lock();
         all.connections.retain(|_, connections| {
-            connections.retain(|(since, connection)| {
-                since.elapsed() < IDLE_TIMEOUT && connection.is_ready()
-            });
+            connections.retain(Connection::is_ready);
             !connections.is_empty()
         });
         if all.connections.is_empty() {

@@ -17,7 +17,7 @@ pub struct RetryPolicy {
     backoff: Backoff,
     max_failures: u32,
     min_time: Duration,
-    max_time: Duration,
+    max_time: Option<Duration>,
     worthwhile_bytes: u64,
 }
 
@@ -28,7 +28,7 @@ impl RetryPolicy {
             backoff,
             max_failures,
             min_time: Duration::ZERO,
-            max_time: Duration::MAX,
+            max_time: None,
             worthwhile_bytes: 1,
         }
     }
@@ -36,7 +36,8 @@ impl RetryPolicy {
     /// Bounds the time without a new byte after which the read gives up. `min` applies once a response has begun.
     #[must_use]
     pub const fn lasting(mut self, min: Duration, max: Duration) -> Self {
-        (self.min_time, self.max_time) = (min, max);
+        self.min_time = min;
+        self.max_time = Some(max);
         self
     }
 
@@ -126,6 +127,15 @@ impl Resume {
         Some(bytes)
     }
 
+    /// Like [`retry`](Self::retry), for an attempt that found the network interrupted. Once a response has begun, only
+    /// the policy's longest time ends such attempts, if it has one.
+    pub fn retry_in_gap(&mut self) -> Option<Duration> {
+        let outlasts = self.furthest.is_some()
+            && self.progressed_at.elapsed() < self.policy.max_time.unwrap_or_default();
+        let pause = self.policy.backoff.delay(self.poor_attempts);
+        self.retry(false).or_else(|| outlasts.then_some(pause))
+    }
+
     /// Ends an attempt. Returns the pause before the next one, or `None` to give up.
     ///
     /// `is_complete` says that the response ended as announced, as it does if the server limits its size.
@@ -139,7 +149,9 @@ impl Resume {
         }
         let (policy, lasted) = (self.policy, self.progressed_at.elapsed());
         let is_early = self.furthest.is_some() && lasted < policy.min_time;
-        if self.failures >= policy.max_failures && !is_early || lasted >= policy.max_time {
+        if self.failures >= policy.max_failures && !is_early
+            || policy.max_time.is_some_and(|max| lasted >= max)
+        {
             return None;
         }
         if progress < policy.worthwhile_bytes {

@@ -1,8 +1,10 @@
 //! Decides whether a connection goes through an upstream proxy.
 //!
-//! A node and its proxy share one [`Routes`], so they follow the same rules and have the same id in `Via`.
+//! A node and its proxy share one [`Routes`], so they follow the same rules, have the same id in `Via`, and keep one
+//! record of the upstreams' health.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::{CACHE_CONTROL, HeaderMap, HeaderValue};
@@ -11,6 +13,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::direct_rule::DirectRule;
+use super::health::{Health, Incidents};
 use super::http_proxy::HttpProxy;
 use super::origin::{Origin, Scheme};
 use super::via::Via;
@@ -27,6 +30,7 @@ pub struct Routes {
     https: Option<HttpProxy>,
     direct: Vec<DirectRule>,
     via: Via,
+    health: Health,
     /// When a request for each origin last came back to this node.
     loops: Mutex<BTreeMap<Origin, Instant>>,
 }
@@ -45,6 +49,16 @@ impl Routes {
     /// Returns this node's entry in `Via`.
     pub const fn via(&self) -> &Via {
         &self.via
+    }
+
+    pub(super) const fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// What has lately gone wrong with each upstream.
+    #[doc(hidden)]
+    pub const fn incidents(&self) -> &Arc<Incidents> {
+        &self.health.incidents
     }
 
     /// Whether any connections go through an upstream proxy.

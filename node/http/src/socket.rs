@@ -15,13 +15,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
-/// Idle time before the first keepalive probe. Shorter than the idle timeouts of middleboxes and of the pool in
-/// [`HttpClient`](super::HttpClient).
+/// Idle time before the first keepalive probe. Shorter than the idle timeouts of middleboxes.
 const PROBE_AFTER: Duration = Duration::from_secs(15);
 /// Interval between keepalive probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(10);
-/// Number of unanswered probes that closes the connection.
-const PROBES: u32 = 4;
+/// Number of unanswered probes that closes the connection. They take five minutes, so it outlasts a gap in the network.
+const PROBES: u32 = 30;
 
 /// Enables `TCP_NODELAY` and TCP keepalive.
 ///

@@ -82,9 +82,14 @@ impl From<SourceFailure> for ReadError {
     }
 }
 
+/// Tells the receiver that a resumable body has stalled.
+pub(super) type Stalls = mpsc::Sender<SourceFailure>;
+
 /// The destination of a body, with its rate limits and timeouts.
 pub(super) struct Sink {
     pub(super) events: mpsc::Sender<SourceEvent>,
+    /// Without this, a stall ends the read.
+    pub(super) stalls: Option<Stalls>,
     pub(super) redirects: Redirects,
     pub(super) limits: Vec<Limiter>,
     pub(super) patience: Patience,
@@ -178,16 +183,22 @@ impl Sink {
         host: &str,
         can_be_stalled: bool,
     ) -> Result<Option<Bytes>, SourceFailure> {
-        let limit = if can_be_stalled {
+        let mut limit = if can_be_stalled {
             self.patience.stall
         } else {
             self.patience.silence
         };
-        let Ok(chunk) = timeout(limit, next_chunk(body)).await else {
+        let chunk = loop {
+            if let Ok(chunk) = timeout(limit, next_chunk(body)).await {
+                break chunk;
+            }
             let seconds = limit.as_secs_f32();
-            return Err(transient(format!(
-                "{host} has sent nothing for {seconds} s"
-            )));
+            let failure = transient(format!("{host} has sent nothing for {seconds} s"));
+            match &self.stalls {
+                Some(stalls) if limit < self.patience.silence => drop(stalls.try_send(failure)),
+                Some(_) | None => return Err(failure),
+            }
+            limit = self.patience.silence;
         };
         let is_framed =
             body.size_hint().exact().is_some() || body.headers().contains_key(TRANSFER_ENCODING);

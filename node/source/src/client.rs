@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin};
 use dfnode_http::{
-    Allowlist, DialConfig, Dialer, HttpClient, HttpError, Routes, TlsTrust, TrustError,
-    UnusableProxy,
+    Allowlist, DialConfig, Dialer, HttpClient, HttpError, Lapse, Routes, TlsTrust, TrustError,
+    UnusableProxy, Wait,
 };
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
@@ -162,6 +162,14 @@ impl Client {
         }
     }
 
+    /// See [`HttpClient::lapse`]. It never returns for a URL that no web server serves.
+    pub(super) async fn lapse(&self, url: &Url, wait: Wait) -> Lapse {
+        match Origin::of_url(url) {
+            Some(origin) => self.http.lapse(&origin, url.path(), wait).await,
+            None => std::future::pending().await,
+        }
+    }
+
     fn request(
         &self,
         method: Method,
@@ -216,6 +224,8 @@ fn failure(error: &HttpError) -> SourceFailure {
     let what = error.to_string();
     if is_final {
         final_(what)
+    } else if error.is_gap() {
+        SourceFailure::gap(&what)
     } else {
         transient(what)
     }

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::Routes;
 use dfnode_http::origin::Origin;
+use dfnode_http::{Lapse, Routes, Wait};
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
@@ -227,6 +227,10 @@ impl ParsedResponse {
 impl RequestContext<'_> {
     pub(super) const fn patience(&self) -> Patience {
         self.http.patience
+    }
+
+    pub(super) async fn lapse(&self, wait: Wait) -> Lapse {
+        self.client.lapse(&self.start.url, wait).await
     }
 
     /// Whether a store or hub asks for the same request again. A web server may mean that it cannot handle ranges.

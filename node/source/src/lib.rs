@@ -49,6 +49,7 @@ mod sample;
 mod send;
 pub mod share;
 mod sign;
+mod spare;
 pub mod supply;
 #[cfg(test)]
 mod tests;
@@ -66,7 +67,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
-use dfnode_http::Routes;
+use dfnode_http::{Lapse, Routes, Wait};
 use dfnode_tracker::SourceFailure;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -77,7 +78,7 @@ pub use self::auth::{Auth, is_credentialed, secrets};
 pub use self::backends::{
     UnknownScheme, amazon, check_scheme, known_schemes, named_region, normalize, served_at,
 };
-use self::body::{ReadError, Sink};
+use self::body::{ReadError, Sink, Stalls};
 pub use self::client::SourceSetupError;
 pub use self::config::SourceConfig;
 pub use self::content::{ContentName, authority};
@@ -147,10 +148,10 @@ impl Source {
 
     /// Starts a read. Must be called within a tokio runtime.
     pub fn fetch(&self, request: ReadRequest) -> SourceRead {
-        self.spawn(request, Role::Whole)
+        self.spawn(request, Role::Whole, None)
     }
 
-    fn spawn(&self, request: ReadRequest, role: Role) -> SourceRead {
+    fn spawn(&self, request: ReadRequest, role: Role, stalls: Option<Stalls>) -> SourceRead {
         let is_part = role != Role::Whole;
         let (sender, events) = mpsc::channel(if role == Role::PartAhead {
             parts::MAX_WAITING_EVENTS
@@ -161,6 +162,7 @@ impl Source {
         let sink = Sink {
             redirects: Arc::clone(&redirects),
             events: sender,
+            stalls,
             limits: request.what.limits.clone(),
             patience: self.http.patience,
         };
@@ -211,6 +213,23 @@ impl Source {
     ) -> Result<Page, SourceFailure> {
         let requester = self.requester(request)?;
         requester.backend.list(&requester, cursor).await
+    }
+
+    /// Returns when something may stand in for the answer of the request's server. Run it beside the request.
+    #[doc(hidden)]
+    pub async fn lapse(&self, request: &ReadRequest, wait: Wait) -> Lapse {
+        // Only the server matters, but only a file has a web address.
+        let mut file = request.what.url.clone();
+        if file.path().ends_with('/') {
+            file.set_path(&format!("{}file", file.path()));
+        }
+        let context = endpoint_of(&file)
+            .and_then(|endpoint| self.http.context(endpoint, request, Redirects::default()));
+        match context {
+            Ok(context) => context.lapse(wait).await,
+            // The request itself fails with this error.
+            Err(_) => std::future::pending().await,
+        }
     }
 
     /// The reason with which a store or hub has just answered `request` with `status`. It is only for that caller.

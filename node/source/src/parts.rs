@@ -172,7 +172,9 @@ impl<'a> Plan<'a> {
         };
         self.requested = layout.range_of(last).end;
         Part {
-            read: self.source.spawn(request, Role::of_part(ahead.is_some())),
+            read: self
+                .source
+                .spawn(request, Role::of_part(ahead.is_some()), None),
             end: self.requested,
             _ahead: ahead,
         }

@@ -13,7 +13,8 @@ use url::Url;
 
 use super::events::{Confirmed, HeadAt, SourceEvent};
 use super::failure::transient;
-use super::{ReadRequest, Source, SourceRead};
+use super::spare::Attempt;
+use super::{ReadRequest, Source};
 
 /// What happens next in a [`ResumableRead`].
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub enum ReadStep {
         /// Those that continue the wanted range. There may be none.
         wanted: Bytes,
     },
-    /// A request failed, and the next step sends another after a pause.
+    /// A request has failed or stalled, and another follows.
     Retrying {
         /// Why it failed.
         failure: SourceFailure,
@@ -47,7 +48,7 @@ pub enum ReadStep {
 pub struct ResumableRead {
     source: Source,
     first_request: ReadRequest,
-    response: Option<SourceRead>,
+    response: Option<Attempt>,
     resume: Resume,
     /// The version that is being read.
     meta: Option<Meta>,
@@ -77,7 +78,9 @@ impl ResumableRead {
     /// The URLs that the request for the last head or confirmation was redirected to.
     pub fn redirects(&self) -> Vec<Url> {
         let response = self.response.as_ref();
-        response.map(SourceRead::redirects).unwrap_or_default()
+        response
+            .map(|attempt| attempt.read.redirects())
+            .unwrap_or_default()
     }
 
     /// Waits for the next step. Must not be called after the end or an error.
@@ -90,7 +93,19 @@ impl ResumableRead {
             if self.is_done() && self.length() != Some(self.resume.wanted().end) {
                 return Ok(ReadStep::End(None));
             }
-            let end = match self.next_event().await {
+            let event = match self.next_event().await {
+                Ok(event) => event,
+                Err(_) if self.is_done() => return Ok(ReadStep::End(None)),
+                Err(failure) if self.add_spare() => {
+                    let starts_over = false;
+                    return Ok(ReadStep::Retrying {
+                        failure,
+                        starts_over,
+                    });
+                }
+                Err(_) => continue,
+            };
+            let end = match event {
                 Some(SourceEvent::Head(head)) => {
                     self.resume.begin(head.offset);
                     return Ok(ReadStep::Head(head));
@@ -119,16 +134,34 @@ impl ResumableRead {
         }
     }
 
-    async fn next_event(&mut self) -> Option<SourceEvent> {
+    /// See [`Attempt::next`].
+    async fn next_event(&mut self) -> Result<Option<SourceEvent>, SourceFailure> {
         if self.response.is_none() {
             if !self.pause.is_zero() {
                 sleep(take(&mut self.pause)).await;
             }
             let rest = self.request_for_rest();
             let request = rest.unwrap_or_else(|| self.first_request.clone());
-            self.response = Some(self.source.fetch(request));
+            self.response = Some(Attempt::start(&self.source, request));
         }
-        self.response.as_mut()?.next().await
+        match &mut self.response {
+            Some(attempt) => attempt.next().await,
+            None => Ok(None),
+        }
+    }
+
+    /// Asks for the rest of a stalled response. Returns `false` if that cannot help.
+    fn add_spare(&mut self) -> bool {
+        let can_resume = self.meta.as_ref().is_some_and(|meta| !meta.single);
+        if can_resume
+            && let Some(rest) = self.request_for_rest()
+            && let Some(attempt) = &mut self.response
+            && self.resume.retry(false).is_some()
+        {
+            attempt.add_spare(self.source.clone(), rest);
+            return true;
+        }
+        false
     }
 
     /// Decides how the read goes on. Returns `None` if the next response simply follows.
@@ -160,7 +193,11 @@ impl ResumableRead {
             | SourceFailure::NotFound => return Err(failure),
         };
         let is_complete = is_complete && !starts_over;
-        let pause = self.resume.retry(is_complete);
+        let pause = if failure.is_gap() {
+            self.resume.retry_in_gap()
+        } else {
+            self.resume.retry(is_complete)
+        };
         let Some(pause) = pause.filter(|_| asked_pause <= MAX_RETRY_AFTER) else {
             return Err(failure);
         };

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::{RedirectChain, RedirectPolicy, drain};
-use dfnode_tracker::SourceFailure;
+use dfnode_http::{RedirectChain, RedirectPolicy, Wait, drain};
+use dfnode_tracker::{Extent, SourceFailure};
 use http_body_util::{BodyExt as _, Full};
 use hyper::Method;
 use hyper::header::{HeaderMap, LOCATION};
-use tokio::time::timeout;
+use tokio::select;
+use tokio::time::{sleep, timeout};
 use url::Url;
 
 use super::auth::has_user_info;
@@ -70,16 +71,24 @@ pub(super) async fn send(
     let has_credential = signer.is_some_and(|it| it.auth.is_some()) || has_user_info(&url);
     let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, has_credential);
     let mut hops = Vec::new();
+    let has_stand_in =
+        matches!(recipient.request.extent(), Extent::Validate { meta } if meta.public);
     loop {
         let host = host_of(chain.url());
         let mut headers = chain.headers();
         headers.extend(extra.clone());
         let signer = signer.filter(|_| !chain.has_left_origin());
-        let sent = client.send(method.clone(), chain.url(), &headers, signer);
-        let mut response = timeout(patience.answer, sent).await.map_err(|_| {
-            let seconds = patience.answer.as_secs_f32();
-            transient(format!("{host} did not answer within {seconds} s"))
-        })??;
+        let mut response = select! {
+            biased;
+            sent = client.send(method.clone(), chain.url(), &headers, signer) => sent?,
+            _ = client.lapse(chain.url(), Wait::PATIENT), if has_stand_in => {
+                return Err(transient(format!("{host} does not answer")));
+            }
+            () = sleep(patience.answer) => {
+                let seconds = patience.answer.as_secs_f32();
+                return Err(transient(format!("{host} did not answer within {seconds} s")));
+            }
+        };
         let body = read_error(recipient, &mut response).await;
         if let Some(signer) = signer {
             let outcome = backend.inspect(signer, &response, &body);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use dfnode_content::registry::outage;
 use dfnode_content::upstream::hosts::Verdict;
 use dfnode_content::upstream::{UpstreamError, body};
-use dfnode_http::Body;
+use dfnode_http::{Body, Wait};
 use dfnode_node::outbound::{HttpError, Stream, Via};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
+use tokio::select;
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -161,18 +162,27 @@ async fn obstacle(
         scheme: Scheme::Https,
         authority: target.clone(),
     };
-    match shared.client.connections.handshake(target).await {
+    let connections = &shared.client.connections;
+    // Intercepting settles nothing yet: each request then gets its own time.
+    let is_silent = async {
+        let is_hub = shared.servers().hubs_at(&origin).next().is_some();
+        let path = if is_hub { "/" } else { "/v2/" };
+        connections.lapse(&origin, path, Wait::BRIEF).await;
+        let silence = UpstreamError::Silent(target.to_string());
+        let can_stand_in = can_stand_in(shared, &origin).await;
+        if !can_stand_in {
+            shared.client.observe(target, false, Err(&silence));
+        }
+        can_stand_in
+    };
+    let shaken = select! {
+        biased;
+        shaken = connections.handshake(target) => shaken,
+        true = Box::pin(is_silent) => return Ok(None),
+    };
+    match shaken {
         Ok(()) => hosts.record_handshake(target.clone()),
-        // Whether the cluster can stand in for a hub depends on the model.
-        Err(error) if error.is_outage() && shared.servers().hubs_at(&origin).next().is_some() => {
-            return Ok(None);
-        }
-        Err(error)
-            if error.is_outage()
-                && Box::pin(outage::has_notes(&shared.registries, &origin)).await =>
-        {
-            return Ok(None);
-        }
+        Err(error) if error.is_outage() && can_stand_in(shared, &origin).await => return Ok(None),
         Err(error) if error.is_tls() => {
             debug!(host = %target, %error, "cannot intercept");
             if verdict.is_some() {
@@ -202,4 +212,10 @@ async fn obstacle(
     debug!(host = %target, ?verdict, "asked whether it is a registry");
     hosts.set_verdict(target.clone(), verdict);
     Ok(unless_registry(verdict))
+}
+
+/// Whether the cluster may be able to stand in for `origin`. For a hub that depends on the model.
+async fn can_stand_in(shared: &ProxyContext, origin: &Origin) -> bool {
+    let is_hub = shared.servers().hubs_at(origin).next().is_some();
+    is_hub || Box::pin(outage::has_notes(&shared.registries, origin)).await
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_content::registry::outage::{HasAlternative, IsPull};
+use dfnode_content::registry::patience::Came;
 use dfnode_content::registry::{ContentPath, is_image_content};
 use dfnode_content::upstream::{body, head, strip, trace_parent};
 use dfnode_http::{Body, Http2Link};
@@ -207,6 +208,9 @@ fn for_sharing(request: &Request<Body>) -> Request<()> {
     }
     if let Some(alternative) = request.extensions().get::<HasAlternative>() {
         head.extensions_mut().insert(*alternative);
+    }
+    if let Some(came) = request.extensions().get::<Came>() {
+        head.extensions_mut().insert(*came);
     }
     if request.extensions().get::<HasFallback>().is_some() {
         head.extensions_mut().insert(IsPull);

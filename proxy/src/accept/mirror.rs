@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use dfnode_content::registry::Base;
 use dfnode_content::registry::outage::HasAlternative;
+use dfnode_content::registry::patience::Came;
 use dfnode_content::upstream::head;
 use dfnode_http::{Body, copy};
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Body as _;
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use url::{Url, form_urlencoded};
 
 use crate::accept::hub_endpoint::Endpoint;
@@ -101,6 +102,7 @@ pub(crate) async fn serve(
         );
         let account = request.extensions().get::<Account>().cloned();
         asked.extensions_mut().insert(account.unwrap_or_default());
+        asked.extensions_mut().insert(Came(Instant::now()));
         let ask = |alternative| registry.read(shared, &asked, logins.clone(), alternative);
         Box::pin(mirror_chain::serve(shared, &mirrors, &asked, ask)).await
     } else {

@@ -6,13 +6,18 @@ use std::sync::Arc;
 
 use dfnode_api::policy::Blocked;
 use dfnode_content::registry::outage::HasAlternative;
+use dfnode_content::registry::patience::Came;
 use dfnode_content::registry::{ContentPath, anonymous};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::{body, head, is_unavailable};
-use dfnode_http::Body;
+use dfnode_http::{Body, Wait};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use hyper::header::HeaderMap;
 use hyper::http::uri::PathAndQuery;
 use hyper::{Request, Response, StatusCode};
+use tokio::select;
+use tokio::time::timeout;
 use url::Url;
 
 use crate::accept::exchange::{self, HasFallback, ToMirror};
@@ -97,14 +102,34 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
     if !is_unavailable(answer.status()) {
         return answer;
     }
-    // All are down, so their notes may stand in for them.
+    // All are down, so their notes may stand in for them. A silent one without notes must not hold up the next.
+    let mut asking = FuturesUnordered::new();
     for mirror in down {
-        let answer = ask(shared, mirror, request, None).await;
-        if answer.status().is_success() {
+        asking.push(ask(shared, mirror, request, None));
+        if let Ok(Some(answer)) = timeout(Wait::LATE, first_success(&mut asking)).await {
             return answer;
         }
     }
-    registry(None).await
+    let answer = select! {
+        biased;
+        Some(answer) = first_success(&mut asking) => answer,
+        answer = registry(None) => answer,
+    };
+    if !is_unavailable(answer.status()) {
+        return answer;
+    }
+    first_success(&mut asking).await.unwrap_or(answer)
+}
+
+async fn first_success<F: Future<Output = Response<Body>>>(
+    asking: &mut FuturesUnordered<F>,
+) -> Option<Response<Body>> {
+    loop {
+        let answer = asking.next().await?;
+        if answer.status().is_success() {
+            return Some(answer);
+        }
+    }
 }
 
 async fn ask(
@@ -124,6 +149,7 @@ async fn ask(
             .bypasses
             .add(&mirror.origin.authority, Bypass::OtherTarget);
     }
+    let came = request.extensions().get::<Came>().copied();
     let mut request = head(request);
     *request.uri_mut() = uri;
     remove_login(request.headers_mut());
@@ -131,6 +157,9 @@ async fn ask(
         let mut request = request.map(|()| body::empty());
         request.extensions_mut().insert(HasFallback);
         request.extensions_mut().insert(ToMirror);
+        if let Some(came) = came {
+            request.extensions_mut().insert(came);
+        }
         if let Some(alternative) = alternative {
             request.extensions_mut().insert(alternative);
         }

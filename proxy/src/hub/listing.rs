@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_content::catalogue::notes::Notes;
 use dfnode_content::upstream::{body, head, is_unavailable};
 use dfnode_http::Body;
 use dfnode_source::hubs::{Place, is_plain_404};
@@ -46,9 +47,11 @@ pub(super) async fn serve(
         shared.stats.outage_responses.add(1);
         noted
     };
+    let (connections, wait) = (&shared.client.connections, Notes::wait_of_clients());
+    let lapsing = connections.lapse(&site.origin, "/", wait);
     let (answer, page) = match shared
         .notes
-        .ask_or_recall(&top.endpoint, asking, is_down, recall())
+        .ask_or_recall(&top.endpoint, asking, lapsing, is_down, |_| recall())
         .await
     {
         Ok(answered) => answered,

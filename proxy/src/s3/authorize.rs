@@ -14,6 +14,7 @@ use hyper::header::{
     SET_COOKIE,
 };
 use hyper::{Request, Response, StatusCode};
+use tokio::time::timeout;
 
 use super::grants::Grant;
 use super::{Client, is_signed, request};
@@ -36,7 +37,7 @@ pub(super) async fn check(client: &Client<'_>) -> Result<Verdict, Bypass> {
     let grants = &client.shared.s3_grants;
     let key = request::identity(client.origin, &client.request);
     // Clients ask for many ranges at once. One is cut off, and the others find its grant.
-    let turn = grants.asking.enter(key).await;
+    let turn = timeout(client.shared.timeouts.response, grants.asking.enter(key)).await;
     let covers = |grant: &Arc<Grant>| {
         !client.read.has_condition
             && request::matches(&client.request, grant.etag.as_bytes())

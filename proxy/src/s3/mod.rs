@@ -88,6 +88,7 @@ impl Client<'_> {
             Some(fetch) => fetch,
             None => self.with_client_signature()?,
         };
+        let asked = Instant::now();
         let grant = match Box::pin(authorize::check(&self)).await? {
             Verdict::Granted(grant) => grant,
             Verdict::Answered(answer, why) => {
@@ -108,7 +109,7 @@ impl Client<'_> {
             shared.stats.fallbacks.add(1);
             Bypass::NodeFailed
         };
-        let started = open_within(shared, fetch.clone(), wanted, HEAD_DELAY).await;
+        let started = open_within(shared, fetch.clone(), wanted, HEAD_DELAY, asked.elapsed()).await;
         let started = started.map_err(|error| {
             debug!(host = %origin.authority, %error, "the node cannot serve the object");
             failed()

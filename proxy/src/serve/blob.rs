@@ -10,7 +10,7 @@ use dfnode_content::registry::authorize::{self, Verdict};
 use dfnode_content::registry::question::DIGEST;
 use dfnode_content::upstream::credential::{Credential, for_source, may_identify, route_of};
 use dfnode_content::upstream::{head, redirect, set, url_of};
-use dfnode_http::{Body, copy};
+use dfnode_http::{Body, Wait, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy};
 use dfnode_node::source::{Held, held};
 use hyper::header::{
@@ -18,11 +18,12 @@ use hyper::header::{
     RANGE, USER_AGENT,
 };
 use hyper::{Request, Response};
+use tokio::time::Instant;
 use tracing::debug;
 
 use crate::bypass::{Bypass, check_for_content};
 use crate::origin::Origin;
-use crate::serve::download::{Whole, open, part};
+use crate::serve::download::{Whole, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
 use crate::serve::{checked_blob, multipart, relay};
@@ -31,6 +32,8 @@ use crate::shared::ProxyContext;
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 /// The `max-age` of a blob that the node shares by its URL, because it cannot name content by that kind of digest.
 const IMMUTABLE: Duration = Duration::from_hours(365 * 24);
+/// How long the head waits for the node after a slow authorization.
+const LATE_HEAD_DELAY: Duration = Duration::from_millis(500);
 
 /// A blob that the registry lets one client read.
 pub(crate) struct Blob {
@@ -40,6 +43,8 @@ pub(crate) struct Blob {
     get: GetRequest,
     digest: String,
     authorization: Key,
+    /// How long the authorization took.
+    delay: Duration,
     pub(crate) length: u64,
 }
 
@@ -65,6 +70,7 @@ pub(crate) async fn serve(
         .registries
         .authorizations
         .key(credential, origin, target);
+    let asked = Instant::now();
     let verdict = authorize::check(&shared.registries, origin, request, path, authorization);
     let (length, source) = match Box::pin(verdict).await {
         Verdict::Allowed { length } => (length, SourcePolicy::Auto),
@@ -96,6 +102,7 @@ pub(crate) async fn serve(
         get,
         digest: path.reference.to_owned(),
         authorization,
+        delay: asked.elapsed(),
         length,
     };
     let within = wanted.iter().filter_map(|wanted| wanted.within(length));
@@ -124,7 +131,20 @@ impl Blob {
     /// Responds with all of the blob, or a range that is no suffix.
     pub(crate) async fn respond(&self, wanted: RequestedRange) -> Result<Response<Body>, Bypass> {
         let (shared, digest, length) = (&self.shared, &self.digest, self.length);
-        let started = open(shared, self.get.clone(), wanted).await;
+        // A client that has already waited must not wait for the head as long again, because it may give up.
+        let patience = if self.delay < Wait::LATE {
+            Duration::MAX
+        } else {
+            LATE_HEAD_DELAY
+        };
+        let started = open_within(
+            shared,
+            self.get.clone().into(),
+            wanted,
+            patience,
+            self.delay,
+        )
+        .await;
         let started = started.map_err(|error| {
             debug!(digest, %error, "the node cannot serve the blob");
             shared.stats.fallbacks.add(1);

@@ -25,15 +25,18 @@ pub(crate) async fn open(
     get: impl Into<Fetch>,
     wanted: RequestedRange,
 ) -> Result<Started, OpenError> {
-    open_within(shared, get.into(), wanted, Duration::MAX).await
+    open_within(shared, get.into(), wanted, Duration::MAX, Duration::ZERO).await
 }
 
 /// Like [`open`], for a client whose length is known. After `patience` the response begins without the node.
+///
+/// `delay` is the time that the upstream has just needed to answer. The node will need that too, so it is no stall.
 pub(crate) async fn open_within(
     shared: &ProxyContext,
     get: Fetch,
     wanted: RequestedRange,
     patience: Duration,
+    delay: Duration,
 ) -> Result<Started, OpenError> {
     let range = match wanted {
         RequestedRange::From(first, last) => Some((first, last)),
@@ -42,6 +45,7 @@ pub(crate) async fn open_within(
     let is_checked = get.content.is_some() && range.is_none_or(|range| range == (0, None));
     let has_upstream = get.source != SourcePolicy::Never;
     let mut stream = Box::new(shared.client.download(get, range).await?);
+    stream.allow_for(delay);
     let (length, late) = match timeout(patience, stream.started()).await {
         Err(_) => (None, None),
         Ok(Ok(Some(length))) => (Some(length), None),

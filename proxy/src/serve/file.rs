@@ -7,7 +7,7 @@ use dfnode_content::registry::authorize::is_refusal;
 use dfnode_content::registry::question;
 use dfnode_content::upstream::credential::{for_source, is_plain};
 use dfnode_content::upstream::{Client, UpstreamError, head, url_of};
-use dfnode_http::Body;
+use dfnode_http::{Body, Wait};
 use dfnode_node::get::{
     ByteStream, Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName,
 };
@@ -20,13 +20,14 @@ use hyper::header::{
     VARY, WARNING,
 };
 use hyper::{Request, Response, StatusCode};
+use tokio::select;
 use tracing::{debug, warn};
 use url::Url;
 
 use crate::bypass::{Bypass, check_for_content};
 use crate::error_response;
 use crate::origin::Origin;
-use crate::serve::download::{Whole, open, part};
+use crate::serve::download::{Whole, open, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::first_request::FirstRequest;
 use crate::serve::range::RequestedRange;
@@ -82,11 +83,31 @@ pub(crate) async fn serve_or_redirect(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     let is_private = has_login(&get.url, request.headers());
+    let standing_in = async {
+        let connections = &shared.client.connections;
+        connections
+            .lapse(origin, request.uri().path(), Wait::PATIENT)
+            .await;
+        let silence = UpstreamError::Silent(origin.authority.to_string());
+        Box::pin(without_source(
+            shared,
+            origin,
+            head(request),
+            &get,
+            wanted,
+            Err(&silence),
+        ))
+        .await
+    };
     let FirstRequest {
         asked,
         answer,
         claim,
-    } = FirstRequest::send(shared, origin, request, &get).await;
+    } = select! {
+        biased;
+        first = FirstRequest::send(shared, origin, request, &get) => first,
+        Some(response) = standing_in, if !is_private => return Ok(response),
+    };
     if !is_private
         && let Some(response) = without_source(
             shared,
@@ -139,7 +160,7 @@ pub(crate) async fn serve_or_redirect(
         .map(|version| (version, asked));
     let named = seen.or_else(dated);
     let fetch = Fetch::from(get.clone()).with_claim(claim);
-    let started = match open(shared, fetch, wanted).await {
+    let started = match open_within(shared, fetch, wanted, Duration::MAX, asked.elapsed()).await {
         Ok(started) => started,
         Err(error) => {
             debug!(host = %origin.authority, %error, "the node cannot serve the file");

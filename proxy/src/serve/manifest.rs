@@ -1,11 +1,16 @@
 //! Manifest GETs.
 
+use std::sync::Arc;
+
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::manifest::{self, ManifestError};
 use dfnode_content::upstream::body;
-use dfnode_http::Body;
+use dfnode_http::{Body, Wait, copy};
+use futures::FutureExt as _;
 use hyper::header::RANGE;
 use hyper::{Request, Response};
+use tokio::select;
+use tokio::time::sleep;
 
 use crate::bypass::{Bypass, check_for_content};
 use crate::error_response;
@@ -24,7 +29,33 @@ pub(crate) async fn serve(
     if request.headers().contains_key(RANGE) {
         return Err(Bypass::Range);
     }
-    match manifest::fetch(&shared.registries, origin, request, path).await {
+    let (registries, to, asked) = (
+        Arc::clone(&shared.registries),
+        origin.clone(),
+        request.clone(),
+    );
+    let mut fetching = Box::pin(async move {
+        let path = ContentPath::of(asked.uri().path()).ok_or(ManifestError::AmbiguousPath)?;
+        manifest::fetch(&registries, &to, &asked, path).await
+    });
+    // The node needs two answers of a slow registry, for a client that may only have the time for one. A tag must be
+    // resolved first, because its digest may be blocked.
+    let relaying = async {
+        sleep(2 * Wait::LATE).await;
+        let answer = Box::pin(shared.client.send(origin, copy(request), None)).await;
+        answer.ok().filter(|answer| answer.status().is_success())
+    };
+    let fetched = select! {
+        biased;
+        fetched = &mut fetching => fetched,
+        Some(answer) = relaying, if !path.is_tag() => {
+            // The cluster still needs the manifest for an outage.
+            shared.spawn(fetching.map(drop));
+            shared.stats.fallbacks.add(1);
+            return Ok(relay::respond(shared, Ok(answer), None));
+        }
+    };
+    match fetched {
         Ok(answer) => {
             shared.stats.blobs.add(1);
             shared.stats.blob_bytes.add(answer.body().len() as u64);

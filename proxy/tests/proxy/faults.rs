@@ -254,7 +254,7 @@ async fn unanswered_requests_do_not_block_other_clients() {
             })
             .await;
             registry.configure(|kind| kind.is_silent = false);
-            // This request queues behind the first, which must time out.
+            // This request queues behind the first, but only for a while.
             timeout(SOON, host.get(&url)).await
         };
         let (_stuck, got) = tokio::join!(timeout(SOON, host.get(&url)), second);
@@ -272,7 +272,7 @@ async fn slow_requests_are_not_retried() {
         })
         .await;
     let host = world.host(0);
-    let url = registry.url("/v2/");
+    let url = registry.url("/v2/a/tags/list");
     host.get(&url).await;
     let asked = registry.counts().requests.load(SeqCst);
     registry.configure(|kind| kind.is_silent = true);

@@ -120,37 +120,41 @@ async fn public_images_outlive_every_kind_of_outage() {
         |registry| registry.configure(|kind| kind.busy = (u64::MAX, "3600")),
         |registry| registry.configure(|kind| kind.is_silent = true),
     ];
-    let world = World::start_with(2, |config| {
-        config.timeouts.response = Duration::from_secs(4);
-    })
-    .await;
+    let world = World::start(2).await;
     for (seed, outage) in (600..).zip(outages) {
         let registry = with_tokens(&world).await;
         let image = Image::push(&registry, "app", seed);
         let [first, second] = [0, 1].map(|number| world.host(number));
         let digest = image.pull_and_note(first, &registry, ANONYMOUS).await;
         outage(&registry);
-        assert_eq!(
-            second.get(&registry.url("/v2/")).await.status,
-            StatusCode::OK,
-            "{seed}"
-        );
-        assert_eq!(
-            image.pull(second, &registry, &digest, None).await.as_ref(),
-            Ok(&digest),
-            "{seed}"
-        );
-        assert_eq!(
-            image.pull(first, &registry, "latest", None).await.as_ref(),
-            Ok(&digest),
-            "{seed}"
-        );
+        let by_digest = async {
+            let ping = second.get(&registry.url("/v2/")).await;
+            assert_eq!(ping.status, StatusCode::OK, "{seed}");
+            image.pull(second, &registry, &digest, None).await
+        };
+        let pulled = tokio::join!(by_digest, image.pull(first, &registry, "latest", None));
+        assert_eq!(pulled, (Ok(digest.clone()), Ok(digest)), "{seed}");
     }
     let page = world.host(1).node().metrics().render();
     let count = page
         .lines()
         .find_map(|line| line.strip_prefix("dfnode_proxy_outage_responses_total "));
     assert!(count.unwrap().parse::<u64>().unwrap() >= 16, "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_registry_still_decides_a_tag() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), world.registry(Kind::default()).await);
+    let image = Image::push(&registry, "app", 605);
+    let old = image.pull_and_note(host, &registry, None).await;
+    Image::push(&registry, "app", 606);
+    // A registry that answered nothing at all would count as down by then.
+    registry.configure(|kind| kind.delay = Duration::from_secs(30));
+    let url = registry.url(&image.manifest_path("latest"));
+    let got = ask(host, Method::HEAD, url, None).await.unwrap();
+    assert_ne!(got.headers["docker-content-digest"], old);
+    assert!(host.node().hooks().incidents().current().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -130,6 +130,8 @@ pub(crate) struct Kind {
     pub(crate) breaks: Option<(usize, u64)>,
     /// Whether it accepts requests but never responds.
     pub(crate) is_silent: bool,
+    /// How long it needs for each request for a manifest or blob.
+    pub(crate) delay: Duration,
     /// How it treats nodes, recognized by their `User-Agent`. Test clients send none.
     pub(crate) to_nodes: ToNodes,
     /// Offset at which bodies stall until resumed.
@@ -368,6 +370,9 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
         .map(|value| value.to_str().unwrap().to_owned());
     if request.headers().contains_key(hyper::header::UPGRADE) {
         return upgrade(&mut request);
+    }
+    if !kind.delay.is_zero() && path != "/v2/" {
+        sleep(kind.delay).await;
     }
     if kind.is_silent {
         std::future::pending::<()>().await;

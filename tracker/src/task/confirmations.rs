@@ -14,11 +14,10 @@ use crate::message::{Extent, Lease, millis};
 use crate::meta::{Freshness, Meta, SourceFailure};
 use crate::output::{TaskEvent, TaskFailure};
 use crate::reads::{Purpose, Read};
+use crate::source_retries::NO_BYTE_TIMEOUT;
 use crate::task::DownloadRequest;
 use crate::version_rule::{Evidence, Moment, Need, Reply, Ruling};
 
-/// After this long without a response to a validation, the source counts as down.
-const VALIDATION_LIMIT: Duration = Duration::from_secs(30);
 /// A validation that fails counts for the callers that came before it began, or at least this long before it failed.
 const OUTAGE_WAIT: Duration = Duration::from_secs(2);
 /// After the source has contradicted the coordinator, this node waits this long before it asks the source again, so
@@ -43,6 +42,8 @@ pub(super) struct Inquiry {
     outage: Option<(Moment, SourceFailure)>,
     /// The failure for which the coordinator gave up on the source, if the cluster was then asked for its newest copy.
     given_up: Option<SourceFailure>,
+    /// When the first caller came.
+    began: Now,
 }
 
 impl Task {
@@ -58,6 +59,7 @@ impl Task {
                 contradicted: None,
                 outage: None,
                 given_up: None,
+                began: now,
             })
         });
         inquiry.need = inquiry.need.and(need);
@@ -292,6 +294,16 @@ impl Task {
         self.serve_unconfirmed(cx, moment);
     }
 
+    /// Whether the callers have got a block so recently that they wait for the network to come back.
+    pub(super) fn outlasts_gap(&self, now: Now) -> bool {
+        let gained = self.session.last_gain;
+        let has_begun = |inquiry: &Inquiry| inquiry.began < gained;
+        self.current
+            && !self.session.have.is_empty()
+            && self.inquiry.as_deref().is_some_and(has_begun)
+            && now.saturating_since(gained) < NO_BYTE_TIMEOUT
+    }
+
     /// Handles the coordinator's word that the task has failed.
     ///
     /// If the source is down, a peer may have a newer copy than this node. The coordinator looks for one on behalf of a
@@ -392,7 +404,7 @@ impl Task {
         let is_overdue = |read: &Read| {
             read.is_validation()
                 && read.purpose != Purpose::Authorization
-                && now >= read.asked + VALIDATION_LIMIT
+                && now >= read.asked + NO_BYTE_TIMEOUT
         };
         let reads = self.reads.iter().filter(|(_, read)| is_overdue(read));
         reads.map(|(lease, _)| *lease).collect()

@@ -174,6 +174,9 @@ impl Task {
             Outcome::Failed {
                 failure: SourceFailure::Transient { .. } | SourceFailure::Busy { .. },
             } if self.registration.retry_ranks(cx.now) => {}
+            Outcome::Failed { failure } if failure.is_gap() && self.outlasts_gap(cx.now) => {
+                self.registration.not_yet(cx.now);
+            }
             Outcome::Failed { failure } => {
                 self.registration.failed(cx.now);
                 self.answer_claim(cx, None);

@@ -118,6 +118,12 @@ impl ByteStream {
         }
     }
 
+    /// Lengthens the stall timeout by the time that the source has just needed for an answer.
+    #[doc(hidden)]
+    pub fn allow_for(&mut self, delay: Duration) {
+        self.stall_timeout += delay;
+    }
+
     /// Sets whether the download continues if the reader leaves early.
     pub const fn set_lingers(&mut self, lingers: bool) {
         self.lingers = lingers;

@@ -93,7 +93,7 @@ impl RegistryLogin {
         if !answer.status().is_success() {
             return Err(refusal(answer.status()));
         }
-        let token = token_of(client, &origin, answer).await.map_err(failed)?;
+        let token = token_of(&origin, answer).await.map_err(failed)?;
         token.ok_or_else(|| failed("the registry's token server sent no token"))
     }
 

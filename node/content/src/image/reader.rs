@@ -25,7 +25,7 @@ use crate::registry::authorize::{self, Verdict};
 use crate::registry::question::{self, MAX_MANIFEST_BYTES};
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest};
 use crate::upstream::credential::{Credential, for_source};
-use crate::upstream::{Client, ClientConfig, body, redirect, url_of};
+use crate::upstream::{ANSWER_LIMIT, Client, ClientConfig, body, redirect, url_of};
 
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
@@ -209,7 +209,7 @@ impl ImageReader {
             }
             let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
             let reading = body::within(answer.into_body(), limit);
-            let read = timeout(self.registries.client.config.response_timeout, reading).await;
+            let read = timeout(ANSWER_LIMIT, reading).await;
             let bytes = read.ok().and_then(Result::ok);
             return bytes.ok_or_else(|| failed("the manifest is too long, or broke off"));
         }

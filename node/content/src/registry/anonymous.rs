@@ -10,7 +10,7 @@ use url::{Position, Url};
 
 use super::ContentPath;
 use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
-use crate::upstream::{Client, UpstreamError, body, head};
+use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 
 /// Maximum size of a token server's response.
 const MAX_TOKEN_BYTES: usize = 32 * 1024;
@@ -92,12 +92,11 @@ pub(crate) async fn fetch_token(
         status if status.is_server_error() => return Err(UpstreamError::Down(host)),
         _ => return Ok(None),
     }
-    token_of(client, &origin, answer).await
+    token_of(&origin, answer).await
 }
 
 /// Reads the value for `Authorization` from a token server's response.
 pub(crate) async fn token_of(
-    client: &Client,
     origin: &Origin,
     answer: Response<Body>,
 ) -> Result<Option<HeaderValue>, UpstreamError> {
@@ -107,7 +106,7 @@ pub(crate) async fn token_of(
         access_token: Option<String>,
     }
     let bytes = body::within(answer.into_body(), MAX_TOKEN_BYTES);
-    let tokens: Option<Tokens> = match timeout(client.config.response_timeout, bytes).await {
+    let tokens: Option<Tokens> = match timeout(ANSWER_LIMIT, bytes).await {
         Ok(Ok(bytes)) => serde_json::from_slice(&bytes).ok(),
         Ok(Err(_)) => None,
         Err(_) => return Err(UpstreamError::Silent(origin.authority.to_string())),

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use dfnode_http::origin::Origin;
 use dfnode_http::{Body, copy, drain};
 use hyper::{Request, Response, StatusCode};
+use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::authorization_cache::Key;
-use super::outage::{self, Asked, HasAlternative};
+use super::outage::{self, Asked, HasAlternative, WasAuthorized};
+use super::patience::Came;
 use super::{ContentPath, Registries, question, witness};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{Event, UpstreamError, is_unavailable, strip};
@@ -33,7 +35,7 @@ pub enum Verdict {
     Unclear,
 }
 
-/// Authorizes a request from the cache or with the registry. Checks for the same key run one at a time.
+/// Authorizes a request from the cache or with the registry. Checks for the same key take turns.
 ///
 /// Redirects are followed, because they may lead to either the blob or a login page.
 pub async fn check(
@@ -47,7 +49,9 @@ pub async fn check(
         return Verdict::Allowed { length };
     }
     let deadline = question::busy_deadline();
-    let _guard = registries.authorizing.enter(key).await;
+    let came = Came(Instant::now());
+    let turn = registries.authorizing.enter(key);
+    let _turn = timeout(registries.client.config.turn_timeout, turn).await;
     if let Some(length) = registries.authorizations.fresh(key) {
         return Verdict::Allowed { length };
     }
@@ -57,7 +61,12 @@ pub async fn check(
     let question = question::about(request, path);
     let send = || redirect::send(&registries.client, origin, copy(&question));
     let asking = question::insist(insists.then_some(deadline), send);
-    let answered = match Box::pin(outage::ask(registries, origin, request, asking)).await {
+    let mut marked = request.clone();
+    marked.extensions_mut().get_or_insert(came);
+    if known.is_some() {
+        marked.extensions_mut().insert(WasAuthorized);
+    }
+    let answered = match Box::pin(outage::ask(registries, origin, &marked, asking)).await {
         Asked::Registry(answered) => *answered,
         Asked::Notes(content) => {
             return Verdict::Noted {

@@ -1,7 +1,5 @@
 //! Picks the notes that a job carries for an image: those that its reads have caused, as far as members may read them.
 
-use std::time::Duration;
-
 use dfnode_http::origin::Origin;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
@@ -11,9 +9,8 @@ use tokio::time::timeout;
 
 use super::images::{Place, REGISTRY_NOTE, Record, for_all_note};
 use super::{ContentPath, Registries};
+use crate::upstream::ANSWER_LIMIT;
 
-/// How long a job waits until the registry has said whether the image is public.
-const WITNESS_TIMEOUT: Duration = Duration::from_mins(1);
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
 /// The name of the note of `path`, for a client that accepts this type.
@@ -34,7 +31,7 @@ pub(crate) async fn notes(
         return Vec::new();
     };
     client.tasks.close();
-    let _ = timeout(WITNESS_TIMEOUT, client.tasks.wait()).await;
+    let _ = timeout(ANSWER_LIMIT, client.tasks.wait()).await;
     let paths = [image].into_iter().chain(parts.iter().map(String::as_str));
     let mut names: Vec<_> = paths.filter_map(|path| name_of(path, INDEX)).collect();
     let for_all: Vec<_> = names.iter().map(|name| for_all_note(name)).collect();

@@ -3,6 +3,7 @@
 //! Registries count GETs of manifests against their limits, but not HEADs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_api::policy::Blocked;
@@ -12,6 +13,7 @@ use dfnode_node::get::{GetRequest, SourcePolicy, StreamError};
 use dfnode_tracker::Digest;
 use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::outage::{self, Asked, HasAlternative};
@@ -50,6 +52,7 @@ pub async fn fetch(
     let insists = request.extensions().get::<HasAlternative>().is_none();
     let send = || redirect::send(&registries.client, origin, copy(&question));
     let asking = question::insist(insists.then(question::busy_deadline), send);
+    let asked = Instant::now();
     let (mut answer, source) =
         match Box::pin(outage::ask(registries, origin, request, asking)).await {
             Asked::Notes(content) => (outage::head_of(&content), SourcePolicy::Never),
@@ -84,7 +87,7 @@ pub async fn fetch(
     let mut get = GetRequest::new(url);
     (get.headers, get.source) = (for_source(request.headers()), source);
     get.content = Some(path.content(named.clone(), &get.url, request.headers()));
-    let bytes = read(registries, get, length).await;
+    let bytes = read(registries, get, length, asked.elapsed()).await;
     let bytes =
         bytes.inspect_err(|error| debug!(%named, %error, "the node cannot serve the manifest"));
     let is_right = |bytes: &Bytes| matches!(&named, Digest::Sha256(sum) if digest(&SHA256, bytes).as_ref() == sum);
@@ -119,9 +122,16 @@ pub async fn fetch(
     Ok(answer.map(|_| bytes))
 }
 
-async fn read(registries: &Registries, get: GetRequest, length: u64) -> Result<Bytes, StreamError> {
+/// `delay` is the time that the registry has just needed.
+async fn read(
+    registries: &Registries,
+    get: GetRequest,
+    length: u64,
+    delay: Duration,
+) -> Result<Bytes, StreamError> {
     let mut stream = registries.client.download(get.into(), None).await?;
     stream.expect(None, length);
+    stream.allow_for(delay);
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await? {
         bytes.extend_from_slice(&chunk);

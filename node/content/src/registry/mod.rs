@@ -14,6 +14,7 @@ pub mod images;
 pub mod manifest;
 pub mod outage;
 mod path;
+pub mod patience;
 pub mod question;
 pub mod witness;
 

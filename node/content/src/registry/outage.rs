@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_http::Body;
 use dfnode_http::origin::Origin;
+use dfnode_http::{Body, Lapse, Wait};
 use dfnode_node::hooks::Incident;
 use dfnode_node::notes::{Found, Reach};
 use dfnode_node::{Handle, OutagePulls};
@@ -14,16 +14,18 @@ use hyper::header::{
     ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, WARNING,
 };
 use hyper::{Method, Request, Response, StatusCode};
-use tokio::time::timeout;
+use tokio::select;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 use url::Url;
 
 use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
+use super::patience::wait_for;
 use super::question::{Answered, DIGEST, is_replaced};
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::topic::Topic;
-use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
+use crate::upstream::{Client, Event, UpstreamError, body, is_unavailable, set};
 
 /// How long members may delay the challenge of a registry that is up.
 const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
@@ -39,6 +41,10 @@ pub struct HasAlternative;
 /// Marks a request to the mirror, where no client pushes.
 #[derive(Clone, Copy)]
 pub struct IsPull;
+
+/// Marks a request whose client the registry has lately authorized, which is enough while the registry is down.
+#[derive(Clone, Copy)]
+pub(super) struct WasAuthorized;
 
 /// Who responds to a request.
 pub enum Asked {
@@ -66,24 +72,27 @@ pub async fn ask(
     asking: impl Future<Output = Answered>,
 ) -> Asked {
     let (mut asking, host) = (pin!(asking), &origin.authority);
-    // A `/v2/` response from the notes has no challenge, and docker sends its login only after a challenge. So `/v2/`
-    // always gets the full timeout.
-    let is_ping = ContentPath::of(request.uri().path()).is_none();
-    let mut patience = registries.client.config.response_timeout;
-    if !is_ping {
-        patience = registries.client.connections.patience(host, patience);
-    }
-    let answered = timeout(patience, &mut asking).await.ok();
-    let health = if let Some(answered) = &answered {
-        observe(registries, origin, request, answered)
+    let has_alternative = request.extensions().get::<HasAlternative>().is_some();
+    let usual = if has_alternative {
+        Wait::BRIEF
     } else {
-        registries.client.connections.note_timeout(host);
-        Health::Down
+        Wait::PATIENT
     };
-    let is_down = matches!(health, Health::Down);
+    let (client, came) = (&registries.client, Instant::now());
+    let wait = wait_for(request, usual);
+    let answered = select! {
+        biased;
+        answered = &mut asking => Ok(answered),
+        lapse = client.connections.lapse(origin, request.uri().path(), wait) => Err(lapse),
+    };
+    let health = match &answered {
+        Ok(answered) => observe(registries, origin, request, answered),
+        Err(_) => Health::Down,
+    };
+    let is_down = matches!(health, Health::Down) && !matches!(answered, Err(Lapse::Late));
     let noted = match health {
         Health::Up => None,
-        Health::Down if request.extensions().get::<HasAlternative>().is_some() => {
+        Health::Down if has_alternative => {
             return Asked::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
         }
         Health::Down => recall(registries, origin, request, Reach::Wide).await,
@@ -95,23 +104,18 @@ pub async fn ask(
         },
         Health::AsksForToken(url) => {
             let recalling = recall(registries, origin, request, Reach::Keepers);
-            let has_no_tokens =
-                async || match anonymous::fetch_token(&registries.client, &url).await {
-                    // A token server that is too busy for anonymous clients may still serve those with a login.
-                    Err(UpstreamError::Busy(_)) => !is_ping,
-                    fetched => fetched.is_err_and(|error| error.is_outage()),
-                };
+            let limit = wait.limit.saturating_sub(came.elapsed());
+            let wait = Wait { limit, ..wait };
             match timeout(CHALLENGE_DELAY, recalling).await {
-                Ok(Some(content)) if has_no_tokens().await => Some(content),
+                Ok(Some(content)) if has_no_tokens(client, request, &url, wait).await => {
+                    Some(content)
+                }
                 _ => None,
             }
         }
     };
     if is_down || noted.is_some() {
-        let (client, cause) = (
-            &registries.client,
-            answered.as_ref().map_or("it does not answer", |_| ""),
-        );
+        let cause = answered.as_ref().err().map_or("", |lapse| lapse.cause());
         client.node.hooks().incidents().add(
             Incident::Down,
             &client.hosts.public_name(host).to_string(),
@@ -134,8 +138,27 @@ pub async fn ask(
             registries.client.report(Event::OutageResponse);
             Asked::Notes(content)
         }
-        (None, Some(answered)) => Asked::Registry(Box::new(answered)),
-        (None, None) => Asked::Registry(Box::new(asking.await)),
+        (None, Ok(answered)) => Asked::Registry(Box::new(answered)),
+        (None, Err(_)) if request.extensions().get::<WasAuthorized>().is_some() => {
+            Asked::Registry(Box::new(Err(UpstreamError::Silent(host.to_string()))))
+        }
+        (None, Err(_)) => Asked::Registry(Box::new(asking.await)),
+    }
+}
+
+/// Whether the token server at `url` is down.
+async fn has_no_tokens(client: &Client, request: &Request<()>, url: &Url, wait: Wait) -> bool {
+    let Some(origin) = Origin::of_url(url) else {
+        return false;
+    };
+    select! {
+        biased;
+        fetched = anonymous::fetch_token(client, url) => match fetched {
+            // A token server that is too busy for anonymous clients may still serve those with a login.
+            Err(UpstreamError::Busy(_)) => ContentPath::of(request.uri().path()).is_some(),
+            fetched => fetched.is_err_and(|error| error.is_outage()),
+        },
+        lapse = client.connections.lapse(&origin, url.path(), wait) => lapse == Lapse::Down,
     }
 }
 

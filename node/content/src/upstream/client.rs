@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin};
-use dfnode_http::{Allowlist, Body, DialConfig, Dialer, HostPattern, TlsTrust, TrustError};
+use dfnode_http::{
+    Allowlist, Body, CONNECT_LIMIT, DialConfig, Dialer, HostPattern, TlsTrust, TrustError,
+};
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
 use dfnode_node::hooks::Incident;
@@ -18,11 +20,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use url::Url;
 
-use super::connections::{Connections, dial_config, is_unavailable};
+use super::connections::{Connections, is_unavailable};
 use super::heads::{as_http1, has_word};
 use super::hosts::{Hosts, Verdict};
 use super::tokens::Tokens;
 use super::{UpstreamError, body, strip, trace_parent};
+
+/// The limit on the wait for a response. Some caches answer only when they have all of a large file.
+pub(crate) const ANSWER_LIMIT: Duration = Duration::from_mins(5);
 
 /// The settings of a [`Client`].
 #[derive(Debug, Clone)]
@@ -37,8 +42,8 @@ pub struct ClientConfig {
     pub registries: Vec<HostPattern>,
     /// Whether a download fetches the whole file even if its caller requests a range or leaves.
     pub prefetch: bool,
-    /// The timeout for the head of a response.
-    pub response_timeout: Duration,
+    /// How long a caller waits for an equal request of another, before it sends its own.
+    pub turn_timeout: Duration,
     /// How long the node may deliver nothing.
     pub stall_timeout: Duration,
 }
@@ -93,7 +98,8 @@ impl Client {
         let mut dialer = Dialer::new(DialConfig {
             routes: Arc::clone(node.routes()),
             own: Some(config.own),
-            ..dial_config()
+            connect_limit: CONNECT_LIMIT,
+            ..DialConfig::default()
         });
         if let Some(allowlist) = &allowlist {
             dialer = dialer.confined_to(Arc::clone(allowlist));
@@ -194,7 +200,7 @@ impl Client {
         Ok(answer.map(body::incoming))
     }
 
-    /// Sends a request on a client's behalf, with a timeout because other clients may be waiting for the result.
+    /// Sends a request on a client's behalf, past any cache, and waits for up to five minutes.
     pub async fn send_in_time(
         &self,
         origin: &Origin,
@@ -202,10 +208,7 @@ impl Client {
     ) -> Result<Response<Body>, UpstreamError> {
         let routes = self.node.routes();
         routes.bypass_cache(origin, question.headers_mut());
-        let asked = timeout(
-            self.config.response_timeout,
-            self.send(origin, question, None),
-        );
+        let asked = timeout(ANSWER_LIMIT, self.send(origin, question, None));
         asked.await.unwrap_or_else(|_| {
             let error = UpstreamError::Silent(origin.authority.to_string());
             self.observe(&origin.authority, false, Err(&error));

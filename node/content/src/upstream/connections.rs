@@ -4,27 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin, Scheme};
-use dfnode_http::{Body, Http2Link};
-use dfnode_node::outbound::lookup::LookupError;
-use dfnode_node::outbound::{
-    DialConfig, DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust,
-};
+use dfnode_http::{Body, Http2Link, Lapse, Wait};
+use dfnode_node::outbound::{DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
-use tokio::time::timeout;
 
-use super::Recent;
-
-/// DNS timeout for upstreams. Container engines wait 15 s for a registry's first response, which must also cover
-/// connecting and the handshake.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(9);
-/// Combined timeout for lookup, connect and handshake, for the same reason.
-const OPEN_LIMIT: Duration = Duration::from_secs(12);
 /// How long a pod's request waits for the addresses of its upstream. The cache may serve it without them.
 const CHECK_LIMIT: Duration = Duration::from_secs(1);
-/// For this long after a timeout, an upstream gets only [`SHORT_LIMIT`], unless it responds.
-const TIMED_OUT_AGE: Duration = Duration::from_mins(1);
-const SHORT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Why an upstream request failed.
 #[derive(Debug, thiserror::Error)]
@@ -109,15 +95,9 @@ impl UpstreamError {
         })
     }
 
-    const fn is_timeout(&self) -> bool {
-        match self {
-            Self::Dial(error) | Self::Http(HttpError::Dial(error)) => matches!(
-                error,
-                DialError::Silent(..) | DialError::Unknown(_, LookupError::Silent(_))
-            ),
-            Self::Silent(_) => true,
-            Self::Http(_) | Self::Broken(_) | Self::Down(_) | Self::Busy(_) => false,
-        }
+    /// Whether the network seems to be interrupted.
+    pub fn is_gap(&self) -> bool {
+        matches!(self, Self::Http(error) if error.is_gap())
     }
 }
 
@@ -126,26 +106,16 @@ pub fn is_unavailable(status: StatusCode) -> bool {
     status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
 }
 
-/// Returns the default dial settings for upstreams.
-pub(crate) fn dial_config() -> DialConfig {
-    DialConfig {
-        lookup_limit: LOOKUP_LIMIT,
-        ..DialConfig::default()
-    }
-}
-
 /// The HTTP client for all upstreams. Clones share their connections.
 #[derive(Debug, Clone)]
 pub struct Connections {
     client: HttpClient,
-    timed_out: Arc<Recent<Authority>>,
 }
 
 impl Connections {
     pub(crate) fn new(dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
         Self {
             client: HttpClient::new(dialer, trust),
-            timed_out: Arc::new(Recent::new(TIMED_OUT_AGE)),
         }
     }
 
@@ -154,41 +124,9 @@ impl Connections {
         self.client.dialer().check(origin, CHECK_LIMIT).await
     }
 
-    /// How long to wait for `authority`, which is the `usual` time unless it has timed out lately.
-    pub fn patience(&self, authority: &Authority, usual: Duration) -> Duration {
-        let short = self
-            .timed_out
-            .get(authority)
-            .map(|()| usual.min(SHORT_LIMIT));
-        short.unwrap_or(usual)
-    }
-
-    /// Records a timeout of `authority`. A further timeout does not renew the record, so a slow upstream eventually gets
-    /// the usual limit again.
-    pub fn note_timeout(&self, authority: &Authority) {
-        if !self.timed_out.has(authority) {
-            self.timed_out.insert(authority.clone(), ());
-        }
-    }
-
-    /// Waits for a connection, only briefly if `authority` has timed out lately.
-    async fn connect<T>(
-        &self,
-        authority: &Authority,
-        limit: Duration,
-        connecting: impl Future<Output = Result<T, impl Into<UpstreamError>>>,
-    ) -> Result<T, UpstreamError> {
-        let connected = match timeout(self.patience(authority, limit), connecting).await {
-            Ok(connected) => connected.map_err(Into::into),
-            Err(_) => Err(UpstreamError::Dial(DialError::Silent(
-                authority.to_string(),
-                self.patience(authority, limit),
-            ))),
-        };
-        if connected.as_ref().is_err_and(UpstreamError::is_timeout) {
-            self.note_timeout(authority);
-        }
-        connected
+    /// See [`HttpClient::lapse`].
+    pub async fn lapse(&self, origin: &Origin, path: &str, wait: Wait) -> Lapse {
+        self.client.lapse(origin, path, wait).await
     }
 
     /// Opens a raw byte stream to `authority` for a CONNECT with these headers.
@@ -197,10 +135,7 @@ impl Connections {
         authority: &Authority,
         client: &HeaderMap,
     ) -> Result<Stream, UpstreamError> {
-        let opening = Box::pin(self.client.tunnel(authority, client));
-        let stream = self.connect(authority, Duration::MAX, opening).await?;
-        self.timed_out.remove(authority);
-        Ok(stream)
+        Ok(Box::pin(self.client.tunnel(authority, client)).await?)
     }
 
     /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.
@@ -209,8 +144,7 @@ impl Connections {
             scheme: Scheme::Https,
             authority: authority.clone(),
         };
-        let opening = Box::pin(self.client.open(&origin));
-        self.connect(authority, OPEN_LIMIT, opening).await
+        Ok(Box::pin(self.client.open(&origin)).await?)
     }
 
     /// Sends a request whose URI is absolute, over its [`Http2Link`] if it has one.
@@ -218,54 +152,10 @@ impl Connections {
         &self,
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, UpstreamError> {
-        let origin = Origin::of_uri(request.uri()).ok_or(HttpError::NoHost)?;
-        let host = &origin.authority;
-        if self.timed_out.has(host) {
-            let opening = Box::pin(self.client.open(&origin));
-            let opened = self.connect(host, SHORT_LIMIT, opening).await;
-            if let Some(error) = opened.err().filter(UpstreamError::is_unreachable) {
-                return Err(error);
-            }
-        }
         let sent = match request.extensions_mut().remove::<Http2Link>() {
             Some(link) => Box::pin(link.send(&self.client, request)).await,
             None => self.client.send(request).await,
         };
-        let sent = sent.map_err(UpstreamError::from);
-        match &sent {
-            Ok(_) => self.timed_out.remove(host),
-            Err(error) if error.is_timeout() => self.note_timeout(host),
-            Err(_) => {}
-        }
-        sent
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::time::{Instant, advance};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_timeout_shortens_the_wait_for_a_while() {
-        let dialer = Arc::new(Dialer::new(dial_config()));
-        let upstream = Connections::new(dialer, TlsTrust::new([]).unwrap());
-        let host = Authority::parse("silent.example", Some(443)).unwrap();
-        let wait = async || {
-            let (began, never) = (
-                Instant::now(),
-                std::future::pending::<Result<(), DialError>>(),
-            );
-            let error = upstream
-                .connect(&host, OPEN_LIMIT, never)
-                .await
-                .unwrap_err();
-            assert!(error.is_outage());
-            began.elapsed()
-        };
-        assert_eq!([wait().await, wait().await], [OPEN_LIMIT, SHORT_LIMIT]);
-        advance(TIMED_OUT_AGE.saturating_sub(SHORT_LIMIT)).await;
-        assert_eq!(wait().await, OPEN_LIMIT);
+        Ok(sent?)
     }
 }

@@ -19,6 +19,7 @@ pub mod tokens;
 pub mod trace_parent;
 mod unshared;
 
+pub(crate) use self::client::ANSWER_LIMIT;
 pub use self::client::{Client, ClientConfig, Event};
 pub use self::connections::{Connections, UpstreamError, is_unavailable};
 pub use self::heads::{has_word, head, set, strip, url_of};

@@ -186,3 +186,41 @@ async fn stalled_transfers_only_shorten_a_responses_chunks() {
         "{lengths:?}"
     );
 }
+
+#[tokio::test]
+async fn a_busy_connection_is_replaced_with_age() {
+    let server = Server::start(Then::Serve).await;
+    let client = client();
+    for _ in 0..10 {
+        server.request(&client, Method::GET).await.unwrap();
+        tokio::time::pause();
+        tokio::time::sleep(MIN_AGE / 2).await;
+        tokio::time::resume();
+    }
+    assert!(server.connections.load(Ordering::Relaxed) > 1);
+}
+
+#[tokio::test]
+async fn an_idle_host_learns_that_an_outage_ended() {
+    let server = Server::start(Then::Serve).await;
+    let (client, url) = (client(), server.url.parse().unwrap());
+    let incidents = client.dialer().routes().incidents();
+    incidents.saw_source(&url, Some("it cannot be reached"));
+    server.request(&client, Method::GET).await.unwrap();
+    assert!(incidents.current().is_empty(), "a success ends it");
+
+    incidents.saw_source(&url, Some("it cannot be reached"));
+    client.recheck(&Origin::of_url(&url).unwrap(), "/");
+    let ending = async {
+        while !incidents.current().is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::task::yield_now().await;
+    tokio::time::pause();
+    tokio::time::advance(crate::health::PERIOD).await;
+    tokio::time::resume();
+    let ended = tokio::time::timeout(Duration::from_mins(1), ending).await;
+    assert!(ended.is_ok());
+    assert_eq!(server.requests.load(Ordering::Relaxed), 2);
+}

@@ -2,7 +2,8 @@
 
 use std::io::{Read as _, Write as _};
 
-use dfnode_http::TrustError;
+use dfnode_base::backoff::Backoff;
+use dfnode_http::{RetryPolicy, TrustError};
 
 use super::*;
 
@@ -311,4 +312,48 @@ async fn untrusted_certificates_require_cacert() {
         Source::new(&nothing),
         Err(SourceSetupError::Trust(TrustError::Certificate))
     ));
+}
+
+#[tokio::test]
+async fn a_stalled_response_races_its_spare() {
+    const NEVER: Duration = Duration::from_hours(1);
+    for (first_pause, spare_pause) in [(Duration::from_secs(1), NEVER), (NEVER, Duration::ZERO)] {
+        let server = Server::start(move |request| {
+            if !request.contains("bytes=0-") {
+                return [
+                    vec![Step::Wait(spare_pause)],
+                    good(request, &content(1000), "\"a\""),
+                ]
+                .concat();
+            }
+            let headers = [
+                "ETag: \"a\"",
+                "Content-Length: 1000",
+                "Content-Range: bytes 0-999/1000",
+            ];
+            vec![
+                Step::Send([head(206, &headers), content(400)].concat()),
+                Step::Wait(first_pause),
+                Step::Send(content(1000).split_off(400)),
+            ]
+        })
+        .await;
+        let mut config = SourceConfig::default();
+        config.patience.stall = Duration::from_millis(100);
+        config.patience.answer = Duration::from_secs(30);
+        config.patience.silence = Duration::from_secs(30);
+        let mut read = ResumableRead::new(
+            &Source::new(&config).unwrap(),
+            request(server.url("/"), Extent::Probe).into(),
+            RetryPolicy::new(Backoff::new(Duration::from_millis(1), NEVER), 1),
+        );
+        read.want(meta(1000, "\"a\"", true), 0..1000);
+        let mut bytes = Vec::new();
+        while bytes.len() < 1000 {
+            if let ReadStep::Bytes { wanted, .. } = read.next().await.unwrap() {
+                bytes.extend_from_slice(&wanted);
+            }
+        }
+        assert_eq!(bytes, content(1000));
+    }
 }

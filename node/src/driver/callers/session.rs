@@ -12,6 +12,7 @@ use dfnode_api::get::{
     Gone, Role, SourcePolicy, Started, UNCONFIRMED_NOTE,
 };
 use dfnode_base::ambient::Clock;
+use dfnode_http::Incident;
 use dfnode_store::Progress;
 use dfnode_store::outside::Reader;
 use dfnode_tracker::{Digest, Extent, MAX_SMALL_FILE_BYTES, Meta, VersionId};
@@ -26,7 +27,6 @@ use super::runs::{beyond, bytes_in, clip};
 use super::waits::{at, changed};
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
-use crate::incidents::Incident;
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);

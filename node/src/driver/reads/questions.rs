@@ -12,14 +12,12 @@ use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent, is_web};
 use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{Reads, Report, content_proof};
 use crate::driver::context::{DriverContext, Machines};
 
-/// How long a caller without secrets waits to learn whether the source varies on its headers. Most sources do not.
-const VARY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a task may take to follow a store to its new version, before the caller gets a task of its own.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after its start an authorization request can stand in for a validation.
@@ -91,8 +89,7 @@ impl Reads {
             .for_source(Extent::Validate { meta }, Vec::new());
         let (share, outcome) = oneshot::channel();
         let may_vary = is_web(&applicant.request.url);
-        let time_limit = if applicant.credential.is_secret() {
-            // Only a request without the short timeout waits as long as a validation must.
+        if applicant.credential.is_secret() {
             self.checks.insert(
                 caller,
                 SharedCheck {
@@ -101,20 +98,10 @@ impl Reads {
                     outcome,
                 },
             );
-            Duration::MAX
-        } else {
-            VARY_CHECK_TIMEOUT
-        };
+        }
         let context = self.context.clone();
         self.context.spawn(async move {
-            let mut response = context.source.fetch(request);
-            let event = timeout(time_limit, response.next())
-                .await
-                .unwrap_or_else(|_| {
-                    let what = "no answer in time".to_owned();
-                    Some(SourceEvent::End(Err(SourceFailure::Transient { what })))
-                });
-            drop(response);
+            let event = context.source.fetch(request).next().await;
             if let Some(validation) = event.as_ref().and_then(validation_of) {
                 // The caller may have left.
                 let _ = share.send(validation);

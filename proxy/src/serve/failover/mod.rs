@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::{Body, BodyError};
+use dfnode_http::{Body, BodyError, Wait};
 use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::store::WORTH_BYTES;
 use dfnode_tracker::VersionId;
@@ -21,7 +21,7 @@ use hyper::Request;
 use hyper::body::Frame;
 use hyper::header::RANGE;
 use tokio::select;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use self::retry::Retry;
@@ -42,7 +42,7 @@ const INITIAL_FAILOVER_BYTES: u64 = 4 * 1024 * 1024;
 const KEEP_ALIVE_BYTES: u64 = 64;
 /// A shorter range that is not signed may be a lazy pull's, whose reader must not wait behind others.
 const MIN_PART_BYTES: u64 = 2 * INITIAL_FAILOVER_BYTES;
-/// Maximum consecutive node stalls when the upstream cannot take over.
+/// Maximum consecutive stalls of a range that waits behind others.
 const MAX_STALLS: u32 = 6;
 
 /// Streams one response body in order.
@@ -59,8 +59,6 @@ pub(crate) struct FailoverBody {
     end: u64,
     /// Bytes to read from the upstream at the node's next stall.
     failover_bytes: u64,
-    /// Whether the upstream has also failed since the last byte.
-    is_last_try: bool,
     /// Whether the upstream is known to have another version.
     has_changed: bool,
     /// See [`is_one_of_many`].
@@ -121,7 +119,6 @@ impl FailoverBody {
             at: range.start,
             end: range.end,
             failover_bytes: INITIAL_FAILOVER_BYTES,
-            is_last_try: false,
             has_changed: false,
             stalls: 0,
             trial: None,
@@ -143,8 +140,14 @@ impl FailoverBody {
             return None;
         }
         failover.fail_over(error).ok()?;
+        // The node may still supply content that has a digest, so a slow upstream does not hold up the head.
+        let has_node = failover.node.is_some() && failover.source.validator == Validator::Digest;
+        let patience = if has_node { Wait::LATE } else { Duration::MAX };
         let upstream = failover.upstream.as_mut()?;
-        upstream.request(&failover.source).await.ok()?;
+        match timeout(patience, upstream.request(&failover.source)).await {
+            Ok(answered) => answered.ok()?,
+            Err(_) => return Some(failover),
+        }
         // An upstream without range support must send the whole response, which is relayed unless it can be checked.
         let is_checked = failover.whole.as_deref().is_some_and(WholeFile::has_digest);
         (upstream.sends_range() || upstream.sends_whole() && is_checked).then_some(failover)
@@ -209,7 +212,6 @@ impl FailoverBody {
             };
             let Some(bytes) = bytes else { continue };
             self.at += bytes.len() as u64;
-            self.is_last_try = false;
             self.stalls = 0;
             if let Some(node) = self.node.as_mut().filter(|_| self.at >= self.end) {
                 // The node still fetches a tail that came from the upstream, and verifies the file. Skip here, because
@@ -293,8 +295,7 @@ impl FailoverBody {
         let is_stalled = matches!(error, StreamError::Stalled(_))
             && !(never_begins && self.failover_bytes > INITIAL_FAILOVER_BYTES);
         if self.has_changed {
-            self.stalls += 1;
-            if is_stalled && self.stalls < MAX_STALLS {
+            if is_stalled {
                 return Ok(());
             }
             warn!(host = %self.source.origin.authority, at, %error, "aborting a response: the upstream has another version");
@@ -336,7 +337,8 @@ impl FailoverBody {
         }
         if upstream.is_given_up() {
             self.node = self.node.take().or_else(|| self.trial.take());
-            if self.node.is_none() || std::mem::replace(&mut self.is_last_try, true) {
+            // A node that has not failed may still go on, and has its own limits.
+            if self.node.is_none() {
                 return Err("failover to the upstream failed".into());
             }
             self.return_to_node();

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
+use dfnode_content::upstream::UpstreamError;
 use dfnode_content::upstream::redirect;
 use dfnode_http::{Body, Resume, RetryPolicy, copy};
 use dfnode_node::source::{Held, held};
+use dfnode_tracker::source_retries::NO_BYTE_TIMEOUT;
 use http_body_util::BodyExt as _;
 use hyper::header::{
     ACCEPT_ENCODING, HeaderName, HeaderValue, IF_MATCH, IF_UNMODIFIED_SINCE, RANGE,
@@ -23,7 +25,8 @@ use crate::s3::is_signed;
 const RETRIES: RetryPolicy = RetryPolicy::new(
     Backoff::new(Duration::from_millis(100), Duration::from_secs(4)),
     6,
-);
+)
+.lasting(Duration::ZERO, NO_BYTE_TIMEOUT);
 
 /// A direct read from the upstream. It bypasses the node, which may be stalled.
 pub(super) struct Upstream {
@@ -125,9 +128,12 @@ impl Upstream {
             sleep(pause).await;
         }
         let wanted = self.resume.wanted();
-        self.part = source.request_range(wanted.start, wanted.end).await?;
+        let answered = source.request_range(wanted.start, wanted.end).await?;
+        let is_gap = answered.as_ref().is_err_and(UpstreamError::is_gap);
+        self.part = answered.ok().flatten();
         match &self.part {
             Some(part) => self.resume.begin(part.first),
+            None if is_gap => self.pause = self.resume.retry_in_gap(),
             None => self.pause = self.resume.retry(false),
         }
         if self.sends_whole() {
@@ -138,9 +144,12 @@ impl Upstream {
     }
 }
 
+/// The outcome of a request for a range. `None` stands for a response that is not usable.
+type Answered = Result<Option<Part>, UpstreamError>;
+
 impl Source {
-    /// Requests `at..end` from the upstream. Returns `None` if there is no usable response.
-    async fn request_range(&self, at: u64, end: u64) -> Result<Option<Part>, HasChanged> {
+    /// Requests `at..end` from the upstream.
+    async fn request_range(&self, at: u64, end: u64) -> Result<Answered, HasChanged> {
         let mut request = copy(&self.request);
         let mut set = |name: HeaderName, value| {
             if !is_signed(&self.request, &name) {
@@ -148,7 +157,7 @@ impl Source {
             }
         };
         let Ok(range) = HeaderValue::try_from(format!("bytes={at}-{}", end - 1)) else {
-            return Ok(None);
+            return Ok(Ok(None));
         };
         set(RANGE, range);
         set(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
@@ -168,9 +177,9 @@ impl Source {
                 if let Some(part) = part.as_mut().filter(|_| is_signed(&self.request, &RANGE)) {
                     part.is_whole = true;
                 }
-                Ok(part)
+                Ok(Ok(part))
             }
-            Err(_) => Ok(None),
+            Err(error) => Ok(Err(error)),
         }
     }
 }

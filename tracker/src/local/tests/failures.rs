@@ -205,3 +205,32 @@ fn an_old_outage_does_not_affect_new_requests() {
         assert_eq!(cluster.failure(0), Some(TaskFailure::Source(untrusted())));
     }
 }
+
+#[test]
+fn a_begun_download_outlasts_a_gap() {
+    let gap = SourceFailure::gap("no route to host");
+    for (has_begun, failure, lasts) in [
+        (true, gap.clone(), 290..330),
+        (false, gap, 0..30),
+        (true, transient(), 0..30),
+    ] {
+        let mut cluster = Cluster::new(1);
+        cluster.want(0);
+        cluster.head(0);
+        cluster.pass(Duration::from_millis(100));
+        if has_begun {
+            cluster.read_block(0, BlockIndex(0));
+        }
+        let (mut seconds, mut failed) = (0, 0);
+        while cluster.failure(0).is_none() && seconds < 400 {
+            if cluster.reads().len() > failed {
+                failed = cluster.reads().len();
+                cluster.fail_read(0, failure.clone());
+            }
+            cluster.pass(Duration::from_secs(1));
+            seconds += 1;
+        }
+        assert!(lasts.contains(&seconds), "{seconds} s for {failure}");
+        assert!(failed > seconds / 5, "{failed} attempts in {seconds} s");
+    }
+}

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_api::stand_in::{Answer, Attempt, StandIn, Witness};
+use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, Hub, Place, Question, may_be_on_display};
 use dfnode_source::{Page, ReadRequest, Redacted, secrets};
 use dfnode_tracker::{Extent, SourceFailure};
-use tokio::time::timeout;
+use tokio::select;
 use tracing::warn;
 
 use super::folder;
@@ -20,8 +21,13 @@ use super::tree::Pages;
 
 /// How many retries must fail before a job's listing answers for a folder. The folder may have grown since the job.
 const FOLDER_RETRIES: usize = 2;
-/// A job's listing also answers if the source is silent for this long, or asks for a longer pause.
-const FOLDER_PATIENCE: Duration = Duration::from_secs(15);
+/// A job's listing also answers if the source asks for a longer pause than this.
+const MAX_FOLDER_PAUSE: Duration = Duration::from_secs(15);
+/// How long `get` waits for a hub that is alive before a job's notes answer. The hub's own client has long given up.
+const HUB_WAIT: Wait = Wait {
+    limit: Duration::from_mins(1),
+    ..Wait::PATIENT
+};
 
 /// Which notes may answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +40,15 @@ enum Allowed {
 }
 
 impl Allowed {
+    /// A hub that has left a question unanswered is not worth retries.
+    fn after(self, lapse: Option<Lapse>, request: &Fetch) -> Self {
+        if lapse == Some(Lapse::Down) && !request.is_background() {
+            Self::All
+        } else {
+            self
+        }
+    }
+
     fn takes(self, is_held: bool) -> bool {
         self == Self::All || self == Self::Held && is_held
     }
@@ -74,6 +89,11 @@ impl Notes {
 
     fn repository(self: &Arc<Self>, request: &Fetch, place: &Place) -> Option<Repository> {
         Repository::of(self, place, request.cacert.as_deref())
+    }
+
+    async fn lapse(&self, request: &Fetch, wait: Wait) -> Lapse {
+        let source = self.node.sources().source();
+        Box::pin(source.lapse(&probe(request), wait)).await
     }
 
     fn allowed(
@@ -123,7 +143,14 @@ impl Notes {
         place: &Place,
         question: Question,
     ) -> Result<Result<File, SourceFailure>, Recalled> {
-        Box::pin(self.ask_file(request, place, question, Allowed::All)).await
+        Box::pin(self.ask_file(
+            request,
+            place,
+            question,
+            Allowed::All,
+            Self::wait_of_clients(),
+        ))
+        .await
     }
 
     async fn ask_file(
@@ -132,6 +159,7 @@ impl Notes {
         place: &Place,
         question: Question,
         allowed: Allowed,
+        wait: Wait,
     ) -> Result<Result<File, SourceFailure>, Recalled> {
         let asking = self.node.describe(request, place, question);
         let Some(repository) = self.repository(request, place) else {
@@ -159,7 +187,13 @@ impl Notes {
             })
         };
         let answer = self
-            .ask_or_recall(&place.endpoint, asking, is_down, recall(allowed))
+            .ask_or_recall(
+                &place.endpoint,
+                asking,
+                self.lapse(request, wait),
+                is_down,
+                |lapse| recall(allowed.after(lapse, request)),
+            )
             .await?;
         // Clients look for many absent files, so members are not asked about each.
         if answer == Err(SourceFailure::NotFound)
@@ -204,12 +238,14 @@ impl Notes {
             })
         };
         let asking = self.node.sources().source().list(&read, None);
+        let allowed = self.allowed(attempt, place);
         let answer = match self
             .ask_or_recall(
                 &place.endpoint,
                 asking,
+                self.lapse(request, HUB_WAIT),
                 is_down,
-                recall(self.allowed(attempt, place)),
+                |lapse| recall(allowed.after(lapse, request)),
             )
             .await
         {
@@ -251,17 +287,21 @@ impl Notes {
     ) -> Result<Page, SourceFailure> {
         let read = probe(request);
         let mut asking = Box::pin(self.node.sources().source().list(&read, None));
-        let answered = timeout(FOLDER_PATIENCE, &mut asking).await;
+        let answered = select! {
+            biased;
+            answer = &mut asking => Ok(answer),
+            lapse = self.lapse(request, Wait::PATIENT) => Err(lapse),
+        };
         let is_lasting = match &answered {
             Ok(Err(SourceFailure::Busy { retry_after_ms, .. }))
-                if Duration::from_millis(*retry_after_ms) > FOLDER_PATIENCE =>
+                if Duration::from_millis(*retry_after_ms) > MAX_FOLDER_PAUSE =>
             {
                 true
             }
             Ok(answer) => is_down(answer) && failures >= FOLDER_RETRIES,
             Err(_) => true,
         };
-        let is_last = failures == RETRY_PAUSES.len();
+        let is_last = failures == RETRY_PAUSES.len() || answered.is_err();
         let reach = if is_last { Reach::Wide } else { Reach::Here };
         if is_lasting
             && (is_last || request.max_age != Some(Duration::ZERO))
@@ -308,7 +348,13 @@ impl Notes {
         let read = probe(request);
         let asking = Box::pin(self.node.sources().source().with_owner(&read, place));
         let full = match self
-            .ask_or_recall(&place.endpoint, asking, is_down, recall(Reach::Wide))
+            .ask_or_recall(
+                &place.endpoint,
+                asking,
+                self.lapse(request, Self::wait_of_clients()),
+                is_down,
+                |_| recall(Reach::Wide),
+            )
             .await
         {
             Ok(Ok(Some(full))) => {
@@ -397,6 +443,7 @@ impl StandIn for Notes {
                     place,
                     question,
                     self.allowed(attempt, place),
+                    HUB_WAIT,
                 )
                 .await
             {

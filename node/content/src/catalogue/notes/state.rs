@@ -6,13 +6,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_http::{Lapse, Wait};
 use dfnode_node::Handle;
 use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::select;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,10 +21,8 @@ use super::topic::Topic;
 use super::tree::{MAX_TREE_BYTES, Tree};
 use crate::upstream::{KeyedLocks, Recent};
 
-/// How long a hub may take before the notes answer. The clients of hubs give up after 10 s.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// The same for a source that has lately missed that time.
-const SHORT_PATIENCE: Duration = Duration::from_secs(1);
+/// The clients of hubs give up after this time.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a source's answers about rights and full names are remembered, and also its last failure.
 const LATELY: Duration = Duration::from_mins(1);
 /// How often an unchanged note is written again.
@@ -52,7 +51,6 @@ pub struct Notes {
     pub(super) full_names: Recent<Key, Option<String>>,
     /// The repositories at which a caller has used up its retries.
     pub(super) down: Recent<Key>,
-    slow: Recent<Key>,
     /// The last listings, by the text of their first note.
     trees: Mutex<VecDeque<(String, Arc<Tree>)>>,
     waiting: Arc<Semaphore>,
@@ -70,7 +68,6 @@ impl Notes {
             written: Recent::new(RENEWAL),
             full_names: Recent::new(LATELY),
             down: Recent::new(LATELY),
-            slow: Recent::new(LATELY),
             trees: Mutex::default(),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
             tasks,
@@ -87,40 +84,48 @@ impl Notes {
         self.tasks.spawn(async move { drop((work.await, permit)) });
     }
 
+    /// How long a hub gets when one of its own clients waits.
+    pub fn wait_of_clients() -> Wait {
+        Wait::PATIENT.before(CLIENT_TIMEOUT)
+    }
+
     /// Waits for the answer of `server`.
     ///
     /// # Errors
-    /// With what `recalling` finds instead, if the server is slow or `is_down`.
-    pub async fn ask_or_recall<T, N>(
+    /// With what `recall` finds instead, if the answer `is_down` or `lapsing` ends first.
+    pub async fn ask_or_recall<T, N, R: Future<Output = Option<N>>>(
         &self,
         server: &str,
         asking: impl Future<Output = T>,
+        lapsing: impl Future<Output = Lapse>,
         is_down: impl FnOnce(&T) -> bool,
-        recalling: impl Future<Output = Option<N>>,
+        recall: impl FnOnce(Option<Lapse>) -> R,
     ) -> Result<T, N> {
-        let (mut asking, key) = (pin!(asking), key_of(server));
-        let was_slow = self.slow.has(&key);
-        let patience = if was_slow { SHORT_PATIENCE } else { PATIENCE };
-        let answered = timeout(patience, &mut asking).await.ok();
-        // Missing the short timeout does not renew the entry, so a slow server eventually gets the usual timeout again.
-        if answered.is_none() && !was_slow {
-            self.slow.insert(key, ());
-        }
-        let is_down = answered.as_ref().is_none_or(is_down);
-        if let Ok(url) = server.parse() {
-            let (incidents, server) = (self.node.hooks().incidents(), Incidents::server_of(&url));
-            match &answered {
-                None => incidents.add(Incident::Down, &server, "it does not answer in time"),
-                Some(_) if is_down => incidents.add(Incident::Down, &server, ""),
-                Some(_) => incidents.end(Incident::Down, &server),
+        let mut asking = pin!(asking);
+        let answered = select! {
+            biased;
+            answer = &mut asking => Ok(answer),
+            lapse = Box::pin(lapsing) => Err(lapse),
+        };
+        let lapse = answered.as_ref().err().copied();
+        if answered.as_ref().ok().is_none_or(is_down) {
+            let noted = recall(lapse).await;
+            if (noted.is_some() || lapse != Some(Lapse::Late))
+                && let Ok(url) = server.parse()
+            {
+                let (server, cause) = (Incidents::server_of(&url), lapse.map_or("", Lapse::cause));
+                self.node
+                    .hooks()
+                    .incidents()
+                    .add(Incident::Down, &server, cause);
+            }
+            if let Some(noted) = noted {
+                return Err(noted);
             }
         }
-        if is_down && let Some(noted) = recalling.await {
-            return Err(noted);
-        }
         match answered {
-            Some(answer) => Ok(answer),
-            None => Ok(asking.await),
+            Ok(answer) => Ok(answer),
+            Err(_) => Ok(asking.await),
         }
     }
 

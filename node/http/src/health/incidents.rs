@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_http::origin::Origin;
 use parking_lot::Mutex;
 use url::Url;
+
+use crate::origin::Origin;
 
 /// The limit on incidents. A further one replaces the one that was seen longest ago.
 const MAX_INCIDENTS: usize = 256;
@@ -91,6 +92,10 @@ impl Incidents {
         self.0.lock().remove(&(incident, server.to_owned()));
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// The cause of a current incident.
     pub fn cause(&self, incident: Incident, server: &str) -> Option<String> {
         let all = self.0.lock();
@@ -106,7 +111,7 @@ impl Incidents {
     }
 
     /// Records whether the source of `url` has answered a caller of the node. Hubs are recorded where they are asked.
-    pub(crate) fn saw_source(&self, url: &Url, failure: Option<&str>) {
+    pub fn saw_source(&self, url: &Url, failure: Option<&str>) {
         if matches!(url.scheme(), "hf" | "modelscope" | "dfnode" | "file") {
             return;
         }

@@ -1,0 +1,129 @@
+//! Asks an upstream whether it is alive, for the record of its [health](crate::health).
+
+use std::time::Duration;
+
+use hyper::header::{HeaderValue, USER_AGENT};
+use hyper::{Method, Request, StatusCode};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{HttpClient, HttpError, copy};
+use crate::dial::CONNECT_LIMIT;
+use crate::health::{Health, Incident, Incidents, Lapse, PERIOD, Stage, Wait, says_down};
+use crate::origin::Origin;
+
+/// Every request gets this long, so that a near server that has just recovered answers it.
+const FIRST_LOOK: Duration = Duration::from_millis(250);
+/// How often a waiting caller then looks at the record.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The path of the question to the server of `path`. Another service may answer at a registry's root.
+pub(super) fn question_for(path: &str) -> &'static str {
+    if path.starts_with("/v2/") {
+        "/v2/"
+    } else {
+        "/"
+    }
+}
+
+impl HttpClient {
+    pub(super) fn health(&self) -> &Health {
+        self.dialer().routes().health()
+    }
+
+    /// Returns when something may stand in for the answer to a request for `path`. Run it beside that request.
+    #[doc(hidden)]
+    pub async fn lapse(&self, origin: &Origin, path: &str, wait: Wait) -> Lapse {
+        let (came, question) = (Instant::now(), question_for(path));
+        sleep(FIRST_LOOK).await;
+        loop {
+            let lapse = self.health().watch(origin, |watch| {
+                let now = Instant::now();
+                if watch.begins_question(now, came) {
+                    let asking = self.clone().is_alive(origin.clone(), question);
+                    watch.keep_open(spawn(async { _ = asking.await }));
+                }
+                watch.lapse(now, came, wait)
+            });
+            if lapse == Some(Lapse::Down) {
+                self.recheck(origin, question);
+            }
+            match lapse {
+                Some(lapse) => return lapse,
+                None => sleep(LOOK_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Takes a server that was down off the list of problems once it answers, even if this host has no request for it.
+    pub(super) fn recheck(&self, origin: &Origin, question: &'static str) {
+        let (client, asked) = (self.clone(), origin.clone());
+        let rechecking = async move {
+            let (incidents, server) = (&client.health().incidents, asked.authority.to_string());
+            loop {
+                sleep(PERIOD).await;
+                if incidents.cause(Incident::Down, &server).is_some()
+                    && client.clone().is_alive(asked.clone(), question).await
+                {
+                    return incidents.end(Incident::Down, &server);
+                }
+            }
+        };
+        let memory = Duration::from_millis(Incidents::MEMORY_MS);
+        // This replaces the task of an earlier failure, so a server whose requests keep failing stays in the list.
+        let task = spawn(async move { _ = timeout(memory, rechecking).await });
+        self.health()
+            .watch(origin, |watch| watch.recheck = Some(task));
+    }
+
+    /// Asks the question, and records the outcome.
+    async fn is_alive(self, origin: Origin, question: &'static str) -> bool {
+        let is_alive = match timeout(CONNECT_LIMIT, Box::pin(self.ask(&origin, question))).await {
+            Ok(Ok(status)) => !says_down(status),
+            Ok(Err(HttpError::Dial(error))) if !error.is_final() => false,
+            // An allowlist or a proxy forbids the question, or the silence goes on.
+            Ok(Err(HttpError::Dial(_))) | Err(_) => return false,
+            // Some servers close the connection on a request that they do not expect.
+            Ok(Err(_)) => true,
+        };
+        self.health().watch(&origin, |watch| {
+            if is_alive {
+                watch.answered();
+            } else {
+                watch.failed(Instant::now());
+            }
+        });
+        is_alive
+    }
+
+    async fn ask(&self, origin: &Origin, question: &str) -> Result<StatusCode, HttpError> {
+        let reached = |stage| {
+            self.health()
+                .watch(origin, |watch| watch.reached(Instant::now(), stage));
+        };
+        let (dialer, routes) = (self.dialer(), self.dialer().routes());
+        dialer.check(origin, CONNECT_LIMIT).await?;
+        if dialer.addresses(origin, CONNECT_LIMIT).await.is_some() {
+            reached(Stage::Resolved);
+        }
+        let began = Instant::now();
+        let socket = dialer.dial_origin(origin, self.trust()).await?;
+        reached(Stage::Connected);
+        let mut connection = self.greet(origin, socket, began, None).await?;
+        reached(Stage::Sent);
+        let mut request = copy(&Request::new(()));
+        *request.method_mut() = Method::HEAD;
+        *request.uri_mut() = origin.uri(question).ok_or(HttpError::NoHost)?;
+        let agent = HeaderValue::from_static(concat!("dfnode/", env!("CARGO_PKG_VERSION")));
+        request.headers_mut().insert(USER_AGENT, agent);
+        routes.bypass_cache(origin, request.headers_mut());
+        match connection.send(request, routes.via()).await {
+            Ok(answer) => Ok(answer.status()),
+            Err((error, _unsent)) => Err(self.broken(origin, &error)),
+        }
+    }
+}
+
+fn spawn(work: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(work))
+}

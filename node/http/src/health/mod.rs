@@ -1,0 +1,61 @@
+//! The one record of each upstream's health, which all of a node's requests share.
+//!
+//! A slow request is no evidence against its server. If something could stand in for a late answer, the node asks a
+//! *question* that concerns no content, on a new connection (`client/questions.rs`). The server is down if it says so, refuses
+//! the connection, or stays silent (`watch.rs`). Any answer to any request ends the silence, and also the entry in the
+//! list of problems (`incidents.rs`).
+
+mod incidents;
+mod watch;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use parking_lot::Mutex;
+
+pub use self::incidents::{Incident, Incidents, Occurrences};
+pub use self::watch::{Lapse, Wait};
+pub(crate) use self::watch::{PERIOD, Stage, Watch};
+use crate::origin::Origin;
+
+/// The limit on upstreams that are watched. A further one replaces the one that was asked longest ago.
+const MAX_WATCHED: usize = 256;
+
+/// What a node knows about its upstreams. One that has never been late or down has no entry.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    watches: Mutex<BTreeMap<Origin, Watch>>,
+    pub(crate) incidents: Arc<Incidents>,
+}
+
+impl Health {
+    /// Reads or changes the entry of `origin`, which this creates if necessary.
+    pub(crate) fn watch<T>(&self, origin: &Origin, change: impl FnOnce(&mut Watch) -> T) -> T {
+        let mut watches = self.watches.lock();
+        if watches.len() >= MAX_WATCHED && !watches.contains_key(origin) {
+            let oldest = watches.iter().min_by_key(|(_, watch)| watch.asked());
+            if let Some(oldest) = oldest.map(|(origin, _)| origin.clone()) {
+                watches.remove(&oldest);
+            }
+        }
+        change(watches.entry(origin.clone()).or_default())
+    }
+
+    /// Records a response that does not [say](says_down) that the server is down.
+    pub(crate) fn answered(&self, origin: &Origin, status: StatusCode) {
+        if let Some(watch) = self.watches.lock().get_mut(origin) {
+            watch.answered();
+        }
+        let has_failed = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        if !has_failed && !self.incidents.is_empty() {
+            self.incidents
+                .end(Incident::Down, &origin.authority.to_string());
+        }
+    }
+}
+
+/// Whether a status concerns the whole server, and not only one request.
+pub(crate) const fn says_down(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 502..=504)
+}
