@@ -10,7 +10,7 @@ use std::{env, fmt};
 
 use bytes::Bytes;
 use dfnode_base::{ambient, text};
-use dfnode_http::{DialConfig, Dialer, HttpClient, Routes, TlsTrust};
+use dfnode_http::{CONNECT_LIMIT, DialConfig, Dialer, HttpClient, Routes, TlsTrust};
 use dfnode_source::{RingCrypto, one_line};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, Response};
@@ -26,6 +26,8 @@ use crate::issuers;
 const MAX_TEXT_BYTES: usize = 1024 * 1024;
 /// How long a service that issues credentials may take. botocore waits as long.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
+/// The same for a service without TLS. It is on this host or its link, and often does not exist.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// No further attempt begins after this time.
 const RETRY_TIME: Duration = Duration::from_secs(20);
 /// The limit on the attempts at a service that says that it is busy.
@@ -186,6 +188,7 @@ impl Environment {
         let client = self.client.get_or_try_init(async || {
             let dialer = Dialer::new(DialConfig {
                 routes: Arc::clone(&self.routes),
+                connect_limit: CONNECT_LIMIT,
                 ..DialConfig::default()
             });
             let trust = TlsTrust::new(self.cacert.iter().map(Vec::as_slice));
@@ -241,8 +244,14 @@ impl HttpSend for Environment {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let host = request.uri().host().unwrap_or_default();
         let (began, mut attempts) = (Instant::now(), 0);
+        let is_local = request.uri().scheme_str() == Some("http");
+        let limit = if is_local {
+            LOCAL_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
         let sent = loop {
-            let sent = timeout(REQUEST_TIMEOUT, Box::pin(self.send(request.clone()))).await;
+            let sent = timeout(limit, Box::pin(self.send(request.clone()))).await;
             let sent = sent.map_err(|_| self.note_trouble(format!("{host} does not answer")))?;
             attempts += 1;
             let may_retry = match &sent {

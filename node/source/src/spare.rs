@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use dfnode_base::backoff::Backoff;
 use dfnode_tracker::SourceFailure;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
@@ -16,7 +17,7 @@ use super::parts::Role;
 use super::{ReadRequest, Source, SourceRead};
 
 /// The pause after a spare request has failed, unless the source asks for a longer one.
-const PAUSE: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// A read that reports its stalls, and that a spare request may replace.
 pub(crate) struct Attempt {
@@ -48,12 +49,13 @@ impl Attempt {
     /// Sends the request for the `rest`, until that gets a definite answer or the first response goes on.
     pub(crate) fn add_spare(&mut self, source: Source, rest: ReadRequest) {
         let asking = async move {
+            let mut failures = 0;
             loop {
                 let mut spare = Self::start(&source, rest.clone());
                 let pause = match spare.read.next().await {
-                    Some(SourceEvent::End(Err(SourceFailure::Transient { .. }))) => PAUSE,
+                    Some(SourceEvent::End(Err(SourceFailure::Transient { .. }))) => Duration::ZERO,
                     Some(SourceEvent::End(Err(SourceFailure::Busy { retry_after_ms, .. }))) => {
-                        PAUSE.max(Duration::from_millis(retry_after_ms))
+                        Duration::from_millis(retry_after_ms)
                     }
                     // A token or a signed URL may have expired since the first request, which can still finish.
                     Some(SourceEvent::End(Err(SourceFailure::Refused { .. }))) => {
@@ -61,7 +63,8 @@ impl Attempt {
                     }
                     event => return (spare, event),
                 };
-                sleep(pause).await;
+                sleep(pause.max(BACKOFF.delay(failures))).await;
+                failures += 1;
             }
         };
         *self.spare.get_mut() = Some(asking.boxed());

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use dfnode_content::registry::outage;
+use dfnode_content::registry::patience::DOCKER_PING_TIMEOUT;
 use dfnode_content::upstream::hosts::Verdict;
 use dfnode_content::upstream::{UpstreamError, body};
-use dfnode_http::{Body, Wait};
+use dfnode_http::{Body, Lapse, Wait};
 use dfnode_node::outbound::{HttpError, Stream, Via};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
@@ -168,12 +169,15 @@ async fn obstacle(
         let is_hub = shared.servers().hubs_at(&origin).next().is_some();
         let path = if is_hub { "/" } else { "/v2/" };
         connections.lapse(&origin, path, Wait::BRIEF).await;
-        let silence = UpstreamError::Silent(target.to_string());
-        let can_stand_in = can_stand_in(shared, &origin).await;
-        if !can_stand_in {
+        if can_stand_in(shared, &origin).await {
+            return true;
+        }
+        let wait = Wait::PATIENT.before(DOCKER_PING_TIMEOUT);
+        if connections.lapse(&origin, path, wait).await == Lapse::Down {
+            let silence = UpstreamError::Silent(target.to_string());
             shared.client.observe(target, false, Err(&silence));
         }
-        can_stand_in
+        false
     };
     let shaken = select! {
         biased;

@@ -3,6 +3,7 @@
 //! The engine has one login for the node, which is the registry's. So mirrors are asked without one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_api::policy::Blocked;
 use dfnode_content::registry::outage::HasAlternative;
@@ -32,6 +33,8 @@ use crate::shared::ProxyContext;
 const HEADER: &str = "x-dfnode-mirror";
 /// Maximum number of mirrors of one request.
 const MAX_MIRRORS: usize = 16;
+/// How long the notes of a mirror are waited for before those of the next upstream are tried as well.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// One of an engine's mirrors.
 #[derive(Debug, PartialEq, Eq)]
@@ -79,7 +82,7 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
         if is_forbidden || (is_tag && !mirror.resolves_tags) {
             continue;
         }
-        let answer = ask(shared, mirror, request, Some(HasAlternative)).await;
+        let answer = ask(shared, mirror, request, Some(HasAlternative(Wait::BRIEF))).await;
         match answer.status() {
             // The block may apply only to this mirror, so try the next upstream.
             _ if answer.extensions().get::<Blocked>().is_some() => {}
@@ -98,7 +101,7 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
     if down.is_empty() {
         return registry(None).await;
     }
-    let answer = registry(Some(HasAlternative)).await;
+    let answer = registry(Some(HasAlternative(Wait::PATIENT))).await;
     if !is_unavailable(answer.status()) {
         return answer;
     }
@@ -106,7 +109,7 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
     let mut asking = FuturesUnordered::new();
     for mirror in down {
         asking.push(ask(shared, mirror, request, None));
-        if let Ok(Some(answer)) = timeout(Wait::LATE, first_success(&mut asking)).await {
+        if let Ok(Some(answer)) = timeout(HEAD_START, first_success(&mut asking)).await {
             return answer;
         }
     }
@@ -153,6 +156,9 @@ async fn ask(
     let mut request = head(request);
     *request.uri_mut() = uri;
     remove_login(request.headers_mut());
+    if let Some(alternative) = alternative {
+        request.extensions_mut().insert(alternative);
+    }
     let send = |request: Request<()>| async move {
         let mut request = request.map(|()| body::empty());
         request.extensions_mut().insert(HasFallback);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::manifest::{self, ManifestError};
+use dfnode_content::registry::patience::has_deadline;
 use dfnode_content::upstream::body;
 use dfnode_http::{Body, Wait, copy};
 use futures::FutureExt as _;
@@ -48,7 +49,7 @@ pub(crate) async fn serve(
     let fetched = select! {
         biased;
         fetched = &mut fetching => fetched,
-        Some(answer) = relaying, if !path.is_tag() => {
+        Some(answer) = relaying, if has_deadline(request) && !path.is_tag() => {
             // The cluster still needs the manifest for an outage.
             shared.spawn(fetching.map(drop));
             shared.stats.fallbacks.add(1);

@@ -6,7 +6,7 @@ use dfnode_source::Pause;
 use dfnode_source::hubs::Place;
 use dfnode_tracker::SourceFailure;
 use dfnode_tracker::source_retries::MAX_FAILURES;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::info;
 use url::Url;
 
@@ -20,6 +20,9 @@ pub const RETRY_PAUSES: [Duration; 4] = [
     Duration::from_secs(2),
     Duration::from_secs(4),
 ];
+
+/// An attempt that fails only after this time has already waited as long as curl would, so none follows.
+const LONG_ATTEMPT: Duration = Duration::from_mins(2);
 
 /// Who waits for an answer.
 pub(super) enum Waiter {
@@ -38,8 +41,9 @@ impl Waiter {
         F: Future<Output = Result<T, SourceFailure>>,
     {
         for (failures, least) in RETRY_PAUSES.into_iter().enumerate() {
+            let asked = Instant::now();
             let pause = match ask(failures).await {
-                Err(SourceFailure::Transient { .. }) => least,
+                Err(SourceFailure::Transient { .. }) if asked.elapsed() < LONG_ATTEMPT => least,
                 Err(failure @ SourceFailure::Busy { retry_after_ms, .. }) => {
                     self.announce(&failure)?;
                     Duration::from_millis(retry_after_ms).clamp(least, Pause::MAX)

@@ -198,8 +198,10 @@ impl ImageReader {
         loop {
             let request = self.get(&target).await?;
             let fetching = manifest::fetch(&self.registries, &self.name.origin, &request, path);
-            if let Ok(answer) = Box::pin(fetching).await {
-                return Ok(answer.into_body());
+            match Box::pin(fetching).await {
+                Ok(answer) => return Ok(answer.into_body()),
+                Err(manifest::ManifestError::Unreachable(error)) => return Err(failed(error)),
+                Err(_) => {}
             }
             // The registry's own response tells the reason.
             let answer = self.send(&request).await?;

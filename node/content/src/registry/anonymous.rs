@@ -5,10 +5,12 @@ use dfnode_http::origin::Origin;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT, WWW_AUTHENTICATE};
 use hyper::{Request, Response, StatusCode};
 use serde::Deserialize;
+use tokio::select;
 use tokio::time::timeout;
 use url::{Position, Url};
 
 use super::ContentPath;
+use super::patience::HasAlternative;
 use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 
@@ -44,11 +46,12 @@ where
         url.query_pairs_mut()
             .append_pair("scope", &pull_scope(path.repository));
     }
-    let guard = client.tokens.fetching.enter(key.clone()).await;
+    let turn = client.tokens.fetching.enter(key.clone());
+    let guard = timeout(client.config.turn_timeout, turn).await;
     let known = client.tokens.anonymous.get(&key);
     let token = if let Some(token) = known.filter(|known| Some(known) != used.as_ref()) {
         token
-    } else if let Some(token) = fetch_token(client, &url).await? {
+    } else if let Some(token) = fetch_token_for(client, request, &url).await? {
         client.tokens.anonymous.insert(key, token.clone());
         token
     } else {
@@ -56,6 +59,26 @@ where
     };
     drop((guard, answer));
     send(with(Some(token))).await
+}
+
+/// Like [`fetch_token`], but leaves a silent token server if another upstream can take the `request`.
+async fn fetch_token_for(
+    client: &Client,
+    request: &Request<()>,
+    url: &Url,
+) -> Result<Option<HeaderValue>, UpstreamError> {
+    let fetching = Box::pin(fetch_token(client, url));
+    let alternative = request.extensions().get::<HasAlternative>();
+    let Some((alternative, origin)) = alternative.zip(Origin::of_url(url)) else {
+        return fetching.await;
+    };
+    select! {
+        biased;
+        fetched = fetching => fetched,
+        _ = client.connections.lapse(&origin, url.path(), alternative.0) => {
+            Err(UpstreamError::Silent(origin.authority.to_string()))
+        }
+    }
 }
 
 /// Where a response sends its client for a token. Only a [known](crate::upstream::tokens::Tokens::learn) server

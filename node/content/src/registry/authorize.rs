@@ -59,7 +59,7 @@ pub async fn check(
     let known = registries.authorizations.known(key);
     let insists = known.is_none() && request.extensions().get::<HasAlternative>().is_none();
     let question = question::about(request, path);
-    let send = || redirect::send(&registries.client, origin, copy(&question));
+    let send = || redirect::follow(&registries.client, origin, copy(&question), true);
     let asking = question::insist(insists.then_some(deadline), send);
     let mut marked = request.clone();
     marked.extensions_mut().get_or_insert(came);

@@ -20,6 +20,7 @@ use tracing::warn;
 use url::Url;
 
 use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
+pub use super::patience::HasAlternative;
 use super::patience::wait_for;
 use super::question::{Answered, DIGEST, is_replaced};
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
@@ -33,10 +34,6 @@ const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
 const DOWN: &str = "the registry is down or busy";
 const NOT_NOTED: &str = "the cluster cannot serve the image: it is not known to be public, or neither this \
     host nor a job has resolved its tag; see --outage-pulls";
-
-/// Marks a request that goes to another upstream if this one is down or busy.
-#[derive(Clone, Copy)]
-pub struct HasAlternative;
 
 /// Marks a request to the mirror, where no client pushes.
 #[derive(Clone, Copy)]
@@ -73,13 +70,8 @@ pub async fn ask(
 ) -> Asked {
     let (mut asking, host) = (pin!(asking), &origin.authority);
     let has_alternative = request.extensions().get::<HasAlternative>().is_some();
-    let usual = if has_alternative {
-        Wait::BRIEF
-    } else {
-        Wait::PATIENT
-    };
     let (client, came) = (&registries.client, Instant::now());
-    let wait = wait_for(request, usual);
+    let wait = wait_for(request);
     let answered = select! {
         biased;
         answered = &mut asking => Ok(answered),
@@ -104,8 +96,7 @@ pub async fn ask(
         },
         Health::AsksForToken(url) => {
             let recalling = recall(registries, origin, request, Reach::Keepers);
-            let limit = wait.limit.saturating_sub(came.elapsed());
-            let wait = Wait { limit, ..wait };
+            let wait = wait.after(came.elapsed());
             match timeout(CHALLENGE_DELAY, recalling).await {
                 Ok(Some(content)) if has_no_tokens(client, request, &url, wait).await => {
                     Some(content)

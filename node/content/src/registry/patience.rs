@@ -12,26 +12,44 @@ use super::ContentPath;
 /// containerd gives up on the head of a response after this time.
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
 /// docker gives up on `/v2/` after this time. It has no limit for other requests, and podman has none at all.
-const DOCKER_PING_TIMEOUT: Duration = Duration::from_secs(15);
+pub const DOCKER_PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Marks a request whose client has waited for other upstreams since this time.
 #[derive(Clone, Copy)]
 pub struct Came(pub Instant);
 
-/// Shortens `usual` to the time that the client of `request` has left.
-pub(super) fn wait_for(request: &Request<()>, usual: Wait) -> Wait {
+/// Marks a request that goes to another upstream if this one is down or busy, or takes longer than this.
+#[derive(Clone, Copy)]
+pub struct HasAlternative(pub Wait);
+
+fn is_from(request: &Request<()>, name: &str) -> bool {
     let agent = request.headers().get(USER_AGENT);
-    let is = |name: &str| agent.is_some_and(|agent| agent.as_bytes().starts_with(name.as_bytes()));
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(name.as_bytes()))
+}
+
+/// Whether the client gives up on a manifest that is slow to come.
+pub fn has_deadline(request: &Request<()>) -> bool {
+    is_from(request, "containerd/")
+}
+
+/// The time that the client of `request` has left for this registry.
+pub(super) fn wait_for(request: &Request<()>) -> Wait {
+    let alternative = request.extensions().get::<HasAlternative>();
+    let usual = alternative.map_or(Wait::PATIENT, |alternative| alternative.0);
     let timeout = match ContentPath::of(request.uri().path()) {
-        None if is("docker/") => DOCKER_PING_TIMEOUT,
+        None if is_from(request, "docker/") => DOCKER_PING_TIMEOUT,
         // A digest has no older version, so a longer wait would gain nothing.
         Some(path) if !path.is_tag() => CONTAINERD_TIMEOUT,
-        _ if is("containerd/") => CONTAINERD_TIMEOUT,
+        _ if has_deadline(request) => CONTAINERD_TIMEOUT,
         _ => return usual,
     };
     let came = request.extensions().get::<Came>();
     let waited = came.map(|came| came.0.elapsed()).unwrap_or_default();
-    usual.before(timeout.saturating_sub(waited))
+    let left = Wait::PATIENT.before(timeout).after(waited);
+    Wait {
+        silence: usual.silence.min(left.silence),
+        limit: usual.limit.min(left.limit),
+    }
 }
 
 #[cfg(test)]
@@ -41,13 +59,13 @@ mod tests {
     #[test]
     fn each_engine_waits_nearly_as_long_as_alone() {
         for (agent, path, seconds) in [
-            ("containerd/v2.1.4", "/v2/app/manifests/1", 29),
-            ("docker/28.2.2 go/go1.24", "/v2/", 14),
+            ("containerd/v2.1.4", "/v2/app/manifests/1", 26),
+            ("docker/28.2.2 go/go1.24", "/v2/", 13),
             ("docker/28.2.2 go/go1.24", "/v2/app/manifests/1", u64::MAX),
             ("containers/5.23.1", "/v2/", u64::MAX),
         ] {
             let request = Request::get(path).header(USER_AGENT, agent).body(());
-            let wait = wait_for(&request.unwrap(), Wait::PATIENT);
+            let wait = wait_for(&request.unwrap());
             assert_eq!(wait.limit.as_secs(), seconds, "{agent} {path}");
         }
     }

@@ -1,9 +1,10 @@
 //! Sends a request on a client's behalf and follows its redirects.
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, RedirectChain, RedirectPolicy, copy};
+use dfnode_http::{Body, RedirectChain, RedirectPolicy, Wait, copy};
 use hyper::header::HOST;
 use hyper::{Request, Response, Uri};
+use tokio::select;
 use tracing::debug;
 use url::{Position, Url};
 
@@ -34,7 +35,17 @@ impl FinalResponse {
 pub async fn send(
     client: &Client,
     origin: &Origin,
+    request: Request<Body>,
+) -> Result<FinalResponse, UpstreamError> {
+    follow(client, origin, request, false).await
+}
+
+/// Like [`send`]. With `stops_at_silence`, a redirect to a silent host is the last response, which a client can follow.
+pub(crate) async fn follow(
+    client: &Client,
+    origin: &Origin,
     mut request: Request<Body>,
+    stops_at_silence: bool,
 ) -> Result<FinalResponse, UpstreamError> {
     request.headers_mut().remove(HOST);
     let mut last = FinalResponse::first(client.send_in_time(origin, copy(&request)).await?);
@@ -49,7 +60,14 @@ pub async fn send(
     {
         *request.uri_mut() = uri;
         *request.headers_mut() = chain.headers();
-        match client.send_in_time(&origin, copy(&request)).await {
+        let answered = select! {
+            biased;
+            answered = client.send_in_time(&origin, copy(&request)) => answered,
+            _ = client.connections.lapse(&origin, "/", Wait::PATIENT), if stops_at_silence => {
+                Err(UpstreamError::Silent(origin.authority.to_string()))
+            }
+        };
+        match answered {
             Ok(answer) => (last.answer, last.was_redirected) = (answer, true),
             Err(error) => {
                 debug!(host = %origin.authority, %error, "cannot follow a redirect");

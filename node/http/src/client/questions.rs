@@ -9,7 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{HttpClient, HttpError, copy};
 use crate::dial::CONNECT_LIMIT;
-use crate::health::{Health, Incident, Incidents, Lapse, PERIOD, Stage, Wait, says_down};
+use crate::health::{Health, Incident, Incidents, Lapse, PERIOD, Stage, Wait, Watch, says_down};
 use crate::origin::Origin;
 
 /// Every request gets this long, so that a near server that has just recovered answers it.
@@ -76,23 +76,17 @@ impl HttpClient {
             .watch(origin, |watch| watch.recheck = Some(task));
     }
 
-    /// Asks the question, and records the outcome.
+    /// Asks the question, and records an answer.
     async fn is_alive(self, origin: Origin, question: &'static str) -> bool {
         let is_alive = match timeout(CONNECT_LIMIT, Box::pin(self.ask(&origin, question))).await {
             Ok(Ok(status)) => !says_down(status),
-            Ok(Err(HttpError::Dial(error))) if !error.is_final() => false,
-            // An allowlist or a proxy forbids the question, or the silence goes on.
-            Ok(Err(HttpError::Dial(_))) | Err(_) => return false,
+            Ok(Err(HttpError::Dial(_))) | Err(_) => false,
             // Some servers close the connection on a request that they do not expect.
             Ok(Err(_)) => true,
         };
-        self.health().watch(&origin, |watch| {
-            if is_alive {
-                watch.answered();
-            } else {
-                watch.failed(Instant::now());
-            }
-        });
+        if is_alive {
+            self.health().watch(&origin, Watch::answered);
+        }
         is_alive
     }
 

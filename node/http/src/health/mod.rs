@@ -1,9 +1,10 @@
 //! The one record of each upstream's health, which all of a node's requests share.
 //!
 //! A slow request is no evidence against its server. If something could stand in for a late answer, the node asks a
-//! *question* that concerns no content, on a new connection (`client/questions.rs`). The server is down if it says so, refuses
-//! the connection, or stays silent (`watch.rs`). Any answer to any request ends the silence, and also the entry in the
-//! list of problems (`incidents.rs`).
+//! *question* that concerns no content, on a new connection (`client/questions.rs`). The server is down once it has
+//! stayed silent for long enough (`watch.rs`). A question that fails only continues the silence, because a server may
+//! refuse a second connection and still answer on the first. Any answer to any request ends the silence, and also the
+//! entry in the list of problems (`incidents.rs`).
 
 mod incidents;
 mod watch;

@@ -11,8 +11,8 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(10);
 const LAST_CHANCE: Duration = Duration::from_secs(1);
 /// A silence is forgotten this long after its last question.
 const MEMORY: Duration = Duration::from_mins(1);
-/// The time in which the cluster's answer must reach a client that is about to give up.
-const MARGIN: Duration = Duration::from_secs(1);
+/// The cluster gets one in this many parts of a client's time, to find its answer.
+const MARGIN_DIVISOR: u32 = 8;
 
 /// How long a caller waits before something may stand in for the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,18 +36,25 @@ impl Wait {
     /// The wait of a caller that has another way to the same current content.
     pub const BRIEF: Self = Self {
         silence: Duration::from_secs(5),
-        limit: Duration::MAX,
+        limit: Duration::from_secs(15),
     };
 
     /// Shortens the wait for a client that gives up after `timeout`.
     #[must_use]
     pub fn before(self, timeout: Duration) -> Self {
-        let limit = timeout.saturating_sub(MARGIN);
+        let limit = timeout.saturating_sub(timeout / MARGIN_DIVISOR);
         Self {
             // A silent server must be found to be down, and not merely late.
-            silence: self.silence.min(limit.saturating_sub(MARGIN / 2)),
+            silence: self.silence.min(limit.saturating_sub(LAST_CHANCE / 4)),
             limit: self.limit.min(limit),
         }
+    }
+
+    /// What is left for a client that has already `waited` for something else.
+    #[must_use]
+    pub const fn after(mut self, waited: Duration) -> Self {
+        self.limit = self.limit.saturating_sub(waited);
+        self
     }
 }
 
@@ -85,8 +92,6 @@ pub(crate) struct Watch {
     asked: Option<Instant>,
     /// The furthest stage of the questions since the last answer, and when it was first reached.
     silence: Option<(Stage, Instant)>,
-    /// When a question last failed, unless an answer came since.
-    failed: Option<Instant>,
     /// The oldest and the newest open question. A slow server answers the one first, and a recovered server the other.
     open: Vec<AbortOnDropHandle<()>>,
     /// The task that finds out when a server that nobody uses is back.
@@ -128,13 +133,8 @@ impl Watch {
         }
     }
 
-    pub(crate) const fn failed(&mut self, now: Instant) {
-        self.failed = Some(now);
-    }
-
     pub(crate) fn answered(&mut self) {
         self.silence = None;
-        self.failed = None;
         self.open.clear();
     }
 
@@ -147,7 +147,7 @@ impl Watch {
         let is_silent = self
             .silence
             .is_some_and(|(_, since)| now - since + Wait::LATE >= wait.silence);
-        if self.failed >= Some(came) || is_silent && has_had_its_chance {
+        if is_silent && has_had_its_chance {
             return Some(Lapse::Down);
         }
         (now - came >= wait.limit).then_some(Lapse::Late)
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(wait(Wait::PATIENT), None);
         for _ in 0..2 {
             let of_hub = Wait::PATIENT.before(Duration::from_secs(10));
-            assert_eq!(wait(of_hub), Some((Lapse::Late, 9000)));
+            assert_eq!(wait(of_hub), Some((Lapse::Late, 8800)));
         }
     }
 
@@ -213,7 +213,6 @@ mod tests {
             27_000 => watch.reached(now, Stage::Resolved),
             52_000 => watch.reached(now, Stage::Connected),
             77_000 => watch.reached(now, Stage::Sent),
-            102_000 => watch.failed(now),
             _ => {}
         };
         let waited = wait_from(
@@ -222,6 +221,6 @@ mod tests {
             Wait::PATIENT,
             slow,
         );
-        assert_eq!(waited, Some((Lapse::Down, 102_000)));
+        assert_eq!(waited, Some((Lapse::Down, 102_500)));
     }
 }

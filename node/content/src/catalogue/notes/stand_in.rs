@@ -351,7 +351,7 @@ impl Notes {
             .ask_or_recall(
                 &place.endpoint,
                 asking,
-                self.lapse(request, Self::wait_of_clients()),
+                self.lapse(request, Wait::BRIEF),
                 is_down,
                 |_| recall(Reach::Wide),
             )
