@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_cluster::Saved;
+use dfnode_node::ambient::Clock;
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
 use dfnode_node::get::Role;
@@ -33,6 +34,10 @@ use crate::{identity, log, signals};
 
 /// The retry interval while another node is releasing the data folder.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often a daemon tries to lock a folder that is in use. A download whose node was stopped starts another one within
+/// milliseconds, and fails if that happens too often.
+const LOCK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The number of attempts, fifteen seconds in total.
 const MAX_ATTEMPTS: u32 = 300;
@@ -336,19 +341,22 @@ async fn start(
 ) -> Result<Node, Failure> {
     let mut last = None;
     for _ in 0..MAX_ATTEMPTS {
-        match Node::start_with(config.clone(), options.clone()).await {
+        match start_when_free(&config, &options).await {
             Ok(node) => {
                 let live = settings.values.live(&config);
                 node.handle().update(|settings| *settings = live).await;
                 return Ok(node);
             }
             // The last connections of the previous node may still hold its port.
-            Err(error @ StartError::Bind(_)) if is_restart => last = Some(error),
+            Err(error @ StartError::Bind(_)) if is_restart => {
+                last = Some(error);
+                sleep(RETRY_INTERVAL).await;
+            }
             Err(error) if !is_folder_in_use(&error) => return Err(not_started(error, settings)),
             Err(error) => last = Some(error),
         }
         match stop_embedded_node(&settings.data).await {
-            Ok(()) | Err(ClientError::Absent | ClientError::Gone) => sleep(RETRY_INTERVAL).await,
+            Ok(()) | Err(ClientError::Absent | ClientError::Gone) => {}
             Err(error) => {
                 let error = anyhow!(error);
                 let error = match last {
@@ -360,6 +368,19 @@ async fn start(
         }
     }
     Err(last.map_or_else(|| Failure::usage("the folder is in use"), Failure::from))
+}
+
+/// Starts the node as soon as its folder is free, and waits at most [`RETRY_INTERVAL`] for that.
+async fn start_when_free(config: &Config, options: &StartOptions) -> Result<Node, StartError> {
+    let began = Clock::now();
+    loop {
+        let may_wait = Clock::now().saturating_since(began) < RETRY_INTERVAL;
+        match Node::start_with(config.clone(), options.clone()).await {
+            Err(error) if may_wait && is_folder_in_use(&error) => {}
+            outcome => return outcome,
+        }
+        sleep(LOCK_INTERVAL).await;
+    }
 }
 
 /// Adds advice to a start error.
