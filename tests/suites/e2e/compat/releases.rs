@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use dfnode_gossip::PeerId;
 use dfnode_testkit::released::{self as released_data, CACHED, Cached};
@@ -86,7 +86,7 @@ fn hosts_replaced_during_a_download_all_finish() {
         return;
     };
     for released in Released::each() {
-        let lab = Lab::new(4, Shape::Mbit(50), Shape::Mbit(16));
+        let lab = Lab::new(4, Shape::Mbit(50), Shape::Mbit(10));
         let origin = Origin::start(lab.source());
         let content = noise(7, 24_000_000);
         origin.publish("file", &content);
@@ -105,8 +105,10 @@ fn hosts_replaced_during_a_download_all_finish() {
         let jobs: Vec<_> = jobs.collect();
         let all = thread::scope(|scope| {
             let gets = scope.spawn(move || run_all(jobs));
-            for place in 0..4 {
-                thread::sleep(Duration::from_secs(2));
+            // The source needs 20 s, and a slow replacement must not put off the later ones.
+            let began = Instant::now();
+            for (place, seconds) in [2, 4, 6, 8].into_iter().enumerate() {
+                thread::sleep(Duration::from_secs(seconds).saturating_sub(began.elapsed()));
                 replace(cluster.node_mut(place), dfnode_path().as_ref());
             }
             assert!(
