@@ -16,6 +16,8 @@ pub const FIRST: &str = "1520573";
 pub const SECOND: &str = "ef1c14e";
 /// The commit of the third release.
 pub const THIRD: &str = "2059bc71";
+/// The commit of the fourth release.
+pub const FOURTH: &str = "b56eb0df";
 
 /// The environment variable with the folder of `COMMIT/dfnode` or `COMMIT/dfnode.xz`.
 const FOLDER: &str = "DFNODE_RELEASES";
@@ -33,7 +35,9 @@ pub struct Released {
 impl Released {
     /// Finds the program of each release in turn, and reports the missing ones as skipped.
     pub fn each() -> impl Iterator<Item = Self> {
-        [FIRST, SECOND, THIRD].into_iter().filter_map(Self::find)
+        [FIRST, SECOND, THIRD, FOURTH]
+            .into_iter()
+            .filter_map(Self::find)
     }
 
     /// Like [`Self::each`], for the releases that have no record and take no requests from members.

@@ -1,4 +1,4 @@
-//! The metrics of 2059bc71, on which dashboards and alerts rest. They include those of the earlier releases.
+//! The metrics of b56eb0df, on which dashboards and alerts rest. They include those of the earlier releases.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use dfnode_tests::checks::output;
 use dfnode_tests::cluster::{Node, Options, started};
 use dfnode_tests::curl::curl;
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
-use dfnode_tests::releases::{Released, THIRD};
+use dfnode_tests::releases::{FOURTH, Released};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 
@@ -23,6 +23,11 @@ const COUNTERS: &str = "
 const GAUGES: &str = "
     peers links tasks downloads_active uploads_active ready cache_bytes cache_limit_bytes join_failed pinned_bytes
     pins_missing";
+/// One series of each of these metrics with labels. The comparison with the released program covers their other series.
+const LABELLED: [&str; 2] = [
+    r#"dfnode_download_separations_total{reason="slow"}"#,
+    r#"dfnode_problems{kind="upstream-down",severity="error"}"#,
+];
 
 #[test]
 fn released_metrics_keep_their_names_and_types() {
@@ -46,6 +51,9 @@ fn released_metrics_keep_their_names_and_types() {
             assert!(is_shown, "no {kind} {name} without labels in\n{page}");
         }
     }
+    for name in LABELLED {
+        wait_until(name, || series(&node).contains(name));
+    }
 }
 
 /// The types of a node's metrics, and its series with their labels and buckets.
@@ -63,7 +71,7 @@ fn series(node: &Node<'_>) -> BTreeSet<String> {
 
 #[test]
 fn equal_work_gives_the_released_series() {
-    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(THIRD)) else {
+    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(FOURTH)) else {
         return;
     };
     let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
@@ -85,7 +93,8 @@ fn equal_work_gives_the_released_series() {
     }
     for node in [&old, &new] {
         wait_until("the first periodic count", || {
-            metrics_page(node).contains("dfnode_peers_down")
+            let page = metrics_page(node);
+            page.contains("dfnode_peers_down") && page.contains("dfnode_problems")
         });
     }
     let lost = &series(&old) - &series(&new);

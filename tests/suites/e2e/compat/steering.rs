@@ -1,4 +1,5 @@
 //! What 2059bc71 keeps beside its cache: the record with shares, names, pins, blocks and settings; references; notes.
+//! b56eb0df adds holds and the catalogue.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,9 +12,10 @@ use dfnode_tests::checks::{expect_right, output};
 use dfnode_tests::cluster::{Cluster, Node, Options, summary};
 use dfnode_tests::files::{noise, sha256, tree};
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
-use dfnode_tests::releases::{Released, THIRD};
+use dfnode_tests::releases::{FOURTH, Released, THIRD};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use super::hub::{self, Hub};
@@ -176,7 +178,16 @@ fn expect_layer(node: &Node<'_>, hub: &Hub) {
 
 #[test]
 fn the_third_releases_folder_opens_whole() {
-    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(THIRD)) else {
+    expect_folder_to_open_whole(THIRD);
+}
+
+#[test]
+fn the_fourth_releases_folder_opens_whole() {
+    expect_folder_to_open_whole(FOURTH);
+}
+
+fn expect_folder_to_open_whole(commit: &str) {
+    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(commit)) else {
         return;
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
@@ -218,8 +229,73 @@ fn the_third_releases_folder_opens_whole() {
 }
 
 #[test]
-fn old_and_new_programs_steer_each_other() {
-    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(THIRD)) else {
+fn the_fourth_releases_holds_and_catalogue_are_read() {
+    let Some((_turn, released)) = share_turn(&["nginx"]).zip(Released::find(FOURTH)) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let mut origin = Origin::start(lab.source());
+    fs::create_dir_all(origin.file("tree/set")).unwrap();
+    for name in ["tree/set/first", "tree/set/second", "pinned"] {
+        origin.publish(name, name.as_bytes());
+    }
+    let [folder, pinned] = ["tree/set/", "pinned"].map(|name| origin.url(name));
+    let mut node = Node::new(&lab.hosts()[0], Options::default());
+    node.set_program(released.program());
+    node.start_and_wait();
+    let [copy, shared] = ["copy", "shared"].map(|name| node.host().dir().join(name));
+    ok(&node, &["get", "-r", &folder, "-o", copy.to_str().unwrap()]);
+    ok(&node, &["pin", &pinned, "--hosts", "all", "--wait"]);
+    fs::write(&shared, "shared").unwrap();
+    let address = ok(&node, &["share", "--copy", shared.to_str().unwrap()]);
+    fs::remove_file(shared).unwrap();
+    origin.stop();
+    node.process().signal(Signal::TERM);
+    node.process().wait();
+    // With its record, a node that cannot read the holds would take them again.
+    remove_record(node.data());
+
+    node.set_program(dfnode_path().as_ref());
+    node.start_and_wait();
+    // Only the catalogue can say which files the folder has.
+    ok(&node, &["has", &folder]);
+    Job::new(node.command(&["rm", "--all"])).run();
+    let removed = Job::new(node.command(&["has", &folder])).run();
+    assert_eq!(removed.code, Some(4), "{removed:#?}");
+    for (url, content) in [(&pinned, "pinned"), (&address, "shared")] {
+        let done = node.get_with(url, &output(&node), &["--no-source"]).run();
+        expect_right(&node, &done, &sha256(content.as_bytes()));
+    }
+}
+
+fn remove_record(data: &Path) {
+    let mut entries = fs::read_dir(data).unwrap().map(Result::unwrap);
+    let record = entries.find(|entry| entry.file_name().to_string_lossy().starts_with("record-"));
+    fs::remove_file(record.unwrap().path()).unwrap();
+}
+
+#[test]
+fn the_third_release_steers_and_is_steered() {
+    steer_each_other(THIRD, |old, new, origin| {
+        let said = ok(new, &["config", "set", "--cluster", "max-age=9s"]);
+        assert!(said.contains("old-host: is too old to say"), "{said}");
+        expect_no_right_for_a_preheater(old, new, origin);
+    });
+}
+
+#[test]
+fn the_fourth_release_steers_and_is_steered() {
+    steer_each_other(FOURTH, |old, new, origin| {
+        origin.publish("preheated", b"content");
+        let url = origin.url("preheated");
+        ok(new, &["preheat", &url, "--hosts", "old-host", "--wait"]);
+        ok(old, &["has", &url]);
+    });
+}
+
+/// Lets a released node and today's obey each other's entries, and then hands the two to `go_on`.
+fn steer_each_other(commit: &str, go_on: fn(&Node<'_>, &Node<'_>, &Origin)) {
+    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(commit)) else {
         return;
     };
     let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
@@ -250,10 +326,7 @@ fn old_and_new_programs_steer_each_other() {
         });
     }
     cluster.node_mut(1).set_program(dfnode_path().as_ref());
-    let (old, new) = (&cluster.nodes()[0], &cluster.nodes()[1]);
-    let said = ok(new, &["config", "set", "--cluster", "max-age=9s"]);
-    assert!(said.contains("old-host: is too old to say"), "{said}");
-    expect_no_right_for_a_preheater(old, new, &origin);
+    go_on(&cluster.nodes()[0], &cluster.nodes()[1], &origin);
 }
 
 /// The released node refuses the token and can revoke it, and a preheat does not wait for that node.
