@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
 use self::options::Options;
-use self::processors::Processors;
+use self::processors::{Processors, Ticks};
 use self::report::Report;
 use self::suite::Suite;
 
@@ -54,6 +54,8 @@ fn run(
     report: &mut Report<'_>,
 ) -> VecDeque<String> {
     let is_alone = processors.takes_only_one();
+    let first_began = Instant::now();
+    let ticks = Ticks::read();
     let (sender, ended) = mpsc::channel();
     // When each running test began, until it is named as long.
     let mut running = BTreeMap::new();
@@ -81,5 +83,13 @@ fn run(
             }
         }
     });
+    if first_began.elapsed() > LONG {
+        println!(
+            "the tests that ran {} took {} s, and left {} % of the processors' time spare",
+            if is_alone { "alone" } else { "side by side" },
+            first_began.elapsed().as_secs(),
+            Ticks::read().spare_percent_since(&ticks)
+        );
+    }
     postponed
 }

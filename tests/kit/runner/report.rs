@@ -1,6 +1,5 @@
-//! Prints results in libtest's form, with durations and a closing line that names what the ignored tests need.
+//! Prints results in libtest's form, with durations and with what each ignored test needs.
 
-use std::collections::BTreeSet;
 use std::os::unix::process::parent_id;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -20,7 +19,7 @@ pub(crate) struct Report<'a> {
     filtered_out: usize,
     /// Names and outputs.
     failures: Vec<(String, String)>,
-    needs: BTreeSet<String>,
+    lacks_something: bool,
 }
 
 impl<'a> Report<'a> {
@@ -36,7 +35,7 @@ impl<'a> Report<'a> {
             ignored: 0,
             filtered_out: all - selected,
             failures: Vec::new(),
-            needs: BTreeSet::new(),
+            lacks_something: false,
         }
     }
 
@@ -57,9 +56,9 @@ impl<'a> Report<'a> {
             }
             Outcome::Lacks(needs) => {
                 self.ignored += 1;
-                let words = format!("ignored, needs {}", join(&needs, ", "));
-                self.needs.extend(needs);
-                words
+                self.lacks_something = true;
+                let needs: Vec<_> = needs.into_iter().collect();
+                format!("ignored, needs {}", needs.join(", "))
             }
         };
         if !self.options.is_quiet {
@@ -71,7 +70,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(crate) fn end(mut self) -> ExitCode {
+    pub(crate) fn end(self) -> ExitCode {
         let (verdict, code) = if self.failures.is_empty() {
             ("ok", 0)
         } else {
@@ -93,41 +92,23 @@ impl<'a> Report<'a> {
             self.filtered_out,
             self.began.elapsed().as_secs_f64()
         );
-        merge_with_earlier_suites(&mut self.needs);
-        if !self.needs.is_empty() {
-            println!(
-                "Tests of this run were ignored for lack of: {}. `.ci/run` installs every program; see tests/README.md.\n",
-                join(&self.needs, ", ")
-            );
+        if self.lacks_something && take_first_turn().unwrap_or(true) {
+            println!("Tests that lack root or a program are ignored; see tests/README.md.\n");
         }
         ExitCode::from(code)
     }
 }
 
-/// No suite knows whether it is cargo's last, so each one closes with the needs of all so far. A file keeps those.
-fn merge_with_earlier_suites(needs: &mut BTreeSet<String>) -> Option<()> {
+/// Returns whether no earlier suite of this run of cargo has called it. A file names the last run that has.
+fn take_first_turn() -> Option<bool> {
     // Process ids repeat, but not with the same time of start.
     let stat = fs::read_to_string(format!("/proc/{}/stat", parent_id())).ok()?;
     let started = stat.rsplit_once(") ")?.1.split(' ').nth(19)?;
     let run = format!("{} {started}\n", parent_id());
-    let path = env::current_exe().ok()?.with_extension("needs");
-    let earlier = fs::read_to_string(&path).unwrap_or_default();
-    needs.extend(
-        earlier
-            .strip_prefix(&run)
-            .unwrap_or_default()
-            .lines()
-            .map(str::to_owned),
-    );
+    let path = env::current_exe().ok()?.with_added_extension("told");
+    let is_first = fs::read_to_string(&path).unwrap_or_default() != run;
     // It may belong to root.
     let _ = fs::remove_file(&path);
-    fs::write(path, run + &join(needs, "\n")).ok()
-}
-
-fn join(needs: &BTreeSet<String>, separator: &str) -> String {
-    needs
-        .iter()
-        .map(String::as_str)
-        .collect::<Vec<_>>()
-        .join(separator)
+    fs::write(path, run).ok()?;
+    Some(is_first)
 }

@@ -4,6 +4,7 @@ use std::env;
 use std::process::Command;
 
 const FOLDER: &str = env!("CARGO_TARGET_TMPDIR");
+const HINT: &str = "are ignored; see tests/README.md";
 
 #[test]
 fn every_outcome_is_counted_as_what_it_is() {
@@ -39,7 +40,7 @@ fn every_outcome_is_counted_as_what_it_is() {
         "test lacks ... ignored, needs a unicorn\n",
         "test marked ... ignored, a reason\n",
         "ok. 2 passed; 0 failed; 2 ignored; 0 measured; 4 filtered out",
-        "for lack of: a unicorn.",
+        HINT,
     ];
     let text = check("--skip bad --test-threads=2", false, 0, &parts);
     let last = text.lines().rfind(|line| line.contains(" ... "));
@@ -50,12 +51,9 @@ fn every_outcome_is_counted_as_what_it_is() {
     let text = check("bad", false, 101, &parts);
     assert_eq!(text.matches("test result").count(), 1, "{text}");
     check("lacks", true, 101, &["CI must run this test"]);
-    check(
-        "--exact alone panics",
-        false,
-        0,
-        &["ok. 2 passed", "a unicorn"],
-    );
+    check("--exact alone panics", false, 0, &["ok. 2 passed"]);
+    let text = check("lacks", false, 0, &["needs a unicorn"]);
+    assert!(!text.contains(HINT), "it is printed once: {text}");
     check(
         "--ignored",
         false,
