@@ -1,5 +1,7 @@
 //! A response with a whole file ends only if the file has its digest.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -94,13 +96,23 @@ async fn a_waiting_guest_gets_a_few_own_bytes() {
     assert!(sent < LENGTH as u64 / 100, "{sent} bytes");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_hubs_wrong_file_cannot_be_resumed() {
-    let (real, altered) = real_and_altered(LENGTH);
-    let (digest, length) = (digest_of(&real).replace("sha256:", ""), LENGTH.to_string());
+/// Lets a hub send a wrong file and then the right one. Returns the status of a request for its last byte.
+async fn resume_after_wrong_file(length: usize) -> u16 {
+    let (real, altered) = real_and_altered(length);
+    let (rest, is_mended) = (
+        format!("bytes={}-", length - 1),
+        Arc::new(AtomicBool::new(false)),
+    );
+    let is_honest = Arc::clone(&is_mended);
+    let (digest, length) = (digest_of(&real).replace("sha256:", ""), length.to_string());
     let hub = Scripted::start(move |request| {
         if request.uri().path() == "/cdn" {
-            return file(request, &altered, "\"1\"");
+            let content = if is_honest.load(SeqCst) {
+                &real
+            } else {
+                &altered
+            };
+            return file(request, content, "\"1\"");
         }
         let commit = "c0".repeat(20);
         reply(
@@ -124,9 +136,21 @@ async fn a_hubs_wrong_file_cannot_be_resumed() {
             .client()
             .get(format!("{}/o/r/resolve/main/weights", hub.url))
     };
-    assert!(collect(request()).await.is_err());
-    let resumed = collect(request().header("range", "bytes=1999000-")).await;
-    assert_eq!(resumed.unwrap().status, 502);
+    assert!(!collect(request()).await.is_ok_and(|got| got.status == 200));
+    is_mended.store(true, SeqCst);
+    let resumed = collect(request().header("range", rest)).await;
+    resumed.unwrap().status.into()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hubs_wrong_file_cannot_be_resumed() {
+    assert_eq!(resume_after_wrong_file(LENGTH).await, 502);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_bytes_that_nobody_got_forbid_nothing() {
+    // The proxy holds back all of a file of one block.
+    assert_eq!(resume_after_wrong_file(10_000).await, 206);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -54,6 +54,8 @@ pub(crate) struct FailoverBody {
     trial: Option<Box<ByteStream>>,
     /// Number of bytes that the node delivered.
     node_bytes: u64,
+    /// Number of bytes of a whole file that the client was given.
+    sent_bytes: u64,
     upstream: Option<Upstream>,
     at: u64,
     end: u64,
@@ -86,18 +88,10 @@ pub(crate) struct Source {
     pub(crate) origins: Arc<Origins>,
 }
 
-impl Source {
-    fn forbid_resumption(&self) {
-        if let Some(content) = &self.get.content {
-            self.shared.spoilt.insert(content.version(), ());
-        }
-    }
-}
-
 impl Drop for FailoverBody {
     fn drop(&mut self) {
         if self.whole.as_deref().is_some_and(WholeFile::is_in_doubt) {
-            self.source.forbid_resumption();
+            self.forbid_resumption();
         }
     }
 }
@@ -123,6 +117,7 @@ impl FailoverBody {
             stalls: 0,
             trial: None,
             node_bytes: 0,
+            sent_bytes: 0,
             retry: Retry::Never,
         }
     }
@@ -169,7 +164,10 @@ impl FailoverBody {
         loop {
             if let Some(whole) = &mut self.whole {
                 match whole.release().await {
-                    Ok(Some(bytes)) => return Ok(Some(bytes)),
+                    Ok(Some(bytes)) => {
+                        self.sent_bytes += bytes.len() as u64;
+                        return Ok(Some(bytes));
+                    }
                     Ok(None) => {}
                     Err(error) => self.read_end_again().ok_or_else(|| self.abort(&error))?,
                 }
@@ -192,10 +190,19 @@ impl FailoverBody {
         Some(())
     }
 
+    /// Keeps the client from completing a wrong beginning. That also hits other clients, who cannot be told from it, so
+    /// it is left out if the client has nothing to complete.
+    fn forbid_resumption(&self) {
+        let has_nothing = self.whole.is_some() && self.sent_bytes == 0;
+        if !has_nothing && let Some(content) = &self.source.get.content {
+            self.source.shared.spoilt.insert(content.version(), ());
+        }
+    }
+
     /// Ends a response whose client must not keep what it has got.
     fn abort(&self, error: &impl Display) -> BodyError {
         warn!(host = %self.source.origin.authority, at = self.at, %error, "aborting a response: the bytes already sent are corrupt or outdated");
-        self.source.forbid_resumption();
+        self.forbid_resumption();
         error.to_string().into()
     }
 
