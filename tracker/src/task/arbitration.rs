@@ -34,6 +34,8 @@ pub(super) struct Dispute {
     suspects: BTreeSet<PeerId>,
     /// Whether this stage found a block that differs from the source.
     has_found: bool,
+    /// How many blocks this node has read from the source since it last had no caller.
+    pub(super) fresh_blocks: u32,
 }
 
 impl Dispute {
@@ -68,7 +70,10 @@ impl Task {
             return;
         }
         let signed = self.signed_by_others(cx);
-        if signed.is_empty() {
+        // Content keeps its version when its source is mended, so what this node read for earlier callers proves nothing.
+        let is_named = self.wish.is_some_and(|wish| wish.named.is_some());
+        let may_be_mended = is_named && self.dispute.fresh_blocks < self.session.have.len();
+        if signed.is_empty() && !may_be_mended {
             self.fail(cx, TaskFailure::WrongDigest);
         } else if self.dispute.stage == Stage::Untouched && meta.ranges {
             let samples = samples(cx, signed);

@@ -296,6 +296,7 @@ impl Task {
         self.wish = None;
         self.is_replica = false;
         self.inquiry = None;
+        self.dispute.fresh_blocks = 0;
         self.cancel_file_request(cx);
         self.session.unwant(cx);
         self.return_leases(cx);

@@ -275,6 +275,7 @@ impl Task {
             Verdict::Useless
         } else {
             self.session.cancel_wanted(cx, block);
+            self.dispute.fresh_blocks += 1;
             self.session.gain(cx, block);
             Verdict::Good(version)
         };

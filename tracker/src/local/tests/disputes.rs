@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 use ed25519_dalek::{Signer, SigningKey};
 
-use super::cluster::{bytes, task};
+use super::cluster::{Cluster, bytes, task};
 use crate::blocks::BlockSet;
 use crate::ids::BlockIndex;
 use crate::local::{Config, LocalTracker};
@@ -16,6 +16,7 @@ use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{Output, TaskEvent, TaskFailure};
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
+use crate::{Digest, VersionId};
 
 const NOW: Now = Now::from_micros(1_000_000);
 /// The number of signers, each of which signed `EACH` blocks.
@@ -254,4 +255,26 @@ fn a_block_that_is_lost_meanwhile_fails_nobody() {
     assert_eq!(holder.failures, []);
     let view = holder.tracker.task(&task()).expect("a task");
     assert_eq!(view.blocks_held, BLOCKS, "the source brought it again");
+}
+
+#[test]
+fn content_read_for_earlier_callers_is_compared_again() {
+    let (digest, authority) = (Digest::Sha256([1; 32]), "https://hub:443");
+    let named = Some(VersionId::of_content(&digest, authority));
+    for is_earlier in [false, true] {
+        let mut cluster = Cluster::new(1);
+        cluster.file_bytes = 1000;
+        cluster.want_named(0, named);
+        cluster.head_of(0, Some((digest.clone(), authority)));
+        cluster.read_block(0, BlockIndex(0));
+        cluster.end_read(0);
+        if is_earlier {
+            cluster.nodes[0].service_down(cluster.now, &task());
+            cluster.want_named(0, named);
+        }
+        cluster.nodes[0].handle_wrong_digest(cluster.now, &task());
+        cluster.settle();
+        assert_eq!(cluster.reads().len(), 1 + usize::from(is_earlier));
+        assert_eq!(cluster.failure(0).is_none(), is_earlier);
+    }
 }
