@@ -26,8 +26,14 @@ impl Table {
     ) {
         let revoked = self.leases.revoke(id);
         let validating = revoked.as_ref().is_some_and(OpenLease::is_validation);
+        let has_begun = !validating && self.leases.meta.is_some();
         let last_data_at = revoked.map_or(cx.now, |out| out.last_data_at);
         match failure {
+            // A reader whose token has expired registers again, and ignores failures until it has the answer. So the
+            // table keeps the refusal until the reader reports that no peer helps it.
+            SourceFailure::Refused { status: 401 } if has_begun => {
+                self.stop_leasing_to(from, failure)
+            }
             SourceFailure::Refused { .. } => self.exclude_reader(cx, from, failure),
             SourceFailure::Final { .. } => {
                 // The cause may be specific to this host: its trust store, its proxy or its caller's signature.
@@ -69,6 +75,11 @@ impl Table {
 
     /// Stops leasing to `from`. Other nodes may still be able to read the source.
     fn exclude_reader(&mut self, cx: &mut Context<'_>, from: PeerId, failure: &SourceFailure) {
+        self.stop_leasing_to(from, failure);
+        self.fail_if_no_reader(cx);
+    }
+
+    fn stop_leasing_to(&mut self, from: PeerId, failure: &SourceFailure) {
         if self.leases.refused.len() < MAX_REGISTRANTS {
             self.leases.refused.insert(from);
         }
@@ -80,7 +91,6 @@ impl Table {
         if !known.is_some_and(|(known, _)| known.is_reader_specific()) {
             self.leases.failed = Some((failure.clone(), None));
         }
-        self.fail_if_no_reader(cx);
     }
 
     fn backoff(

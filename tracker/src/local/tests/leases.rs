@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
+use crate::TaskFailure;
 use crate::ids::BlockIndex;
 use crate::message::Extent;
 use crate::meta::SourceFailure;
@@ -134,6 +135,25 @@ fn a_latecomer_that_is_refused_costs_nothing() {
     cluster.pass(Duration::from_secs(1));
     assert_eq!(cluster.completions(0), 1);
     assert_eq!(cluster.reads().len(), 3, "the first one reads on");
+}
+
+#[test]
+fn an_expired_token_is_reported_as_a_refusal() {
+    for reader in 0..2 {
+        let mut cluster = cluster(2);
+        cluster.want(reader);
+        cluster.head(reader);
+        bring(&mut cluster, 0, 0..PIECE);
+        end(&mut cluster, 0);
+        let refusal = SourceFailure::Refused { status: 401 };
+        cluster.fail_read(reader, refusal.clone());
+        cluster.pass(Duration::from_secs(5));
+        assert_eq!(cluster.failure(reader), Some(TaskFailure::Source(refusal)));
+        let reads = cluster.reads().len();
+        cluster.want(reader);
+        cluster.pass(Duration::from_secs(1));
+        assert!(cluster.reads().len() > reads, "a new token may read");
+    }
 }
 
 #[test]
