@@ -423,6 +423,10 @@ async fn fetch<'a>(
         Ok(Exit::Ok)
     };
     let outcome = outcome.await;
+    if is_validated {
+        // The listing has just named this version.
+        session.report.confirmed_seconds_ago = None;
+    }
     session.report.unconfirmed |= plan.unconfirmed.contains(&item.base);
     if outcome.is_err() || session.report.is_unchanged() {
         session.progress.drop_part(entry.length);

@@ -348,6 +348,14 @@ impl ActiveDownload {
         }
     }
 
+    /// After `Done`, how long ago the source confirmed the version, if it was not asked for this download.
+    pub(super) fn confirmed_seconds_ago(&self) -> Option<u64> {
+        match self {
+            Self::Daemon(download) => download.confirmed_seconds_ago(),
+            Self::Embedded(download) => download.confirmation_age().map(|age| age.as_secs()),
+        }
+    }
+
     /// What the download waits for.
     pub(super) fn wait_reason(&self) -> WaitReasonCell {
         match self {

@@ -35,6 +35,9 @@ pub(super) struct Report {
     /// Whether `from_source` includes what a parent cluster has sent.
     #[serde(skip)]
     pub(super) has_parent: bool,
+    /// The age of the oldest confirmation that was used instead of asking the source.
+    #[serde(skip)]
+    pub(super) confirmed_seconds_ago: Option<u64>,
 }
 
 impl Report {
@@ -57,6 +60,7 @@ impl Report {
             unconfirmed: false,
             unchanged: false,
             has_parent: false,
+            confirmed_seconds_ago: None,
         }
     }
 
@@ -101,6 +105,7 @@ impl Report {
         self.from_cache += other.from_cache;
         self.peers = self.peers.max(other.peers);
         self.has_parent |= other.has_parent;
+        self.confirmed_seconds_ago = self.confirmed_seconds_ago.max(other.confirmed_seconds_ago);
     }
 
     /// Formats the summary line for `files`, of which some are `unchanged`.
@@ -112,7 +117,7 @@ impl Report {
         };
         match unchanged {
             0 => format!("{}: {count}, {}", self.output, self.figures()),
-            _ if unchanged == files => format!("{}: {count}, unchanged", self.output),
+            _ if unchanged == files => format!("{}: {count}, unchanged{}", self.output, self.age()),
             _ => format!(
                 "{}: {count}, {unchanged} unchanged, {}",
                 self.output,
@@ -166,6 +171,7 @@ impl Report {
     /// Records a digest that this process has checked.
     pub(super) fn verified(&mut self, digest: String) {
         self.digest = Some(digest);
+        self.confirmed_seconds_ago = None;
     }
 
     /// Returns the node's notice about a successful download, if any.
@@ -235,10 +241,16 @@ impl Report {
             ""
         };
         format!(
-            "{} in {:.1} s ({rate}/s){split}{checked}",
+            "{} in {:.1} s ({rate}/s){split}{checked}{}",
             size(self.bytes),
-            self.seconds
+            self.seconds,
+            self.age()
         )
+    }
+
+    fn age(&self) -> String {
+        let words = |seconds| format!("; last checked with the source {seconds} s ago");
+        self.confirmed_seconds_ago.map(words).unwrap_or_default()
     }
 }
 

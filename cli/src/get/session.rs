@@ -271,6 +271,7 @@ impl<'a> Session<'a> {
                     let output = self.done(summary).await?;
                     self.report.set_saved(download.saved());
                     self.report.has_parent = download.remote().is_some_and(|it| it.has_parent());
+                    self.report.confirmed_seconds_ago = download.confirmed_seconds_ago();
                     self.report.add_note(doubt);
                     if let (Some(keep), Some(version), Some(written)) =
                         (&self.keep, version, &self.output)
@@ -347,6 +348,7 @@ impl<'a> Session<'a> {
                 Some(Ok(GetEvent::Restarted)) => return Err(Attempt::Differs),
                 Some(Ok(GetEvent::Done(summary))) => {
                     self.report.doubts(&summary);
+                    self.report.confirmed_seconds_ago = download.confirmed_seconds_ago();
                     break;
                 }
                 Some(Err(error)) => return Err(error.into()),

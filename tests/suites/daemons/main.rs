@@ -11,6 +11,7 @@ mod apply;
 mod blocks;
 mod catalogue;
 mod fixture;
+mod freshness;
 mod held;
 mod holds;
 mod keeping;

@@ -9,7 +9,9 @@ pub(crate) const GAP: &str = "...";
 
 /// The text that differs from run to run, and what replaces it. An earlier row is applied first.
 #[rustfmt::skip]
-const MASKS: [(&str, &str); 10] = [
+const MASKS: [(&str, &str); 11] = [
+    // Only a command that comes a second or more after another says this.
+    (r"; last checked with the source \d+ s ago", ""),
     (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "<id>"),
     (r"\b\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?Z?)?|\b\d\d:\d\d:\d\d(\.\d+)?\b", "<date>"),
     (r"\b(Mon|Tue|Wed|Thu|Fri|Sat|Sun), \d\d \w{3} \d{4}", "<date>"),

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use dfnode_source::Pause;
 use dfnode_tracker::TaskId;
@@ -65,6 +66,8 @@ struct Shared {
     saved: AtomicU64,
     /// See [`Download::has_parent`].
     has_parent: AtomicBool,
+    /// See [`Download::confirmation_age`].
+    confirmation_age: OnceLock<Duration>,
     /// The pause because of which only peers are asked.
     pause: OnceLock<Pause>,
     queue: Mutex<Queue>,
@@ -148,6 +151,12 @@ impl Download {
     #[doc(hidden)]
     pub fn has_parent(&self) -> bool {
         self.shared.has_parent.load(Relaxed)
+    }
+
+    /// After `Done`, how long ago the source confirmed the version, if it may have had another when the caller came.
+    #[doc(hidden)]
+    pub fn confirmation_age(&self) -> Option<Duration> {
+        self.shared.confirmation_age.get().copied()
     }
 
     pub(super) fn has_digest(&self) -> bool {
@@ -241,6 +250,12 @@ impl DownloadSender {
     #[doc(hidden)]
     pub fn set_has_parent(&self, has_parent: bool) {
         self.shared.has_parent.store(has_parent, Relaxed);
+    }
+
+    /// Sets [`Download::confirmation_age`]. Call it before sending `Done`.
+    #[doc(hidden)]
+    pub fn set_confirmation_age(&self, age: Duration) {
+        let _ = self.shared.confirmation_age.set(age);
     }
 
     /// Makes `pause` the download's error if no peer has the content.

@@ -30,6 +30,7 @@ pub struct RemoteDownload {
     placed: Option<Vec<Range<u64>>>,
     saved: Option<u64>,
     has_parent: bool,
+    confirmed_seconds_ago: Option<u64>,
     /// The request's file or socket, which the node asks for.
     descriptor: Option<Arc<Descriptor>>,
 }
@@ -47,6 +48,7 @@ impl RemoteDownload {
             placed: None,
             saved: None,
             has_parent: false,
+            confirmed_seconds_ago: None,
             descriptor: None,
         }
     }
@@ -91,6 +93,12 @@ impl RemoteDownload {
     #[doc(hidden)]
     pub const fn has_parent(&self) -> bool {
         self.has_parent
+    }
+
+    /// After `Done`, how long ago the source confirmed the version, if it may have had another when the caller came.
+    #[doc(hidden)]
+    pub const fn confirmed_seconds_ago(&self) -> Option<u64> {
+        self.confirmed_seconds_ago
     }
 
     /// Always `false`: an output is never a link to the cache file.
@@ -211,8 +219,10 @@ impl RemoteDownload {
                     summary,
                     saved,
                     has_parent,
+                    confirmed_seconds_ago,
                 } => {
                     (self.saved, self.has_parent) = (saved, has_parent);
+                    self.confirmed_seconds_ago = confirmed_seconds_ago;
                     Ok(GetEvent::Done(summary))
                 }
                 DownloadEvent::Failed(error) => Err(RemoteError::Get(error)),

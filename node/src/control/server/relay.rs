@@ -144,6 +144,7 @@ impl Connection {
                     summary,
                     saved: Some(download.saved()),
                     has_parent: download.has_parent(),
+                    confirmed_seconds_ago: download.confirmation_age().map(|age| age.as_secs()),
                 };
                 self.report(done).await
             }

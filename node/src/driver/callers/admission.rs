@@ -13,6 +13,9 @@ use super::{Callers, Waiting};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
 
+/// A confirmation that is younger than this when the caller comes is as good as one that was made for it.
+const MIN_TOLD_AGE: Duration = Duration::from_secs(1);
+
 impl Callers {
     /// Admits the callers that the rule lets have the task's version.
     pub(in crate::driver) fn admit(
@@ -67,6 +70,8 @@ impl Callers {
                     let admission = Admission {
                         version: meta.version,
                         is_confirmed,
+                        age: age_on_arrival(now, tracker, task, waiting)
+                            .filter(|_| !meta.has_no_source()),
                     };
                     waiting.admission.send_replace(Some(admission));
                     has_admitted = true;
@@ -163,6 +168,22 @@ impl Callers {
             }
         }
     }
+}
+
+/// How old the task's confirmation was when the caller came. Content that a digest names does not age.
+fn age_on_arrival(
+    now: Now,
+    tracker: &LocalTracker,
+    task: TaskId,
+    waiting: &Waiting,
+) -> Option<Duration> {
+    let request = &waiting.request;
+    if request.content.is_some() || request.digest.is_some() || request.expected().is_some() {
+        return None;
+    }
+    let age = tracker.confirmation_age(now, &task)?;
+    let age = age.saturating_sub(now.saturating_since(waiting.came));
+    (age >= MIN_TOLD_AGE).then_some(age)
 }
 
 /// Whether a caller may get an unconfirmed version that is not public, as long as its authorization lasts.

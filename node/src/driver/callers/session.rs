@@ -39,6 +39,8 @@ pub(super) struct Admission {
     pub(super) version: VersionId,
     /// Whether the source named it recently enough for this caller.
     pub(super) is_confirmed: bool,
+    /// How long before the caller came the source last named it, if the content can have changed in between.
+    pub(super) age: Option<Duration>,
 }
 
 /// One caller's stay in a task.
@@ -491,6 +493,11 @@ impl Session {
         };
         self.sender
             .set_saved(self.reported.saved_of(state, from_peers));
+        let age = self.admission.borrow().and_then(|admission| admission.age);
+        if let Some(age) = age.filter(|_| is_confirmed) {
+            self.sender
+                .set_confirmation_age(age + (Clock::now() - self.reported.began));
+        }
         self.sender.set_has_parent(self.context.parents.is_some());
         self.sender.send(GetEvent::Done(summary))
     }
