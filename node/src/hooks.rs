@@ -23,7 +23,7 @@ use dfnode_transport::requests;
 use url::Url;
 
 use crate::driver::Command;
-pub use crate::journal::{Journal, Record, Request as RecordedRequest};
+pub use crate::journal::{Journal, Record, Request as RecordedRequest, STALLED_AFTER};
 pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;

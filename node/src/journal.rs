@@ -24,6 +24,10 @@ const MAX_FAILED: usize = 64;
 const RATE_WINDOW: Duration = Duration::from_secs(4);
 /// A range of a file that begins this soon after the last one continues its record.
 const MAX_RANGE_GAP_MS: u64 = 10_000;
+/// A download that makes no progress for this long is in the list of problems.
+pub const STALLED_AFTER: Duration = Duration::from_mins(1);
+/// A download that has all its bytes gets the time to hash them at this rate.
+const SLOW_HASH_BYTES_PER_SEC: u64 = 50_000_000;
 
 /// What was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,6 +64,8 @@ pub struct Record {
     pub peers: u32,
     /// What it waits for.
     pub waiting_for: Option<WaitReason>,
+    /// For how long it has made no progress, once that is [`STALLED_AFTER`] or more.
+    pub stalled_for: Option<Duration>,
     /// What it has waited for, and its errors.
     waits: Waits,
 }
@@ -145,6 +151,8 @@ struct Running {
     request: Mutex<Request>,
     /// Two readings of its bytes, the older first.
     readings: Mutex<[(Now, [u64; 3]); 2]>,
+    /// When its bytes were first seen to have this count.
+    gained: Mutex<(Now, [u64; 3])>,
 }
 
 /// Names a running download.
@@ -170,6 +178,7 @@ impl Journal {
                 is_background: request.is_background(),
             }),
             readings: Mutex::new([(Clock::now(), [0; 3]); 2]),
+            gained: Mutex::new((Clock::now(), [0; 3])),
         };
         let mut state = self.0.lock();
         state.last_number += 1;
@@ -244,7 +253,7 @@ impl Journal {
         all
     }
 
-    /// The bytes that callers have got since the node started, apart from jobs. Call it every few seconds, for the rates.
+    /// The bytes that callers have got since the node started, apart from jobs. Call it every few seconds, for rates and stalls.
     pub fn delivered(&self) -> u64 {
         let state = self.0.lock();
         let ended = state.delivered;
@@ -272,6 +281,7 @@ impl Running {
             rates: [0; 3],
             peers: summary.peers,
             waiting_for: None,
+            stalled_for: None,
             waits: self.watch.wait_reason().waits(),
         }
     }
@@ -294,7 +304,29 @@ impl Running {
         let fetched = |at: usize| rate(record.bytes[at].saturating_sub(before[at]), now - then);
         record.rates = [fetched(0), fetched(1), 0];
         record.waiting_for = cell.get();
+        record.stalled_for = self.stalled_for(now, &record);
         Some(record)
+    }
+
+    fn stalled_for(&self, now: Now, record: &Record) -> Option<Duration> {
+        let mut gained = self.gained.lock();
+        // A guest sees no byte before the end, and the node ends its wait if the other copy does not grow.
+        if gained.1 != record.bytes || record.waiting_for == Some(WaitReason::Digest) {
+            *gained = (now, record.bytes);
+        }
+        let mut idle = now.saturating_since(gained.0);
+        // Data from the source is progress even if it completes no block.
+        if record.waiting_for != Some(WaitReason::Peers)
+            && let Some(source) = self.watch.wait_reason().source()
+        {
+            idle = idle.min(source.silence);
+        }
+        let bytes: u64 = record.bytes.iter().sum();
+        let mut limit = STALLED_AFTER;
+        if record.length == Some(bytes) {
+            limit += Duration::from_secs(bytes / SLOW_HASH_BYTES_PER_SEC);
+        }
+        (idle >= limit).then_some(idle)
     }
 }
 
@@ -313,7 +345,7 @@ fn rate(bytes: u64, time: Duration) -> u64 {
 /// No critical section leaves its data half changed, so poisoning is ignored.
 #[cfg(test)]
 mod tests {
-    use dfnode_api::get::{DownloadSender, GetError, GetEvent, GetSummary};
+    use dfnode_api::get::{DownloadSender, GetError, GetEvent, GetProgress, GetSummary};
 
     use super::*;
 
@@ -369,5 +401,29 @@ mod tests {
         assert_eq!((records.len(), journal.delivered()), (MAX_ENDED + 1, 2048));
         assert!(records.pop().unwrap().waits.errors[0].1.contains("404"));
         assert_eq!(records.pop().unwrap().bytes, [0, 0, 1024]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_minute_without_data_is_a_stall() {
+        let journal = Arc::default();
+        let (sender, _caller) = start(&journal, None);
+        let is_stalled_after = async |seconds| {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            journal.records()[0].stalled_for.is_some()
+        };
+        assert!(!is_stalled_after(55).await);
+        assert!(is_stalled_after(10).await);
+        sender.wait_reason().reset_source();
+        assert!(!is_stalled_after(55).await, "a part of a block counts");
+        sender.wait_reason().set(Some(WaitReason::Peers));
+        let progress = GetProgress {
+            done_bytes: 1,
+            from_peers: 1,
+            ..GetProgress::default()
+        };
+        for (seconds, expected) in [(0, false), (55, false), (10, true)] {
+            sender.send(GetEvent::Progress(progress.clone())).unwrap();
+            assert_eq!(is_stalled_after(seconds).await, expected);
+        }
     }
 }

@@ -46,11 +46,11 @@ groups:
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeDownloadsFailing
-        expr: max by (job, instance, kind) (dfnode_problems{kind="failed-downloads"}) > 0
+        expr: max by (job, instance, kind) (dfnode_problems{kind=~"failed-downloads|stalled-downloads"}) > 0
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "Downloads on {{ $labels.instance }} keep failing"
+          summary: "Downloads on {{ $labels.instance }} keep failing, or make no progress"
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeSlowFirstByte

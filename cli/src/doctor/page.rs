@@ -71,7 +71,10 @@ impl Check {
             Kind::WrongClock => "clock",
             Kind::UnsafeKey => "key",
             Kind::ParentUnused => "parent",
-            Kind::UpstreamDown | Kind::FailedDownloads | Kind::SlowSource => "sources",
+            Kind::UpstreamDown
+            | Kind::FailedDownloads
+            | Kind::StalledDownloads
+            | Kind::SlowSource => "sources",
             Kind::SettingOverridden => "config",
             Kind::Bypass => "sharing",
         };

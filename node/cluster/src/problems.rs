@@ -1,5 +1,9 @@
-//! Gives a node's own warnings their place in the list of problems, and knows where this process runs.
+//! Gives a node's own warnings and stalls their place in the list of problems, and knows where this process runs.
 
+use std::time::Duration;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_node::get::WaitReason;
 use dfnode_node::parent::is_about_a_parent;
 use dfnode_node::{Warning, WarningKind};
 use dfnode_view::problems::{Finding, Platform, ProblemKind};
@@ -38,4 +42,17 @@ pub fn of_warning(warning: &Warning, has_peers: bool) -> Finding {
         finding.detail = with_flags_explained(&warning.remedy).into();
     }
     finding.mild_if(kind == ProblemKind::CannotJoin && has_peers)
+}
+
+/// The finding for a download from `server` that has been `idle`. Its words have no figure, so that equal ones merge.
+pub(crate) fn of_stall(server: &str, reason: Option<WaitReason>, idle: Duration) -> Finding {
+    let wait = reason
+        .map(|it| format!("; it is waiting for {it}"))
+        .unwrap_or_default();
+    let sentence = format!("a download from {server} has made no progress for over a minute{wait}");
+    Finding {
+        amount: 1,
+        since_unix_ms: Some(unix_millis().saturating_sub(idle.as_secs() * 1000)),
+        ..Finding::saying(ProblemKind::StalledDownloads, sentence, platform())
+    }
 }

@@ -25,6 +25,7 @@ use dfnode_view::{Names, Summary, Text};
 use super::names::{Address, Index, is_public_image};
 use super::{View, members};
 use crate::entries::job::bytes_of;
+use crate::problems::of_stall;
 
 /// A source is slow if a host has waited this long for it, and got less than this each second.
 const SLOW_SECONDS: u64 = 5;
@@ -279,6 +280,7 @@ impl Runs {
         let since = unix_millis().saturating_sub(Incidents::MEMORY_MS);
         let records = view.cx.node.hooks().journal().records();
         records.iter().any(|record| match &record.end {
+            None if record.stalled_for.is_some() => true,
             Some((end, _)) if *end < since => false,
             Some((_, Outcome::Failed(error))) => !is_left_out(error),
             Some(_) | None => source_rate(record, None).is_some_and(|rate| rate < SLOW_RATE),
@@ -294,7 +296,7 @@ impl Runs {
         })
     }
 
-    /// The slow sources, and the downloads that have failed and not succeeded since. They name no host yet.
+    /// The slow sources, the stalls, and the downloads that have failed and not succeeded since. They name no host yet.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let (mut found, since) = (
             Vec::new(),
@@ -309,6 +311,13 @@ impl Runs {
                 ..
             } in entries
             {
+                let download = || is_shown.then(|| subject.id.clone());
+                if let Some(idle) = record.stalled_for {
+                    found.push(Finding {
+                        download: download(),
+                        ..of_stall(&subject.server, record.waiting_for, idle)
+                    });
+                }
                 let outcome = record.end.as_ref().map(|(_, outcome)| outcome);
                 has_succeeded |= outcome == Some(&Outcome::Done);
                 let (kind, amount) = match (outcome, source_rate(record, self.rate_limit(record))) {
@@ -328,7 +337,7 @@ impl Runs {
                     detail: error.map(|(_, text)| text.into()).unwrap_or_default(),
                     amount,
                     since_unix_ms: Some(record.began_unix_ms),
-                    download: is_shown.then(|| subject.id.clone()),
+                    download: download(),
                     ..Finding::new(kind, subject.server.clone(), Names::default())
                 });
             }

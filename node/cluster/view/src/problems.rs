@@ -73,6 +73,8 @@ kinds! {
     PinShort: "pin-short", Warning;
     /// Downloads have failed within 15 minutes.
     FailedDownloads: "failed-downloads", Warning;
+    /// Downloads have made no progress for a minute.
+    StalledDownloads: "stalled-downloads", Warning;
     /// Files have not fitted a cache within 15 minutes.
     NoRoom: "no-room", Warning;
     /// A setting of the cluster has no effect on some hosts.

@@ -12,6 +12,7 @@ use dfnode_tests::servers::counting::Resource;
 use dfnode_tests::wait::wait_until;
 use dfnode_view::problems::ProblemKind;
 use dfnode_view::problems::Severity::{Error, Warning};
+use tokio_util::sync::CancellationToken;
 
 use super::views::Views;
 use crate::fixture::{Cluster, Node};
@@ -36,6 +37,7 @@ pub(super) fn of(kind: ProblemKind) -> &'static [fn(Views)] {
         ProblemKind::UpstreamDown => &[registry_down, hub_down, store_down, web_server_down],
         ProblemKind::PinShort => &[unmatched_selector, blocked_pin],
         ProblemKind::FailedDownloads => &[wrong_content],
+        ProblemKind::StalledDownloads => &[halted_response],
         ProblemKind::NoRoom => &[small_cache],
         ProblemKind::SettingOverridden => &[own_setting],
         ProblemKind::SlowSource => &[slow_source],
@@ -313,6 +315,16 @@ fn wrong_content(views: Views) {
     views.see(node, Warning, "failed on host-0: the content", || {
         node.ok(&get);
     });
+}
+
+fn halted_response(views: Views) {
+    let cluster = Cluster::start(&[""]);
+    let ([node], resume) = (cluster.each(), CancellationToken::new());
+    let mut file = Resource::file(&noise(1, 1_000_000));
+    file.halt = Some((500_000, resume.clone()));
+    let url = cluster.source.put("hush", &file);
+    let _download = node.spawn(&["get", &url, "-o", "got", "-H", "Authorization: Bearer x"]);
+    views.see(node, Warning, "has made no progress", || resume.cancel());
 }
 
 fn small_cache(views: Views) {

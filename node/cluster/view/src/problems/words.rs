@@ -48,6 +48,9 @@ impl ProblemKind {
             Self::HostSilent => {
                 "the node there is stopped, overloaded or cut off; `dfnode doctor` tests the network"
             }
+            Self::StalledDownloads => {
+                "`dfnode top` and `dfnode jobs` list the downloads, and `dfnode why` explains one; check its source, the network and the rate limits"
+            }
             Self::NoRoom => platform.choose(
                 "raise --cache-size, free space on the cache's disk, or end some pins",
                 "raise the chart's `config.cache-size`, free space on that node, or end some pins",
@@ -156,6 +159,7 @@ fn from_figures(finding: &Finding, hosts: &str) -> Option<(String, String)> {
         | Kind::ParentUnused
         | Kind::UpstreamDown
         | Kind::PinShort
+        | Kind::StalledDownloads
         | Kind::NoRoom
         | Kind::SettingOverridden
         | Kind::Warning => return None,
