@@ -234,3 +234,35 @@ fn a_preheat_says_that_it_has_fewer_hosts() {
         "{done:#?}"
     );
 }
+
+#[test]
+fn a_pin_outlasts_a_fault_of_its_source() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([node, other], store) = (cluster.each(), &cluster.source.store);
+    let first = cluster.source.publish("first", b"text");
+    store.put("bucket/key", b"object");
+    store.switch_off();
+    let second = "http://store.test/bucket/key";
+    let id = node.json(&["pin", &first, second, "--hosts", "2"])["id"].to_string();
+    wait_until("a failed download", || node.log().contains("keeps trying"));
+    store.switch_on();
+    node.ok(&["jobs", &id, "--wait"]);
+    assert!(other.has(second));
+}
+
+#[test]
+fn a_definite_answer_ends_a_pin() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    let first = source.publish("first", b"text");
+    source.store.fail_with(400);
+    for second in [
+        source.put("private", &Resource::file(b"text").only_for("Bearer x")),
+        source.put("circle", &Resource::redirect("/circle", ("x-any", "1"))),
+        "http://store.test/bucket/key".to_owned(),
+        "s3://bucket/key".to_owned(),
+    ] {
+        let id = node.json(&["pin", &first, &second])["id"].to_string();
+        wait_until(&second, || node.json(&["jobs", &id])["state"] == "failed");
+    }
+}

@@ -53,6 +53,7 @@ struct State {
     /// When the reason was last set.
     set_at: Option<Now>,
     past: Waits,
+    has_final_failure: bool,
 }
 
 /// What a download has been through.
@@ -134,6 +135,7 @@ impl WaitReasonCell {
     /// Counts a failed read of `url`, if such a failure is retried, against `of` attempts.
     #[doc(hidden)]
     pub fn note_failure(&self, url: &Url, failure: &SourceFailure, of: u32) {
+        self.0.state.lock().has_final_failure = matches!(failure, SourceFailure::Final { .. });
         let cause = match failure {
             SourceFailure::Transient { what } => what.clone(),
             SourceFailure::Busy {
@@ -162,6 +164,12 @@ impl WaitReasonCell {
             source.retry = Some(Retry { cause, attempt, of });
         }
         self.0.retried.notify_one();
+    }
+
+    /// Whether the last failed read would fail in the same way again. The download's error does not tell that.
+    #[doc(hidden)]
+    pub fn has_final_failure(&self) -> bool {
+        self.0.state.lock().has_final_failure
     }
 
     /// Waits until there may be a new [`Retry`]. Only one waiter wakes up.

@@ -48,6 +48,10 @@ impl Waiter {
                     self.announce(&failure)?;
                     Duration::from_millis(retry_after_ms).clamp(least, Pause::MAX)
                 }
+                Err(failure @ SourceFailure::Final { .. }) => {
+                    self.announce(&failure)?;
+                    return Err(failure.into());
+                }
                 outcome => return Ok(outcome?),
             };
             sleep(pause).await;

@@ -256,7 +256,15 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
             base: file.base.map(|base| base.task()),
         };
         let permit = jobs.copies.acquire().await;
-        let outcome = hooks.replicate(replica).await;
+        let bytes = || match held_now()? {
+            Held::All => None,
+            Held::Bytes(bytes) => Some(bytes),
+            Held::Older => Some(0),
+        };
+        let outcome = jobs
+            .stalls
+            .watch(job.id, bytes, Box::pin(hooks.replicate(replica)))
+            .await;
         drop(permit);
         attempt += 1;
         match outcome {

@@ -13,11 +13,10 @@ use super::view::{JobState, JobView};
 use crate::entries::job::{AllJobs, End, Feed, Job, PREFIX, Spec, Variant};
 use crate::entries::share::Share;
 
-/// A preheat fails if all is read and its hosts gain nothing for this long.
-const STALL_TIMEOUT: Duration = Duration::from_mins(2);
-/// A pin counts as short if its hosts make no progress for this long. `PROBLEM_TIMEOUT` applies instead if every host
-/// that is not ready reports a problem.
-const PIN_STALL_TIMEOUT: Duration = Duration::from_mins(10);
+/// If all is read and the hosts gain nothing for this long, a preheat fails and a pin counts as short. That is enough for
+/// a gap in the network, and for downloads that have priority.
+const STALL_TIMEOUT: Duration = Duration::from_mins(10);
+/// The same for a pin if every host that is not ready reports a problem.
 const PROBLEM_TIMEOUT: Duration = Duration::from_mins(1);
 /// A file stays for this long after its last share, because the entries of one that replaces it may arrive apart.
 const GRACE: Duration = Duration::from_secs(3);
@@ -43,7 +42,7 @@ pub(super) fn has_stalled(job: &Job, view: &JobView, idle: Duration) -> bool {
     let limit = if is_explained {
         PROBLEM_TIMEOUT
     } else {
-        PIN_STALL_TIMEOUT
+        STALL_TIMEOUT
     };
     job.spec.is_pin && job.feed.lists.is_some() && view.state == JobState::Running && idle > limit
 }
@@ -173,7 +172,7 @@ mod tests {
         let roster = Roster::default().next(now, vec![example(2, |_| {})]);
         let placement = place(job.id, &job.spec, job.asking_host, &roster, now);
         let silent = Some(Problem::Other("does not answer".to_owned()));
-        for (problem, limit) in [(None, PIN_STALL_TIMEOUT), (silent, PROBLEM_TIMEOUT)] {
+        for (problem, limit) in [(None, STALL_TIMEOUT), (silent, PROBLEM_TIMEOUT)] {
             let mut survey = Survey::default();
             let stalled = [(0, 1), (1, 1), (2, 1), (3, 2)].map(|(step, bytes)| {
                 let here = Here {

@@ -18,11 +18,12 @@ use crate::problems::platform;
 pub(crate) const NOT_HERE: &str = "is not on this host, which";
 const AGAIN: &str = "pin it again";
 
-/// What `who` may call a pin or share.
+/// What `who` may call a job.
 fn title(job: &Job, who: Principal) -> String {
+    let kind = if job.spec.is_pin { "pin" } else { "preheat" };
     match (&job.spec.share, job.name().show_to(who)) {
-        (None, Some(name)) => format!("the pin of {name}"),
-        (None, None) => format!("pin {}", job.id),
+        (None, Some(name)) => format!("the {kind} of {name}"),
+        (None, None) => format!("{kind} {}", job.id),
         (Some(_), Some(name)) => format!("the share {name}"),
         (Some(_), None) => "a secret share".to_owned(),
     }
@@ -109,6 +110,21 @@ impl Jobs {
             // Its user loses such a share by changing the file.
             let has_no_replica = job.spec.share.as_ref().is_some_and(|it| it.replicas == 0);
             Some(finding(kind, job, &what, remedy).mild_if(has_no_replica))
+        });
+        found.collect()
+    }
+
+    /// The jobs with a file that makes no progress on this host.
+    pub(crate) fn stall_findings(&self) -> Vec<Finding> {
+        let stalled = self.stalls.jobs().into_iter().filter_map(|id| self.get(id));
+        let found = stalled.map(|job| {
+            let title = title(&job, Principal::Viewer);
+            let sentence =
+                format!("{title} has a file that has made no progress for over a minute");
+            Finding {
+                job: Some(job.id),
+                ..Finding::saying(ProblemKind::StalledDownloads, sentence, platform())
+            }
         });
         found.collect()
     }

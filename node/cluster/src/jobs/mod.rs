@@ -5,11 +5,11 @@
 //!
 //! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
 //! - `request` checks a new job, `resolve` finds its files, `describe` their versions, `source` reads them, and
-//!   `listing` writes their list.
+//!   `listing` writes their list. `reading` begins one file, and `retries` says when it is read again.
 //! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
 //! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
 //! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
-//!   up, with a `forecast`. `findings` has what the list of problems says of jobs.
+//!   up, with a `forecast`. `findings` has what the list of problems says of jobs, such as their `stalls`.
 
 mod blocked;
 mod catalogue;
@@ -27,11 +27,14 @@ mod names;
 mod placement;
 mod presence;
 mod progress;
+mod reading;
 pub(crate) mod region;
 mod request;
 mod resolve;
+mod retries;
 pub(crate) mod shares;
 mod source;
+mod stalls;
 mod state;
 mod survey;
 mod variant;

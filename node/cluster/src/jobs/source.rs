@@ -5,26 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::names::url_for_replicas;
-use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::{Resolved, notes};
-use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Started, WaitReason};
+use dfnode_node::get::{Caller, GetError, GetEvent, Started};
 use dfnode_node::hooks::{JobNote, ReplicaName};
 use dfnode_node::store::Shields;
 use dfnode_record::Draft;
+use dfnode_source::is_web;
 use dfnode_source::share::Address;
-use dfnode_source::{Pause, is_web};
 use dfnode_tracker::TaskId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::copy::FILES_AT_ONCE;
 use super::listing::{Listing, write_notes};
-use super::{Jobs, ending, region, survey};
+use super::reading::{Begun, Reading, begin, start_of};
+use super::retries::Retries;
+use super::{Jobs, ending, survey};
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, Job, feed_key, key_of};
 use crate::error::Error;
@@ -32,10 +33,6 @@ use crate::error::Error;
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_LIST_PAUSE: Duration = Duration::from_secs(3);
-/// How often a file that has not begun is asked what it waits for.
-const START_POLL: Duration = Duration::from_secs(1);
-/// The limit on the length of a listed URL.
-const MAX_URL_BYTES: usize = 2048;
 /// Up to this many files, a job notes for each that its source holds the content.
 const MAX_PROVED: usize = 1000;
 /// How often the hosts are asked whether they are ready.
@@ -51,13 +48,6 @@ pub(super) struct JobSource {
     resolved: Vec<Resolved>,
     caller: Caller,
     known: Mutex<Known>,
-}
-
-struct Begun {
-    download: Download,
-    /// `None` while the file comes from another authority, and has yet to match its digest.
-    started: Option<Started>,
-    url: String,
 }
 
 /// What the reads have found.
@@ -81,9 +71,10 @@ impl JobSource {
         let first = files
             .first()
             .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
-        let mut begun = begin(jobs, caller, first).await;
+        let reading = Mutex::default();
+        let mut begun = begin(jobs, caller, first, &reading).await;
         if waits_out(first, begun.as_ref().err()).await {
-            begun = begin(jobs, caller, first).await;
+            begun = begin(jobs, caller, first, &reading).await;
         }
         let first = begun.map_err(|error| Error::Source(first.name(), error))?;
         let lengths = files.iter().filter_map(|file| file.entry.length);
@@ -113,7 +104,7 @@ impl JobSource {
         let against = jobs.get(id).map(|job| job.spec.shield());
         self.known.get_mut().shields = Shields::new(against.unwrap_or_default());
         let outcome = tokio::select! {
-            outcome = Box::pin(self.read_all(&jobs, files, first)) => outcome,
+            outcome = Box::pin(self.read_all(&jobs, id, files, first)) => outcome,
             error = self.keep_listing(&jobs, id) => Err(error),
             _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => {
                 jobs.reading.lock().remove(&id);
@@ -152,13 +143,14 @@ impl JobSource {
     async fn read_all(
         &self,
         jobs: &Jobs,
+        id: u32,
         files: Vec<Wanted>,
         mut first: Option<Begun>,
     ) -> Result<(), Error> {
         let for_notes = notes::job::representatives(&files);
         // Unlike a vector, this frees each file's memory while the cache takes more.
         let files = LinkedList::from_iter(files).into_iter();
-        let reads = files.map(|wanted| Box::pin(self.read(jobs, wanted, first.take())));
+        let reads = files.map(|wanted| Box::pin(self.read(jobs, id, wanted, first.take())));
         let reads = stream::iter(reads)
             .buffer_unordered(FILES_AT_ONCE)
             .try_collect();
@@ -173,26 +165,48 @@ impl JobSource {
         Ok(())
     }
 
-    async fn read(&self, jobs: &Jobs, wanted: Wanted, begun: Option<Begun>) -> Result<(), Error> {
-        let wanted = &wanted;
-        let mut outcome = self.read_once(jobs, wanted, begun).await;
-        for _ in 0..Pause::MAX_IN_A_ROW {
-            if !waits_out(wanted, outcome.as_ref().err()).await {
-                break;
+    /// Reads one file of the job `id`, for as long as [`Retries`] allows.
+    async fn read(
+        &self,
+        jobs: &Jobs,
+        id: u32,
+        wanted: Wanted,
+        mut begun: Option<Begun>,
+    ) -> Result<(), Error> {
+        let is_pin = jobs.get(id).is_some_and(|job| job.spec.is_pin);
+        let mut retries = Retries::new(is_pin, wanted.part().is_some());
+        let reading = Mutex::new(Reading::default());
+        let attempts = async {
+            let (mut was_uncached, mut was_logged) = (false, false);
+            loop {
+                let error = match self.read_once(jobs, &wanted, begun.take(), &reading).await {
+                    // A download that has fallen back to a plain request leaves nothing for the hosts to copy.
+                    Ok(false) if !was_uncached => {
+                        was_uncached = true;
+                        continue;
+                    }
+                    Ok(_) => return Ok(()),
+                    Err(error) => error,
+                };
+                let attempt = reading.lock().end_attempt();
+                let pause = retries.next(Instant::now(), &error, attempt);
+                let error = Error::Source(wanted.name(), error);
+                let Some(pause) = pause else {
+                    return Err(error);
+                };
+                if !was_logged {
+                    info!(
+                        job = id,
+                        "a job cannot read a file, and keeps trying: {}",
+                        error.for_record()
+                    );
+                    was_logged = true;
+                }
+                sleep(pause).await;
             }
-            outcome = self.read_once(jobs, wanted, None).await;
-        }
-        // A registry's token may have expired, and the next request gets another.
-        if wanted.part().is_some() && matches!(outcome, Err(GetError::SourceRefused { .. })) {
-            outcome = self.read_once(jobs, wanted, None).await;
-        }
-        // A download that has fallen back to a plain request leaves nothing for the hosts to copy.
-        if outcome == Ok(false) {
-            outcome = self.read_once(jobs, wanted, None).await;
-        }
-        outcome
-            .map(drop)
-            .map_err(|error| Error::Source(wanted.name(), error))
+        };
+        let bytes = || reading.lock().bytes_while_failing();
+        jobs.stalls.watch(id, bytes, Box::pin(attempts)).await
     }
 
     /// Returns whether the cache has the file afterwards.
@@ -201,6 +215,7 @@ impl JobSource {
         jobs: &Jobs,
         wanted: &Wanted,
         begun: Option<Begun>,
+        reading: &Mutex<Reading>,
     ) -> Result<bool, GetError> {
         let Begun {
             mut download,
@@ -208,19 +223,30 @@ impl JobSource {
             url,
         } = match begun {
             Some(begun) => begun,
-            None => begin(jobs, self.caller, wanted).await?,
+            None => begin(jobs, self.caller, wanted, reading).await?,
         };
+        reading.lock().wait = Some(download.wait_reason());
         let mut started = match started {
             Some(started) => started,
             None => start_of(&mut download).await?,
         };
+        // While the source is down, a retry may get an earlier version. Only its end tells that, so it is listed then.
+        let Reading {
+            is_retry, bytes, ..
+        } = *reading.lock();
+        let early_length = |started: &Started| started.length.filter(|_| !is_retry);
         let listed = (url.as_str(), wanted.base);
-        self.note(jobs, &started, started.length, listed)?;
+        self.note(jobs, &started, early_length(&started), listed, reading)?;
         loop {
             match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
                 GetEvent::Started(again) => {
                     started = again;
-                    self.note(jobs, &started, started.length, listed)?;
+                    self.note(jobs, &started, early_length(&started), listed, reading)?;
+                }
+                GetEvent::Done(summary) if is_retry && summary.is_unconfirmed() => {
+                    reading.lock().bytes = bytes;
+                    let what = "it is down, so it cannot confirm the cached version".to_owned();
+                    return Err(GetError::SourceFailed { what });
                 }
                 GetEvent::Done(summary) => {
                     // Hosts often have a layer from another registry, so they need a note that this source holds it
@@ -233,18 +259,14 @@ impl JobSource {
                         .proofs(started.task, with_supplier)
                         .await;
                     self.known.lock().notes.extend(proofs);
-                    self.note(
-                        jobs,
-                        &started,
-                        Some(summary.bytes).filter(|_| started.length.is_none()),
-                        listed,
-                    )?;
+                    self.note(jobs, &started, Some(summary.bytes), listed, reading)?;
                     let store = jobs.cx.node.hooks().store();
                     return Ok(
                         summary.bytes == 0 || store.is_some_and(|it| it.has_all(started.task))
                     );
                 }
-                GetEvent::Progress(_) | GetEvent::Restarted => {}
+                GetEvent::Progress(progress) => reading.lock().advance(progress.done_bytes),
+                GetEvent::Restarted => {}
             }
         }
     }
@@ -256,6 +278,7 @@ impl JobSource {
         started: &Started,
         length: Option<u64>,
         (url, base): (&str, Option<Address>),
+        reading: &Mutex<Reading>,
     ) -> Result<(), GetError> {
         let (store, task) = (
             jobs.cx.node.hooks().store().ok_or(GetError::Cancelled)?,
@@ -276,8 +299,15 @@ impl JobSource {
             .digest
             .filter(|digest| TaskId::of_digest(digest) == task);
         let name = digest.map_or(ReplicaName::Task(task), ReplicaName::Content);
-        let file = length.map(|length| File::new(name, started.version, length, url, base));
-        known.unlisted.extend(file);
+        let (mut reading, version) = (reading.lock(), started.version);
+        if let Some(length) = length
+            && reading.listed != Some((task, version))
+        {
+            reading.listed = Some((task, version));
+            known
+                .unlisted
+                .push(File::new(name, version, length, url, base));
+        }
         Ok(())
     }
 
@@ -315,45 +345,6 @@ async fn waits_out(wanted: &Wanted, error: Option<&GetError>) -> bool {
         sleep(pause.length).await;
     }
     pause.is_some()
-}
-
-async fn begin(jobs: &Jobs, caller: Caller, wanted: &Wanted) -> Result<Begun, GetError> {
-    let fetch = wanted.request().await?;
-    match Box::pin(begin_with(jobs, caller, fetch.clone())).await {
-        Err(error) => {
-            let fetch = region::corrected(&fetch, &error).ok_or(error)?;
-            Box::pin(begin_with(jobs, caller, fetch)).await
-        }
-        begun => begun,
-    }
-}
-
-async fn begin_with(jobs: &Jobs, caller: Caller, fetch: Fetch) -> Result<Begun, GetError> {
-    let mut url = plain(&fetch.url);
-    url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
-    let mut download = Box::pin(jobs.cx.node.fetch(caller, fetch.in_background())).await?;
-    let started = loop {
-        match timeout(START_POLL, start_of(&mut download)).await {
-            Ok(started) => break Some(started?),
-            Err(_) if download.wait_reason().get() == Some(WaitReason::Digest) => break None,
-            Err(_) => {}
-        }
-    };
-    Ok(Begun {
-        download,
-        started,
-        url,
-    })
-}
-
-async fn start_of(download: &mut Download) -> Result<Started, GetError> {
-    loop {
-        if let GetEvent::Started(started) =
-            download.next().await.unwrap_or(Err(GetError::Cancelled))?
-        {
-            return Ok(started);
-        }
-    }
 }
 
 fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::progress::{Local, Survey};
+use super::stalls::Stalls;
 use crate::context::Context;
 use crate::entries::job::{self, AllJobs, Job};
 use crate::members::Members;
@@ -40,6 +41,7 @@ pub(crate) struct Jobs {
     pub(super) surveys: Mutex<BTreeMap<u32, Survey>>,
     /// The jobs that are in the catalogue, and whether all their files were here then.
     pub(super) catalogued: Arc<tokio::sync::Mutex<BTreeMap<u32, bool>>>,
+    pub(super) stalls: Stalls,
     pub(super) copies: Semaphore,
     pub(super) fed: Arc<Semaphore>,
     /// The jobs whose source this process reads.
@@ -65,6 +67,7 @@ impl Jobs {
             hold_warnings: Mutex::default(),
             surveys: Mutex::default(),
             catalogued: Arc::default(),
+            stalls: Stalls::default(),
             copies: Semaphore::new(MAX_COPIES),
             fed: Arc::new(Semaphore::new(MAX_FED)),
             reading: Mutex::default(),

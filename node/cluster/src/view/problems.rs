@@ -67,6 +67,7 @@ async fn with_those_in_memory(view: &View, mut found: Vec<Finding>) -> Vec<Findi
     let warnings = warnings.iter().filter(|it| !it.problem.contains(NOT_HERE));
     found.extend(warnings.map(|it| of_warning(it, has_peers)));
     found.extend(view.jobs.own_findings());
+    found.extend(view.jobs.stall_findings());
     found.extend(
         view.clock
             .verdict()
@@ -203,7 +204,11 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
     let mut all = summary.findings.clone();
     // A host that reports a pin knows the cause better.
     let of_jobs = view.jobs.common_findings().into_iter();
-    common.extend(of_jobs.filter(|it| all.iter().all(|known| known.job != it.job)));
+    let reports = || {
+        all.iter()
+            .filter(|it| it.kind != ProblemKind::StalledDownloads)
+    };
+    common.extend(of_jobs.filter(|it| reports().all(|known| known.job != it.job)));
     problems::merge(&mut all, common);
     for finding in &mut all {
         view.jobs.add_name(finding, who);

@@ -226,6 +226,10 @@ impl Direct<'_> {
                     }
                     return Ok(Ok(()));
                 }
+                Err(failure @ SourceFailure::Final { .. }) => {
+                    wait.note_failure(&self.job.request.url, &failure, MAX_FAILURES);
+                    return Ok(Err(failure));
+                }
                 Err(failure) => return Ok(Err(failure)),
             }
         }
