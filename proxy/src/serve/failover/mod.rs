@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dfnode_http::{Body, BodyError, Wait};
 use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::store::WORTH_BYTES;
-use dfnode_tracker::VersionId;
+use dfnode_tracker::{MAX_SMALL_FILE_BYTES, VersionId};
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Request;
@@ -172,13 +172,29 @@ impl FailoverBody {
                     Err(error) => self.read_end_again().ok_or_else(|| self.abort(&error))?,
                 }
             }
-            match (self.next_unchecked().await?, &mut self.whole) {
+            match (self.next_chunk().await?, &mut self.whole) {
                 (Some(bytes), Some(whole)) => {
                     whole.hold(bytes, self.at >= self.end, &mut self.node);
                 }
                 (bytes, _) => return Ok(bytes),
             }
         }
+    }
+
+    /// Once the node has failed, the rest of a small file is one chunk, so that none of it is sent before the check.
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>, BodyError> {
+        let first = self.next_unchecked().await?;
+        let is_checked = self.whole.as_deref().is_some_and(WholeFile::has_digest);
+        if !is_checked || self.node.is_some() || self.end > MAX_SMALL_FILE_BYTES {
+            return Ok(first);
+        }
+        let Some(mut rest) = first.map(Vec::from) else {
+            return Ok(None);
+        };
+        while let Some(bytes) = self.next_unchecked().await? {
+            rest.extend_from_slice(&bytes);
+        }
+        Ok(Some(rest.into()))
     }
 
     /// Asks the upstream for the held end of a file that has not matched, unless that cannot help.
