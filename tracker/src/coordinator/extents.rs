@@ -33,8 +33,9 @@ const SPLIT_TIME: Duration = Duration::from_secs(10);
 const MIN_SPLIT_TIME: Duration = Duration::from_secs(2);
 /// How long a read must run before its rate is used to estimate the remaining time.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(1);
-/// Maximum number of hosts that request the same blocks from an unresponsive source.
-pub(super) const MAX_WAITING: usize = 3;
+/// For each second that the source needs to respond, a lease may have this many pieces, up to an equal share. Short
+/// leases would pay that time again and again.
+const PIECES_PER_RESPONSE_SECOND: u64 = 8;
 
 impl Table {
     /// The blocks that a registrant should read next.
@@ -95,7 +96,9 @@ impl Table {
         let unread = self.leases.unread.len();
         let unread = unread.div_ceil(meta.layout.blocks_per_piece());
         let all = (unread + self.leases.pieces_out(meta)) / count(readers.len());
-        if meta.is_content(&self.task) && all >= LARGE_SHARE {
+        let worth_a_request = self.leases.response_time.as_secs() * PIECES_PER_RESPONSE_SECOND;
+        let worth_a_request = u32::try_from(worth_a_request).unwrap_or(u32::MAX);
+        if all < worth_a_request || meta.is_content(&self.task) && all >= LARGE_SHARE {
             let waiting = readers.iter().filter(|peer| !self.leases.has_share(peer));
             return unread.div_ceil(count(waiting.count()));
         }
@@ -108,7 +111,9 @@ impl Table {
             // Hosts that started together are still registering, so a share among the first few would be too large.
             return 1;
         }
-        (unread / (SHARE_DIVISOR * count(readers.len()))).max(1)
+        (unread / (SHARE_DIVISOR * count(readers.len())))
+            .max(worth_a_request)
+            .max(1)
     }
 }
 
@@ -181,22 +186,17 @@ impl Leases {
         })
     }
 
-    /// Whether all probes are stalled and fewer than [`MAX_WAITING`] are running.
+    /// Whether the probes have stalled, so that another host should ask too.
     pub(super) fn probe_is_silent(&self, now: Now) -> bool {
-        let mut out = self.out.values().filter(|out| out.ended.is_none());
-        out.all(|out| out.is_silent(now)) && self.readers() < MAX_WAITING
+        self.are_silent(now, self.out.values().filter(|out| out.ended.is_none()))
     }
 
-    /// Whether all reads of the lease's next block are stalled and fewer than [`MAX_WAITING`] are running.
+    /// Whether all reads of the lease's next block have stalled, so that another host should ask too.
     fn is_silent(&self, now: Now, out: &OpenLease) -> bool {
         let next = out.reached();
-        let waiting = || {
-            let reads = self.reads().map(|(_, out)| out);
-            reads.filter(|other| other.run.contains(&next) && other.reached() <= next)
-        };
-        next < out.run.end
-            && waiting().all(|other| other.is_silent(now))
-            && waiting().count() < MAX_WAITING
+        let reads = self.reads().map(|(_, out)| out);
+        let waiting = reads.filter(|other| other.run.contains(&next) && other.reached() <= next);
+        next < out.run.end && self.are_silent(now, waiting)
     }
 
     /// The remaining blocks of the earliest stalled lease.
@@ -215,21 +215,21 @@ impl Leases {
             && !self.may_end_soon(now, meta, out, rest)
     }
 
-    /// Whether the `rest` of a lease may take less than [`MIN_SPLIT_TIME`].
+    /// Whether the `rest` of a lease may take less than [`MIN_SPLIT_TIME`] beyond the response time of another request.
     ///
     /// While all reads are new, their rates show only how long a response takes to begin. Later, a new read may yet
     /// become the fastest.
     fn may_end_soon(&self, now: Now, meta: &Meta, out: &OpenLease, rest: u32) -> bool {
-        let is_new = |out: &OpenLease| now.saturating_since(out.granted) < MIN_RATE_WINDOW;
+        let age = |out: &OpenLease| now.saturating_since(out.granted + self.response_time);
+        let is_new = |out: &OpenLease| age(out) < MIN_RATE_WINDOW;
         if self.reads().all(|(_, other)| is_new(other)) {
             return true;
         }
-        let age = now.saturating_since(out.granted);
         let done = out.reached().saturating_sub(out.run.start).max(1);
-        let at_own_rate = age * rest / done;
+        let at_own_rate = age(out) * rest / done;
         let at_best_rate = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
         let at_best_rate = at_best_rate.filter(|_| is_new(out));
-        at_own_rate.min(at_best_rate.unwrap_or(Duration::MAX)) < MIN_SPLIT_TIME
+        at_own_rate.min(at_best_rate.unwrap_or(Duration::MAX)) < MIN_SPLIT_TIME + self.response_time
     }
 
     /// How many blocks ahead of a lease's reader another host must start when it takes over.

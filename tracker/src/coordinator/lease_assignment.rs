@@ -137,6 +137,7 @@ impl Table {
                 && known.may_read()
                 && self.is_reader(peer)
                 && spread(known)
+                && !known.is_weak()
                 && !known.fails
                 && self.needs_next_lease(now, peer)
         };
@@ -240,6 +241,9 @@ impl Table {
         let out = self.leases.out.get(&report.lease);
         let ends_validation = report.end.is_some() && out.is_some_and(OpenLease::is_validation);
         let first_meta = self.adopt_probe_meta(cx, &report);
+        if first_meta || ends_validation && report.end == Some(LeaseEnd::Done) {
+            self.leases.note_response(cx.now, report.lease);
+        }
         self.note_failing(&from, &report);
         // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
         let is_kept = !self.leases.is_single();
@@ -456,5 +460,11 @@ mod tests {
             (known.fails, known.unspread) = (false, NEVER_SPREADS);
         });
         assert_eq!(both, [true, true], "both are weak");
+        say(&mut table, other, |known| known.unspread = 100);
+        let slow = say(&mut table, weak, |known| {
+            known.unspread = 0;
+            known.is_slow = true;
+        });
+        assert_eq!(slow, [false, true], "they must not wait for each other");
     }
 }

@@ -29,8 +29,11 @@ const MAX_SPREADING: usize = 32;
 pub(super) const MAX_INHERITED: usize = 64;
 /// A weak reader is skipped only if some lease delivered a block within this time.
 const PROGRESS_WINDOW: Duration = Duration::from_secs(2);
-/// After this long without data from the source, the same blocks are also leased to another host.
+/// After this long without data from the source, the same blocks are also leased to a second host, in case only the
+/// first cannot reach it. The source's usual response time is added.
 const SILENT_SOURCE: Duration = Duration::from_secs(10);
+/// If two hosts wait for the same blocks, the source itself is slow. A third one asks only after this long.
+const SILENT_FOR_TWO: Duration = Duration::from_secs(90);
 /// For this long, new registrants are told that the source limits its rate, instead of adding to its load.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
 
@@ -122,11 +125,6 @@ impl OpenLease {
     pub(super) const fn begin_rating(&mut self, now: Now, bytes: u64) {
         (self.began, self.bytes_at_begin, self.paused) = (now, bytes, Duration::ZERO);
     }
-
-    /// Whether the source has sent no data for [`SILENT_SOURCE`].
-    pub(super) fn is_silent(&self, now: Now) -> bool {
-        now.saturating_since(self.last_data_at) >= SILENT_SOURCE
-    }
 }
 
 /// A table's source state.
@@ -151,6 +149,8 @@ pub(super) struct Leases {
     pub(super) last_block_at: Option<Now>,
     /// How long the fastest read took for a fixed number of bytes: see `slow_readers`.
     pub(super) fastest: Option<Duration>,
+    /// How long the source took to respond to the last probe or validation, in whole seconds.
+    pub(super) response_time: Duration,
 }
 
 impl Leases {
@@ -169,6 +169,7 @@ impl Leases {
             fresh: BlockSet::new(),
             last_block_at: None,
             fastest: None,
+            response_time: Duration::ZERO,
         }
     }
 
@@ -362,6 +363,29 @@ impl Leases {
 
     pub(super) fn has_work(&self) -> bool {
         self.meta.is_none() || !self.unread.is_empty()
+    }
+
+    /// Records how long the probe or validation `id` has waited for its response.
+    pub(super) fn note_response(&mut self, now: Now, id: u64) {
+        if let Some(out) = self.out.get_mut(&id) {
+            out.last_data_at = now;
+            self.response_time = Duration::from_secs(now.saturating_since(out.granted).as_secs());
+        }
+    }
+
+    /// Whether the reads that wait for the same bytes have been silent for so long that another host should ask too.
+    pub(super) fn are_silent<'a>(
+        &self,
+        now: Now,
+        mut reads: impl Iterator<Item = &'a OpenLease>,
+    ) -> bool {
+        let due = match (reads.next(), reads.next(), reads.next()) {
+            (None, ..) => return true,
+            (Some(one), None, _) => one.last_data_at + SILENT_SOURCE,
+            (Some(one), Some(two), None) => one.last_data_at.max(two.last_data_at) + SILENT_FOR_TWO,
+            (Some(_), Some(_), Some(_)) => return false,
+        };
+        now >= due + self.response_time
     }
 
     /// Whether any read delivered a block recently.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 
-use super::extents::MAX_WAITING;
 use super::leases::{Leases, OpenLease};
 use crate::blocks::BlockSet;
 use crate::ids::BlockIndex;
@@ -16,6 +15,8 @@ use crate::ids::BlockIndex;
 const SLOW_AFTER: Duration = Duration::from_secs(3);
 /// Hosts share a source's link unevenly: only a read that needs this many times as long as the fastest one is slow.
 const TIMES_SLOWER: u32 = 3;
+/// Maximum number of hosts that read the same blocks.
+const MAX_SLOW_READERS: usize = 3;
 /// A read's rate is measured once it has delivered this many bytes.
 const RATED_BYTES: u64 = 1 << 20;
 
@@ -64,7 +65,7 @@ impl Leases {
         };
         let limit = others_need
             .saturating_mul(TIMES_SLOWER)
-            .saturating_add(SLOW_AFTER);
+            .saturating_add(SLOW_AFTER + self.response_time);
         rest > 0
             && out.bytes > 0
             && took >= SLOW_AFTER
@@ -73,7 +74,8 @@ impl Leases {
 
     /// Whether a lease was granted so recently to help a slow reader that it may still be behind.
     pub(super) fn is_new_help(&self, now: Now, help: &OpenLease, slow: (u64, &OpenLease)) -> bool {
-        now.saturating_since(help.granted) < SLOW_AFTER && self.is_slow(now, slow.0, slow.1)
+        now.saturating_since(help.granted + self.response_time) < SLOW_AFTER
+            && self.is_slow(now, slow.0, slow.1)
     }
 
     /// Whether every reader of the lease's next block is slow and another reader may be added.
@@ -86,7 +88,7 @@ impl Leases {
         !out.is_quiet(now)
             && self.is_slow(now, id, out)
             && same().all(|(other_id, other)| self.is_slow(now, other_id, other))
-            && same().count() < MAX_WAITING
+            && same().count() < MAX_SLOW_READERS
     }
 
     /// The remaining blocks of a slow reader, for a host that finds none unread.

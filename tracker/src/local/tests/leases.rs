@@ -187,6 +187,8 @@ fn stalled_reads_are_also_leased_to_others() {
     cluster.pass(Duration::from_secs(2));
     assert_eq!(cluster.reads().len(), 2);
     cluster.pass(Duration::from_mins(1));
+    assert_eq!(cluster.reads().len(), 2, "the source is slow for both");
+    cluster.pass(Duration::from_mins(3));
     let readers: Vec<usize> = cluster.reads().iter().map(|read| read.1).collect();
     assert_eq!(readers.len(), 3, "no more than three wait for it");
     cluster.head(readers[1]);
