@@ -11,6 +11,7 @@ fn run(change: impl FnOnce(&mut Preheat)) -> PreheatReport {
         file_bytes: 2_000_000,
         pull_bytes: Some(100_000_000),
         has_priorities: true,
+        all_read: false,
         awaits_preheat: true,
         seed: seed(1),
     };

@@ -9,6 +9,8 @@ use crate::scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
 
 /// Copies that a fault-free run may read from the source.
 const ONE_COPY: f64 = 1.0;
+/// A host that waits over ten seconds tries whether the source is faster than its peers.
+const WITH_LOST_RACES: f64 = 1.02;
 
 fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -96,7 +98,7 @@ fn small_crowds() -> Vec<Case> {
         // All hosts wait for the blocks that the slow host reads, at the speed of its link.
         Case::new(
             "one-weak-of-eight",
-            ONE_COPY,
+            WITH_LOST_RACES,
             crowd(
                 8,
                 100_000_000,
@@ -399,13 +401,13 @@ fn large() -> Vec<Case> {
     vec![
         Case::new("crowd-10", ONE_COPY, usual(10, Vec::new())).within(1.02),
         Case::new("crowd-100", ONE_COPY, usual(100, Vec::new())).within(1.04),
-        Case::new("source-100-of-100", ONE_COPY, from(100, 100)).within(1.05),
+        Case::new("source-100-of-100", WITH_LOST_RACES, from(100, 100)).within(1.05),
         Case::new("source-200-of-100", ONE_COPY, from(100, 200)).within(1.13),
         Case::new("source-400-of-100", ONE_COPY, from(100, 400)).within(1.08),
         Case::new("crash-10-of-100", 1.02, usual(100, vec![crash(4000, 0.1)])).within(1.1),
         Case::new("crash-50-of-100", 1.02, usual(100, vec![crash(4000, 0.5)])).within(1.18),
         while_read("crash-while-read-of-100", 100).within(1.15),
-        Case::new("slow-of-100", ONE_COPY, slow(100)).within(1.15),
+        Case::new("slow-of-100", WITH_LOST_RACES, slow(100)).within(1.15),
         Case::new("gossip-loses-a-fifth", ONE_COPY, lossy(100)).within(1.06),
         Case::new("source-gone-of-100", ONE_COPY, gone(100)).within(1.05),
         Case::new("liars-of-100", ONE_COPY, lies(100))
@@ -416,7 +418,7 @@ fn large() -> Vec<Case> {
         Case::new("crowd-300", ONE_COPY, usual(300, Vec::new())).within(1.05),
         Case::new("crowd-300-sampled", ONE_COPY, sampled).within(1.05),
         Case::new("crowd-1000", ONE_COPY, usual(1000, Vec::new())).within(1.06),
-        Case::new("source-100", ONE_COPY, from(1000, 100)).within(1.05),
+        Case::new("source-100", WITH_LOST_RACES, from(1000, 100)).within(1.05),
         Case::new("source-200", ONE_COPY, from(1000, 200)).within(1.13),
         Case::new("source-400", ONE_COPY, from(1000, 400)).within(1.08),
         Case::new("spread-1s-of-1000", ONE_COPY, spread(1)).within(1.08),
@@ -425,7 +427,7 @@ fn large() -> Vec<Case> {
         Case::new("crash-10", 1.02, usual(1000, vec![crash(4000, 0.1)])).within(1.1),
         Case::new("crash-50", 1.02, usual(1000, vec![crash(4000, 0.5)])).within(1.18),
         while_read("crash-while-read", 1000),
-        Case::new("slow", ONE_COPY, slow(1000)).within(1.15),
+        Case::new("slow", WITH_LOST_RACES, slow(1000)).within(1.15),
         Case::new("source-gone", ONE_COPY, gone(1000)).within(1.08),
         Case::new("gossip-loss", ONE_COPY, lossy(1000)).within(1.08),
         Case::new("partition", 1.1, partitioned(1000, 4000)).within(1.3),

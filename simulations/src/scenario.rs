@@ -90,6 +90,11 @@ pub enum Fault {
         /// The factor applied to their rates.
         rate: f64,
     },
+    /// The host with the head start has a slow link and is excluded from the percentiles.
+    SlowFirst {
+        /// The factor applied to its rates.
+        rate: f64,
+    },
     /// A fraction of the hosts and the rest initially do not know each other. Requires [`Membership::Told`].
     Split {
         /// The fraction of hosts affected.

@@ -12,6 +12,7 @@ use crate::message::Message;
 use crate::output::{BlameReason, Output};
 use crate::pauses::Pauses;
 use crate::priority::Priorities;
+use crate::races::Races;
 use crate::rng::Rng;
 use crate::slots::Slots;
 use crate::small_files::SmallFiles;
@@ -50,6 +51,7 @@ pub(crate) struct Context<'a> {
     pub(crate) slots: &'a mut Slots,
     pub(crate) priorities: &'a mut Priorities,
     pub(crate) small_files: &'a mut SmallFiles,
+    pub(crate) races: &'a mut Races,
     pub(crate) pauses: &'a mut Pauses,
     pub(crate) announced: &'a mut Announced,
     pub(crate) rng: &'a mut Rng,

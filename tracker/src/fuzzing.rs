@@ -1,8 +1,8 @@
 //! The bodies of the fuzz targets listed in `docs/internals/fuzzing.md`. Compiled only for fuzzing and tests.
 
 use crate::wire::{
-    MAX_MESSAGE_BYTES, decode, decode_body, decode_priority, encode, encode_body, encode_priority,
-    encoded_len,
+    MAX_MESSAGE_BYTES, decode, decode_body, decode_priority, decode_race_message, encode,
+    encode_body, encode_priority, encode_race_message, encoded_len,
 };
 use crate::{
     BlockIndex, Digest, Extent, Holds, Layout, Lease, MAX_BLOCKS, MAX_PEERS_NAMED, Message, Meta,
@@ -23,6 +23,12 @@ const MAX_LOOKED_AT: u32 = 64;
 pub fn message(bytes: &[u8]) {
     if let Ok(Some(priority)) = decode_priority(bytes) {
         assert_eq!(encode_priority(&priority), bytes);
+    }
+    if let Ok(Some(race)) = decode_race_message(bytes) {
+        assert_eq!(
+            decode_race_message(&encode_race_message(&race)),
+            Ok(Some(race))
+        );
     }
     let Ok(Some(message)) = decode(bytes) else {
         return;

@@ -25,6 +25,7 @@ mod output;
 pub mod packed;
 mod pauses;
 mod priority;
+mod races;
 mod rate_limit;
 mod reads;
 mod registration;
@@ -66,6 +67,8 @@ pub use message::{
 pub use meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use output::{BlameReason, Output, ReadPlan, TaskEvent, TaskFailure, Verdict};
 pub use priority::Priority;
+#[doc(hidden)]
+pub use races::RaceMessage;
 pub use rate_limit::RateLimit;
 pub use rng::Rng;
 pub use scope::Part;

@@ -179,6 +179,11 @@ impl Meta {
         self.digest.as_ref().is_some_and(is_it)
     }
 
+    /// Whether a read can begin at any block.
+    pub(crate) const fn is_resumable(&self) -> bool {
+        self.ranges && !self.single
+    }
+
     /// Whether `task`, of which this is a version, is content named by its digest.
     pub(crate) fn is_content(&self, task: &TaskId) -> bool {
         let digest = self.digest.as_ref();

@@ -34,6 +34,8 @@ pub(crate) enum Purpose {
     Arbitration,
     /// All holders of the missing blocks are isolated or unreachable, so this node reads without a lease.
     Unleased,
+    /// The peers are slow, so this node [races](crate::races) them. No caller depends on the read.
+    Race,
 }
 
 /// One read under way.

@@ -15,6 +15,7 @@ use crate::message::{
 };
 use crate::meta::Meta;
 use crate::priority::Priority;
+use crate::races::RaceMessage;
 use crate::rate_limit::RateLimit;
 use crate::scope::MAX_PARTS;
 use crate::small_files::FileMessage;
@@ -35,6 +36,8 @@ pub(crate) const MAX_ASKED_RUNS: usize = 256;
 const MAX_LEASES: usize = 64;
 /// The kind of a [`RateLimit`].
 const RATE_LIMIT: u8 = 14;
+/// The kind of a [`RaceMessage`].
+const RACE_MESSAGE: u8 = 41;
 /// The kind of a [`FileMessage`].
 const FILE_MESSAGE: u8 = 27;
 /// The kind of a [`Priority`].
@@ -179,6 +182,24 @@ pub fn encode_rate_limit(limit: &RateLimit) -> Vec<u8> {
 pub fn decode_rate_limit(bytes: &[u8]) -> Result<Option<RateLimit>, WireError> {
     let (kind, body) = split_header(bytes)?;
     (kind == RATE_LIMIT).then(|| decode_body(body)).transpose()
+}
+
+/// Encodes a message about a race with its header. To [`decode`], that is a message of an unknown kind.
+#[doc(hidden)]
+pub fn encode_race_message(message: &RaceMessage) -> Vec<u8> {
+    with_header(RACE_MESSAGE, &encode_body(message))
+}
+
+/// Decodes a message about a race that fills `bytes`. `Ok(None)` for a message of another kind.
+///
+/// # Errors
+/// [`WireError`]: the sender broke the protocol.
+#[doc(hidden)]
+pub fn decode_race_message(bytes: &[u8]) -> Result<Option<RaceMessage>, WireError> {
+    let (kind, body) = split_header(bytes)?;
+    (kind == RACE_MESSAGE)
+        .then(|| decode_body(body))
+        .transpose()
 }
 
 /// Encodes a priority with its header. To [`decode`], that is a message of an unknown kind.

@@ -257,7 +257,7 @@ impl Driver {
             self.callers
                 .watch_guests(now, &mut self.machines, &self.tasks, &mut self.reads);
             self.reads
-                .replace_unanswered(now, &mut self.machines, &self.tasks);
+                .compare_unanswered(now, &self.machines, &self.tasks);
             self.drain(now);
         }
         if self.next_housekeeping <= now {

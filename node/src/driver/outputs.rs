@@ -41,6 +41,13 @@ impl Driver {
             } else if let Some((to, message)) = tracker.poll_file_message() {
                 let bytes = wire::encode_file_message(&message).into();
                 self.mesh.send_encoded(now, tracker, to, bytes, true);
+            } else if let Some((to, message)) = tracker.poll_race_message() {
+                if to == tracker.me() {
+                    tracker.handle_race_message(now, to, &message);
+                } else {
+                    let bytes = wire::encode_race_message(&message).into();
+                    self.mesh.send_encoded(now, tracker, to, bytes, false);
+                }
             } else if let Some(answer) = tracker.poll_claim() {
                 self.callers.answer_claim(now, tracker, answer);
             } else if let Some(peer) = tracker.poll_host_check() {

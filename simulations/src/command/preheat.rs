@@ -38,6 +38,7 @@ impl PreheatArgs {
             file_bytes: self.file,
             pull_bytes: (self.pull > 0).then_some(self.pull),
             has_priorities: !self.no_priorities,
+            all_read: false,
             awaits_preheat: !self.until_pulled,
             seed: self.seed,
         });

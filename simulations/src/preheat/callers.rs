@@ -34,7 +34,7 @@ impl World {
             self.hosts[host].begun += 1;
             let tracker = &mut self.hosts[host].tracker;
             tracker.set_background(now, &task, self.plan.has_priorities);
-            self.register(host, task, host == 0);
+            self.register(host, task, host == 0 || self.plan.all_read);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_tracker::{Extent, LinkState, Output, TaskEvent};
+use dfnode_tracker::{Extent, LinkState, Output, RaceMessage, TaskEvent};
 use ed25519_dalek::Signer as _;
 
 use super::{Envelope, Event, LATENCY, World};
@@ -14,6 +14,12 @@ impl World {
     pub(super) fn drain(&mut self, host: usize) {
         while let Some(output) = self.hosts[host].tracker.poll_output() {
             self.perform(host, output);
+        }
+        while let Some((to, message)) = self.hosts[host].tracker.poll_race_message() {
+            self.later(
+                LATENCY,
+                Event::Race(host, self.index[&to], Box::new(message)),
+            );
         }
         let state = &mut self.hosts[host];
         if let Some(deadline) = state.tracker.poll_timeout() {
@@ -92,6 +98,14 @@ impl World {
         if let Err(violation) = tracker.handle_message(now, from, envelope.message) {
             self.violation(format!("host {to} rejects a message: {violation}"));
         }
+        self.drain(to);
+    }
+
+    pub(super) fn deliver_race_message(&mut self, from: usize, to: usize, message: &RaceMessage) {
+        let (now, from) = (self.clock(), self.hosts[from].peer);
+        self.hosts[to]
+            .tracker
+            .handle_race_message(now, from, message);
         self.drain(to);
     }
 

@@ -46,6 +46,7 @@ type ReadKey = (usize, TaskId, u64);
 enum Event {
     Timer(usize),
     Message(Box<Envelope>),
+    Race(usize, usize, Box<dfnode_tracker::RaceMessage>),
     Linked(usize, usize),
     Preheats(usize),
     Pulls,
@@ -187,6 +188,7 @@ impl World {
         match event {
             Event::Timer(host) => self.timer(host),
             Event::Message(envelope) => self.deliver(*envelope),
+            Event::Race(from, to, message) => self.deliver_race_message(from, to, &message),
             Event::Linked(one, other) => self.linked(one, other),
             Event::Preheats(host) => self.begin_preheat(host),
             Event::Pulls => self.begin_pull(),

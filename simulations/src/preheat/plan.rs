@@ -13,6 +13,8 @@ pub struct Preheat {
     pub pull_bytes: Option<u64>,
     /// Whether the preheat's callers are background.
     pub has_priorities: bool,
+    /// Whether every host may read the files from the source, as in the download of a folder.
+    pub all_read: bool,
     /// Whether the run goes on after the pull until the preheat has ended.
     pub awaits_preheat: bool,
     /// The random seed.

@@ -41,6 +41,10 @@ impl World {
                         self.links.slow(node, rate);
                     }
                 }
+                Fault::SlowFirst { rate } => {
+                    self.nodes[0].slow = true;
+                    self.links.slow(0, rate);
+                }
                 Fault::Split { until, .. } => self.after_start(until, Event::SplitHeals),
                 Fault::Partition { share, at, until } => {
                     self.far_side = self.some(share).into_iter().collect();

@@ -19,6 +19,8 @@ impl World {
             if let Some(output) = self.nodes[index].tracker.poll_output() {
                 burst += 1;
                 self.perform(index, output);
+            } else if let Some((to, message)) = self.nodes[index].tracker.poll_race_message() {
+                self.send_race_message(index, to, message);
             } else if let Some(output) = self.nodes[index]
                 .gossip
                 .as_mut()

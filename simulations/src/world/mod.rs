@@ -42,6 +42,7 @@ const EVENTS_PER_PROGRESS: u64 = 8_192;
 /// A message in flight.
 #[derive(Debug)]
 enum Envelope {
+    Race(Box<dfnode_tracker::RaceMessage>),
     Confirmation(Box<dfnode_tracker::Confirmation>),
     Bytes(Packet),
     Unencoded(Box<Message>),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes as Packet;
 use dfnode_gossip::{Output as GossipOutput, PeerId};
-use dfnode_tracker::{LinkState, MemberChange, Message, wire};
+use dfnode_tracker::{LinkState, MemberChange, Message, RaceMessage, wire};
 use ed25519_dalek::Signer as _;
 
 use super::{Envelope, Event, World, log};
@@ -19,6 +19,16 @@ impl World {
                     && let Some(node) = self.alive(to)
                 {
                     node.tracker.handle_confirmation(now, &confirmation);
+                }
+                return;
+            }
+            Envelope::Race(message) => {
+                self.log(format_args!("{from} to {to}: {message:?}"));
+                if self.reaches(from, to)
+                    && let Some(node) = self.alive(to)
+                {
+                    node.tracker.handle_race_message(now, peer, &message);
+                    self.drain(to);
                 }
                 return;
             }
@@ -151,6 +161,18 @@ impl World {
             (Envelope::Unencoded(Box::new(message)), length)
         };
         self.post((index, to), name, envelope, length);
+    }
+
+    pub(super) fn send_race_message(&mut self, index: usize, to: PeerId, message: RaceMessage) {
+        if let Some(to) = self.index.get(&to).copied() {
+            let length = wire::encode_race_message(&message).len();
+            self.post(
+                (index, to),
+                "race",
+                Envelope::Race(Box::new(message)),
+                length,
+            );
+        }
     }
 
     fn post(

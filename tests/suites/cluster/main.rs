@@ -24,6 +24,7 @@ mod restart;
 mod settings;
 mod single_responses;
 mod sizes;
+mod slow_peers;
 mod status;
 mod versions;
 mod wait_reasons;

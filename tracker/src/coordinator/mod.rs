@@ -14,6 +14,7 @@ mod holder_search;
 mod lease_assignment;
 mod leases;
 mod overlaps;
+mod races;
 mod rate_limits;
 mod registrants;
 mod slow_readers;
@@ -40,6 +41,7 @@ use crate::message::{
     CoordinatorProbe, CoordinatorState, LeaseReport, Message, Outcome, ReadDetail, Register,
     Registered,
 };
+use crate::races::RaceMessage;
 use crate::rate_limit::RateLimit;
 
 /// A table expires after this long without a message. Holders register every five minutes.
@@ -201,6 +203,18 @@ impl Coordinators {
         let limits = self.limits;
         self.tables.change(&limit.task, |table| {
             table.note_limit(cx, limits, from, limit);
+        });
+    }
+
+    pub(crate) fn handle_race(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: PeerId,
+        message: &RaceMessage,
+    ) {
+        let limits = self.limits;
+        self.tables.change(&message.task, |table| {
+            table.handle_race(cx, limits, from, message);
         });
     }
 

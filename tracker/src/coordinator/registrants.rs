@@ -33,6 +33,8 @@ pub(super) struct Registrant {
     pub(super) reported_at: Now,
     pub(super) addr: Option<SocketAddr>,
     pub(super) wants: bool,
+    /// When its latest download began.
+    pub(super) began: Option<Now>,
     pub(super) can_read: bool,
     /// Whether it could read, but gets no lease until it registers again.
     pub(super) is_resting: bool,
@@ -78,6 +80,7 @@ impl Registrant {
             reported_at: now,
             addr: None,
             wants: false,
+            began: None,
             can_read: false,
             is_resting: false,
             holds: BlockSet::new(),
@@ -107,6 +110,13 @@ impl Registrant {
 impl Registrant {
     pub(super) const fn holds(&self) -> &BlockSet {
         &self.holds
+    }
+
+    pub(super) const fn note_wants(&mut self, now: Now, wants: bool) {
+        if wants && !self.wants {
+            self.began = Some(now);
+        }
+        self.wants = wants;
     }
 
     /// Whether it wants the whole file.

@@ -7,6 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::holder_search::HolderSearch;
 use super::leases::{Leases, SourceLimits};
+use super::races::Turns;
 use super::registrants::{Registrants, sample_of};
 use super::validations::Validations;
 use super::zones::Zones;
@@ -68,6 +69,7 @@ pub(super) struct Table {
     pub(super) zones: Zones,
     pub(super) leases: Leases,
     pub(super) validations: Validations,
+    pub(super) turns: Turns,
     pub(super) last_used: Now,
     pub(super) census_began: Now,
     /// The next deadline of the running census, if any.
@@ -93,6 +95,7 @@ impl Table {
             zones: Zones::default(),
             leases: Leases::new(),
             validations: Validations::default(),
+            turns: Turns::default(),
             last_used: now,
             census_began: now,
             census_until: None,
@@ -288,7 +291,7 @@ impl Table {
         known.heard = cx.now;
         known.asked = None;
         known.addr = register.addr.or(known.addr);
-        known.wants = register.wants;
+        known.note_wants(cx.now, register.wants);
         known.is_background = cx.priorities.take_for_register(from, &self.task);
         known.reported_at = cx.now;
         if !register.can_read {

@@ -12,6 +12,7 @@ mod interface;
 mod inventories;
 mod isolation;
 mod priorities;
+mod races;
 mod rate_limits;
 mod replicas;
 mod small_files;
@@ -39,6 +40,7 @@ use crate::meta::Meta;
 use crate::output::{BlameReason, Output};
 use crate::pauses::Pauses;
 use crate::priority::Priorities;
+use crate::races::Races;
 use crate::reads::Unsigned;
 use crate::rng::Rng;
 use crate::slots::{Direction, Slots};
@@ -126,6 +128,7 @@ pub struct LocalTracker {
     slots: Slots,
     priorities: Priorities,
     small_files: SmallFiles,
+    races: Races,
     pauses: Pauses,
     announced: Announced,
     rng: Rng,
@@ -152,6 +155,7 @@ macro_rules! context {
             slots: &mut $self.slots,
             priorities: &mut $self.priorities,
             small_files: &mut $self.small_files,
+            races: &mut $self.races,
             pauses: &mut $self.pauses,
             announced: &mut $self.announced,
             rng: &mut $self.rng,
@@ -189,6 +193,7 @@ impl LocalTracker {
             },
             priorities: Priorities::default(),
             small_files: SmallFiles::default(),
+            races: Races::default(),
             pauses: Pauses::default(),
             announced: Announced::default(),
             rng: Rng::new(seed),

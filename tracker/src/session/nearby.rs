@@ -14,6 +14,9 @@ use crate::message::{AskDigests, Message, NEVER_SPREADS};
 
 /// When losses leave fewer neighbours than this, the coordinator is asked for more.
 const ENOUGH_NEIGHBOURS: usize = 12;
+/// No single peer holds a node up if this many neighbours each have this many blocks for it.
+const SEVERAL_NEIGHBOURS: usize = 3;
+const MANY_BLOCKS: usize = 32;
 
 impl Session {
     /// The blocks held by neighbours presumed alive. A downloading neighbour sends messages constantly, so it is
@@ -25,6 +28,20 @@ impl Session {
     /// The blocks held by neighbours that sent a message very recently.
     pub(crate) fn nearby_confirmed(&self, now: Now) -> BlockSet {
         self.held_by(|peer| peer.spoke_within(now, RESPONSE_TIMEOUT))
+    }
+
+    /// Whether several neighbours that download at least half as fast as this node have many blocks that it lacks. Its
+    /// own link is then the limit.
+    pub(crate) fn trails_its_equals(&self) -> bool {
+        let is_ahead = |peer: &&Neighbour| {
+            let keeps_up = peer.start.is_some_and(|start| {
+                let ours = self.have.len().saturating_sub(start.ours);
+                peer.have.len().saturating_sub(start.theirs) >= ours / 2
+            });
+            let mut lacking = peer.have.iter_matching([], [&self.have, &self.outside]);
+            peer.wants && peer.is_partner() && keeps_up && lacking.nth(MANY_BLOCKS).is_some()
+        };
+        self.peers.values().filter(is_ahead).count() >= SEVERAL_NEIGHBOURS
     }
 
     /// Whether no neighbour wants or is getting blocks.

@@ -131,8 +131,7 @@ impl Task {
         else {
             return;
         };
-        let mut needless = self.session.have.clone();
-        needless.unite(&self.session.outside);
+        let needless = self.needless_blocks();
         let first = needless.first_absent(0);
         let Some(blocks) = meta.layout.blocks().filter(|blocks| first.0 < *blocks) else {
             return;

@@ -6,8 +6,10 @@ mod claim;
 mod confirmations;
 mod coordination;
 mod losses;
+mod pace;
 mod packed;
 mod priorities;
+mod races;
 mod reads;
 mod reports;
 mod small_file;
@@ -24,7 +26,7 @@ use self::arbitration::Dispute;
 use self::confirmations::Inquiry;
 use self::spreading::Spreading;
 pub(crate) use self::state::Claim;
-use self::state::{FileRequest, Losses};
+use self::state::{FileRequest, Losses, Pace};
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::inventory::TOLD_COORDINATORS;
@@ -97,6 +99,7 @@ pub(crate) struct Task {
     alone_emitted: bool,
     dispute: Dispute,
     losses: Losses,
+    pace: Option<Box<Pace>>,
     file_request: Option<Box<FileRequest>>,
     has_asked_for_file: bool,
 }
@@ -126,6 +129,7 @@ impl Task {
             alone_emitted: false,
             dispute: Dispute::default(),
             losses: Losses::default(),
+            pace: None,
             file_request: None,
             has_asked_for_file: false,
         }
@@ -181,7 +185,7 @@ impl Task {
         let has_all = session.is_complete() || session.has_its_part();
         Some(if has_all || self.reads.values().any(Read::is_validation) {
             WaitReason::Validation
-        } else if !self.reads.is_empty() {
+        } else if self.reads.len() > usize::from(self.race().is_some()) {
             WaitReason::Source
         } else if session.meta.is_some() && session.neighbour_count() > 0 {
             WaitReason::Peers
@@ -300,6 +304,7 @@ impl Task {
         self.cancel_file_request(cx);
         self.session.unwant(cx);
         self.return_leases(cx);
+        self.pace = None;
         if self.session.have.is_empty() {
             if let Some(coordinator) = self.registration.coordinator() {
                 cx.send(coordinator, Message::Leave(self.id));
@@ -367,6 +372,7 @@ impl Task {
         let verdict = self.session.handle_block(cx, from, version, block, digest);
         match verdict {
             Verdict::Good(_) => {
+                self.note_pace(cx, block);
                 self.reset_cut_off();
                 self.finish_if_done(cx);
             }
@@ -465,6 +471,7 @@ impl Task {
         interested: usize,
     ) -> (Vec<Unsigned>, bool) {
         self.check_file_request(cx);
+        self.watch_pace(cx);
         self.session.handle_timeout(cx);
         let may_wait = cx.has_many_reads && self.session.neighbour_count() == 0;
         let due = self

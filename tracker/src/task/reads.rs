@@ -72,7 +72,7 @@ impl Task {
         for read in self
             .reads
             .values()
-            .filter(|read| read.purpose != Purpose::Arbitration)
+            .filter(|read| !matches!(read.purpose, Purpose::Arbitration | Purpose::Race))
         {
             let end = if read.run.end == u32::MAX {
                 read.done_to
@@ -96,6 +96,9 @@ impl Task {
         let mut nonce = [0; 32];
         for chunk in nonce.chunks_exact_mut(8) {
             chunk.copy_from_slice(&cx.rng.draw().to_le_bytes());
+        }
+        if self.is_race(lease) {
+            return self.handle_race_head(cx, Meta::of(head, nonce));
         }
         let is_probe = matches!(self.reads.get(&lease)?.lease.extent, Extent::Probe);
         if is_probe {
@@ -184,10 +187,7 @@ impl Task {
     fn is_needless(&self, lease: u64) -> bool {
         let read = self.reads.get(&lease);
         read.is_some_and(|read| {
-            let can_be_left = read
-                .meta
-                .as_ref()
-                .is_some_and(|meta| meta.ranges && !meta.single);
+            let can_be_left = read.meta.as_ref().is_some_and(Meta::is_resumable);
             let outside = &self.session.outside;
             can_be_left
                 && !read.run.is_empty()
@@ -201,6 +201,9 @@ impl Task {
             // The driver has yet to cancel it.
             return Some(0);
         };
+        if read.purpose == Purpose::Race {
+            return None;
+        }
         let layout = read.meta.as_ref()?.layout;
         let piece = layout.blocks_per_piece();
         let rest = read
@@ -229,7 +232,8 @@ impl Task {
         self.tick_reads(cx);
     }
 
-    pub(crate) fn handle_source_block(
+    /// Verifies or signs a block that was read, and adds it to the held ones.
+    pub(super) fn take_source_block(
         &mut self,
         cx: &mut Context<'_>,
         lease: u64,
@@ -353,6 +357,10 @@ impl Task {
         let Some(read) = self.reads.get(&lease) else {
             return unsigned;
         };
+        if let (Purpose::Race, Err(failure)) = (read.purpose, &end) {
+            self.race_failed(cx, failure);
+            return unsigned;
+        }
         let (purpose, is_confirmed) = (read.purpose, read.is_confirmed);
         let (is_validation, asked) = (read.is_validation(), read.asked);
         let predates_lease = read.predates_lease;
@@ -428,7 +436,7 @@ impl Task {
                 }
             }
             Purpose::Unleased => self.unleased_read_done(),
-            Purpose::Leased => {}
+            Purpose::Leased | Purpose::Race => {}
         }
         self.finish_if_done(cx);
     }

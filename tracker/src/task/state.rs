@@ -1,4 +1,6 @@
-//! The plain data that a task keeps about its claim, its request for a small file and its losses.
+//! The plain data that a task keeps about its claim, its request for a small file, its losses and its pace.
+
+use std::collections::VecDeque;
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -42,4 +44,34 @@ pub(super) struct Losses {
     pub(super) not_before: Option<Now>,
     /// The number of pieces in the last unleased read.
     pub(super) alone: u32,
+}
+
+/// How fast a download gets its blocks. It exists while callers wait for a file of known length.
+#[derive(Debug)]
+pub(super) struct Pace {
+    /// When the running measurement began, and the bytes that have arrived since, other than by a race.
+    pub(super) sampled: Now,
+    pub(super) bytes: u64,
+    /// The latest measurements, in bytes per second.
+    pub(super) rates: VecDeque<u64>,
+    /// When the source may be raced again after a failure.
+    pub(super) not_before: Now,
+    /// The latest read of a race, which may have ended.
+    pub(super) race: Option<Race>,
+}
+
+/// One read of a [race](crate::races).
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Race {
+    pub(super) lease: u64,
+    /// The bytes per second to beat.
+    pub(super) rate: u64,
+    /// The bytes of the race's earlier reads.
+    pub(super) spent: u64,
+    /// Whether the source had proven faster when the read began.
+    pub(super) is_proven: bool,
+    /// From this block on, the read is stopped if it is too slow.
+    pub(super) judged_from: u32,
+    /// When the response began, and how many bytes the host's races had read by then.
+    pub(super) responded: Option<(Now, u64)>,
 }

@@ -73,7 +73,7 @@ impl Task {
             || self
                 .reads
                 .values()
-                .any(|read| read.purpose != Purpose::Arbitration)
+                .any(|read| !matches!(read.purpose, Purpose::Arbitration | Purpose::Race))
         {
             return;
         }
@@ -126,6 +126,8 @@ impl Task {
 
     fn discard_version(&mut self, cx: &mut Context<'_>) {
         self.reset_cut_off();
+        self.stop_race(cx);
+        self.pace = None;
         self.cancel_file_request(cx);
         self.session.restart(cx);
         self.dispute = Dispute::default();

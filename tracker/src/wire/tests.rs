@@ -122,6 +122,42 @@ proptest! {
 }
 
 #[test]
+fn the_steps_of_races_have_fixed_bytes() {
+    use crate::races::RaceStep::{Ask, Granted, Lost, StartOver};
+
+    let task = crate::TaskId::from_bytes([7; 32]);
+    let version = crate::VersionId::derive("etag", b"1");
+    for (step, length, tail) in [
+        (Ask { rate: 9 }, 66, &[0, 9][..]),
+        (
+            Granted {
+                responds_slowly: true,
+            },
+            66,
+            &[1, 1],
+        ),
+        (Lost { rate: 9, bytes: 8 }, 67, &[2, 9, 8]),
+        (StartOver, 65, &[3]),
+    ] {
+        let message = RaceMessage {
+            task,
+            version,
+            step,
+        };
+        let bytes = [
+            &[1, 41, length, 0, 0, 0][..],
+            &[7; 32],
+            version.as_bytes(),
+            tail,
+        ]
+        .concat();
+        assert_eq!(encode_race_message(&message), bytes);
+        assert_eq!(decode_race_message(&bytes), Ok(Some(message)));
+        assert_eq!(decode(&bytes), Ok(None));
+    }
+}
+
+#[test]
 fn a_rate_limit_has_fixed_bytes() {
     let limit = RateLimit {
         task: crate::TaskId::from_bytes([7; 32]),

@@ -92,7 +92,7 @@ impl Mesh {
     }
 }
 
-/// Handles a priority, a confirmation or a rate limit, and skips a message of any other kind.
+/// Handles a priority, a step of a race, a confirmation or a rate limit, and skips a message of any other kind.
 fn handle_other_kind(
     now: Now,
     tracker: &mut LocalTracker,
@@ -105,6 +105,10 @@ fn handle_other_kind(
             tracker.handle_priority(from, priority);
         }
         return;
+    }
+    if let Ok(Some(message)) = wire::decode_race_message(bytes) {
+        trace!(peer = %from.short(), ?message, "message");
+        return tracker.handle_race_message(now, from, &message);
     }
     match (
         wire::decode_confirmation(bytes),

@@ -6,14 +6,15 @@ mod content_proof;
 mod cutter;
 mod intake;
 mod questions;
+mod races;
 mod reading;
 mod requests;
+mod unanswered;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use dfnode_api::access::{Access, CallerId, Separation};
 use dfnode_api::get::Fetch;
@@ -30,6 +31,7 @@ pub(super) use self::questions::ask;
 use self::reading::Reading;
 pub(super) use self::requests::Report;
 use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
+use self::unanswered::Unanswered;
 use super::context::Machines;
 use super::tasks::{Tasks, part_of};
 use crate::here;
@@ -37,8 +39,6 @@ use crate::traces::Flow;
 
 /// From this number of reads on, the tracker saves signatures.
 const MANY_READS: usize = 64;
-/// How long a request with a caller's own headers may hold up a caller without any.
-const UNANSWERED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reads under way, and on whose behalf each runs.
 pub(super) struct Reads {
@@ -62,8 +62,10 @@ struct Running {
     read_ahead_limit: Arc<AtomicU64>,
     /// Has a rate while the read yields.
     pace: Limiter,
-    /// When the request was made, if it has headers of the caller's choice and the source has yet to respond.
-    unanswered_since: Option<Now>,
+    /// Set if the request has headers of the caller's choice and the source has yet to respond.
+    unanswered: Option<Unanswered>,
+    /// Whether the read only races slow peers.
+    is_race: bool,
 }
 
 /// What the callers of a task should hear about its source.
@@ -134,7 +136,9 @@ impl Reads {
             tasks.limiter(&task),
         ];
         let extent = lease.extent.clone();
-        let unanswered_since = (!request.headers.is_empty()).then_some(now);
+        let is_race = tracker.is_race(&task, lease.id);
+        let unanswered =
+            (!request.headers.is_empty() && !is_race).then_some(Unanswered::Since(now));
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
@@ -155,7 +159,8 @@ impl Reads {
             extent,
             read_ahead_limit,
             pace,
-            unanswered_since,
+            unanswered,
+            is_race,
         };
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
@@ -183,24 +188,6 @@ impl Reads {
             }
         }
         self.paced = limits;
-    }
-
-    /// Repeats unanswered requests for a caller without headers, if one waits. A source may stall one user agent on
-    /// purpose, and that must not hold up the other callers.
-    pub(super) fn replace_unanswered(&mut self, now: Now, machines: &mut Machines, tasks: &Tasks) {
-        let is_replaced = |key: &ReadKey, read: &Running| {
-            let next = || machines.access.reader_of(key.task, tasks.meta(key.task));
-            read.unanswered_since
-                .is_some_and(|since| now - since >= UNANSWERED_TIMEOUT)
-                && next().is_some_and(|(_, next)| next.request.headers.is_empty())
-        };
-        let keys = self
-            .running
-            .iter()
-            .filter(|(key, read)| is_replaced(key, read));
-        for key in keys.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.restart(now, machines, tasks, key);
-        }
     }
 
     /// Whether a validation of a held public file has used headers that a user chose. Another response may then be a
@@ -235,7 +222,11 @@ impl Reads {
         task: TaskId,
     ) {
         if let Some(meta) = tasks.meta(task) {
-            let is_read = |caller| self.running.values().any(|read| read.caller == caller);
+            let is_read = |caller| {
+                self.running
+                    .values()
+                    .any(|read| read.caller == caller && !read.is_race)
+            };
             machines
                 .access
                 .review(now, task, meta, tasks.has_matched(task), is_read);
@@ -249,14 +240,14 @@ impl Reads {
         tasks: &mut Tasks,
         report: Report,
     ) -> Option<Notice> {
-        match report {
+        match self.handle_race_report(now, &mut machines.tracker, report)? {
             Report::Head { key, head, plan } => {
-                self.running.get_mut(&key)?.unanswered_since = None;
+                self.running.get_mut(&key)?.unanswered = None;
                 self.handle_head(now, machines, tasks, key, head, plan);
             }
             Report::Bytes { key, bytes } => {
                 let running = self.running.get_mut(&key)?;
-                running.unanswered_since = None;
+                running.unanswered = None;
                 if running.pace.is_exhausted() {
                     self.context.stats.background_waits.add(1);
                 }
@@ -301,7 +292,12 @@ impl Reads {
                 let running = self.running.get(&key)?;
                 running.read_ahead_limit.store(limit, Ordering::Relaxed);
             }
-            Report::Resumes { task, failure } => return Some(Notice::Failed(task, failure)),
+            Report::Resumes { key, failure } => return Some(Notice::Failed(key.task, failure)),
+            Report::PlainRequestAnswered { key } => {
+                if self.running.get(&key)?.unanswered.is_some() {
+                    self.restart(now, machines, tasks, key);
+                }
+            }
             Report::End { key, end } => {
                 let running = self.running.remove(&key)?;
                 let notice = self.handle_end(now, machines, tasks, key, running, end);

@@ -142,9 +142,9 @@ impl<'a> Reading<'a> {
                     starts_over: true,
                 } => return Err(failure),
                 ReadStep::Retrying { failure, .. } => {
-                    let task = self.key.task;
-                    debug!(task = %task.short(), %failure, "the source's response ended early; resuming");
-                    self.context.report(Report::Resumes { task, failure }).await;
+                    let key = self.key;
+                    debug!(task = %key.task.short(), %failure, "the source's response ended early; resuming");
+                    self.context.report(Report::Resumes { key, failure }).await;
                 }
                 ReadStep::End(length) => {
                     let cutting = self.cutting.as_mut().filter(|_| length.is_some());

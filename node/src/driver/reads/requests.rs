@@ -40,9 +40,11 @@ pub(in crate::driver) enum Report {
     Block { key: ReadKey, cut: CutBlock },
     /// A response broke off, and the read requests the rest.
     Resumes {
-        task: TaskId,
+        key: ReadKey,
         failure: SourceFailure,
     },
+    /// The source has answered a request without the headers of the read's caller.
+    PlainRequestAnswered { key: ReadKey },
     /// A read ended by itself.
     End { key: ReadKey, end: ReadEnd },
     /// A caller's own authority has sent a byte of content for which the caller was still waiting.

@@ -1,0 +1,148 @@
+//! Measures how fast a download's peers are, and decides when a [race](crate::races) is worth asking for.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use dfnode_gossip::Now;
+
+use super::Task;
+use super::state::Pace;
+use crate::blocks::BlockSet;
+use crate::context::Context;
+use crate::ids::BlockIndex;
+use crate::layout::Layout;
+use crate::races::{RATED_SECONDS, RaceStep, bytes_in};
+
+/// The time between two measurements.
+const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
+/// A host that will have waited less than this in all leaves the source alone.
+const TOLERATED_WAIT: Duration = Duration::from_secs(10);
+/// So does a download that will end within this time, unless the source has just proven faster.
+const LEAST_REST: Duration = Duration::from_secs(3);
+/// While another host reads a file with fewer blocks, the source is the likely cause, and a race would cost over 2 %.
+const LEAST_BLOCKS_BESIDE_READER: u32 = 50;
+
+impl Task {
+    /// Measures the rate once a second, and asks for the turn to race if that is worth it.
+    pub(super) fn watch_pace(&mut self, cx: &mut Context<'_>) {
+        let now = cx.now;
+        if !self.waits() || self.session.blocks().is_none() {
+            self.stop_race(cx);
+            self.pace = None;
+            return;
+        }
+        if let Some(due) = self.session.poll_timeout()
+            && due <= now
+        {
+            cx.races.note_lateness(now.saturating_since(due));
+        }
+        cx.races.note_waiting(now);
+        let pace = self.pace.get_or_insert_with(|| {
+            Box::new(Pace {
+                sampled: now,
+                bytes: 0,
+                rates: VecDeque::new(),
+                not_before: now,
+                race: None,
+            })
+        });
+        if now < pace.sampled + SAMPLE_PERIOD {
+            return;
+        }
+        let has_sample = self.sample_rate(now);
+        if let Some(race) = self.race() {
+            if !race.is_proven || race.responded.is_none() {
+                self.send_race_step(cx, RaceStep::Ask { rate: race.rate });
+            }
+        } else if has_sample && let Some(rate) = self.rate_to_beat(cx) {
+            self.send_race_step(cx, RaceStep::Ask { rate });
+        }
+    }
+
+    /// Counts a block from a peer, or from a read that is not a race.
+    pub(super) fn note_pace(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
+        let bytes = self.session.bytes_of(block);
+        cx.races.note_block(cx.now, bytes);
+        if let Some(pace) = &mut self.pace {
+            pace.bytes += bytes;
+        }
+    }
+
+    /// Ends a measurement. Returns `false` if no live neighbour had anything to send, which says nothing of its speed.
+    fn sample_rate(&mut self, now: Now) -> bool {
+        let needless = self.needless_blocks();
+        let Some(pace) = &mut self.pace else {
+            return false;
+        };
+        let took = now.saturating_since(std::mem::replace(&mut pace.sampled, now));
+        let bytes = std::mem::take(&mut pace.bytes);
+        if bytes == 0 && !self.session.nearby(now).has_beyond(&needless) {
+            return false;
+        }
+        let rate = u128::from(bytes) * 1_000_000 / took.as_micros().max(1);
+        pace.rates.truncate(RATED_SECONDS - 1);
+        pace.rates.push_front(u64::try_from(rate).unwrap_or(0));
+        true
+    }
+
+    /// The blocks that are held, or that no caller wants.
+    pub(super) fn needless_blocks(&self) -> BlockSet {
+        let mut needless = self.session.have.clone();
+        needless.unite(&self.session.outside);
+        needless
+    }
+
+    /// Whether the callers wait for blocks, and this node could read them.
+    pub(super) fn can_race(&self, cx: &Context<'_>) -> bool {
+        self.waits()
+            && self.current
+            && self.session.wants
+            && !self.session.is_complete()
+            && self.reads.is_empty()
+            && self.may_read()
+            && self.is_authorized()
+            && !cx.slots.downloads.yields(cx.now, self.session.class())
+    }
+
+    /// The bytes per second that the source has to beat, or `None` if no race should begin.
+    pub(super) fn rate_to_beat(&self, cx: &Context<'_>) -> Option<u64> {
+        let (now, session) = (cx.now, &self.session);
+        let (pace, meta) = (self.pace.as_ref()?, session.meta.as_ref()?);
+        let blocks = meta.layout.blocks()?;
+        let is_too_short = session.readers > 0 && blocks < LEAST_BLOCKS_BESIDE_READER;
+        if !self.can_race(cx) || now < pace.not_before || is_too_short || meta.has_no_source() {
+            return None;
+        }
+        // A response of unknown length is made for each request.
+        if meta.layout.length().and_then(Layout::of_length) != Some(meta.layout) {
+            return None;
+        }
+        let least_rest = if cx.races.is_proven(now) {
+            SAMPLE_PERIOD
+        } else if pace.rates.len() < RATED_SECONDS || cx.races.backs_off(now) {
+            return None;
+        } else {
+            LEAST_REST.max(TOLERATED_WAIT.saturating_sub(cx.races.waited(now)))
+        };
+        let own_rate = *pace.rates.iter().max()?;
+        let block_bytes = u64::from(meta.layout.block_bytes());
+        let missing = u64::from(blocks.saturating_sub(self.needless_blocks().len()));
+        if missing * block_bytes <= bytes_in(least_rest, own_rate) {
+            return None;
+        }
+        // The blocks in flight may have arrived almost completely without being counted.
+        let in_flight = cx.slots.downloads.pool(session.class()).of(&self.id).max(1);
+        let unseen_rate = in_flight as u64 * block_bytes / RATED_SECONDS as u64;
+        let rate = cx.races.rate(now).max(own_rate).max(unseen_rate);
+        let limit = session.limit.map_or(u64::MAX, |it| it.bytes_per_sec);
+        if rate > limit / 2 || cx.races.is_overloaded(rate) || session.trails_its_equals() {
+            return None;
+        }
+        if meta.is_resumable() {
+            Some(rate)
+        } else {
+            // The source has to send the whole file in the time that the peers need for the rest.
+            Some(rate.saturating_mul(u64::from(blocks)) / missing)
+        }
+    }
+}
