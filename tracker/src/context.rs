@@ -1,6 +1,7 @@
 //! State shared by all parts of the tracker while it handles one input.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
@@ -25,6 +26,8 @@ pub(crate) struct LinkActivity {
     pub(crate) moved: Now,
     /// When the peer last acknowledged block data.
     pub(crate) taken: Now,
+    /// The round trip as the driver last reported it, or zero.
+    pub(crate) round_trip: Duration,
 }
 
 impl LinkActivity {
@@ -32,6 +35,7 @@ impl LinkActivity {
         Self {
             moved: now,
             taken: now,
+            round_trip: Duration::ZERO,
         }
     }
 }

@@ -4,6 +4,7 @@ mod direction;
 mod share;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
@@ -143,6 +144,8 @@ impl SlotPool {
 pub(crate) struct Slots {
     pub(crate) uploads: Direction,
     pub(crate) downloads: Direction,
+    /// The host's upload limit in bytes per second.
+    pub(crate) upload_limit: Option<NonZeroU64>,
 }
 
 impl Slots {

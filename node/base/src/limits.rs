@@ -1,14 +1,16 @@
 //! Byte counts and rate limiting.
 
+mod meter;
 mod sizes;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dfnode_gossip::Now;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+pub use self::meter::Meter;
 pub use self::sizes::{ByteRate, ByteSize, ParseBytesError};
 
 /// The minimum burst, so that one socket read is not split into many short waits.
@@ -20,6 +22,13 @@ const BURSTS_PER_SEC: u64 = 20;
 const SLOW_BURSTS_PER_SEC: u64 = 5;
 /// The chunk size of limited transfers. Larger chunks would make low rates uneven.
 pub const SLICE_BYTES: usize = 16 * 1024;
+/// Transfers take turns at a limit, each with one second's bytes divided by this. A turn is thus several times as long
+/// as the timer's resolution.
+const TURNS_PER_SEC: u64 = 200;
+/// The least bytes of a turn, so that a low limit does not cause tiny packets.
+const MIN_TURN_BYTES: u64 = 1024;
+/// A limit counts as exhausted for this long after it has delayed bytes, which bridges the gaps between blocks.
+const EXHAUSTED_FOR: Duration = Duration::from_millis(250);
 /// The cost of one byte in the bucket's unit, microseconds × rate.
 const MICROS_PER_SEC: u128 = 1_000_000;
 
@@ -72,16 +81,51 @@ pub struct Limiter(Option<Arc<Shared>>);
 struct Shared {
     /// Siblings share the rate. A change wakes their waiters.
     rate: watch::Sender<Option<ByteRate>>,
-    /// The bucket, and the last rate that it has seen.
-    bucket: Mutex<(Option<TokenBucket>, watch::Receiver<Option<ByteRate>>)>,
+    state: Mutex<State>,
     origin: Instant,
 }
 
-/// How long bytes that were taken have to wait, unless the rate changes.
 #[derive(Debug)]
-pub struct Wait {
+struct State {
+    bucket: Option<TokenBucket>,
+    /// The last rate that the bucket has seen.
+    seen: watch::Receiver<Option<ByteRate>>,
+    exhausted_until: Now,
+}
+
+impl Shared {
+    /// Returns the state, with a bucket for the current rate.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.seen.has_changed().unwrap_or_default() {
+            let rate = *state.seen.borrow_and_update();
+            state.bucket = rate.map(TokenBucket::new);
+            state.exhausted_until = Now::default();
+        }
+        state
+    }
+
+    fn now(&self) -> Now {
+        Now::from_micros(u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+}
+
+/// How long bytes that were taken have to wait, unless the rate changes.
+struct Wait {
     length: Duration,
-    changed: Option<watch::Receiver<Option<ByteRate>>>,
+    changed: watch::Receiver<Option<ByteRate>>,
+}
+
+/// Bytes that go back to their limiter if the wait for them is cancelled.
+struct Refund<'a> {
+    limiter: &'a Limiter,
+    bytes: u64,
+}
+
+impl Drop for Refund<'_> {
+    fn drop(&mut self) {
+        self.limiter.give_back(self.bytes);
+    }
 }
 
 impl Limiter {
@@ -115,7 +159,11 @@ impl Limiter {
         seen.mark_changed();
         Self(Some(Arc::new(Shared {
             rate,
-            bucket: Mutex::new((None, seen)),
+            state: Mutex::new(State {
+                bucket: None,
+                seen,
+                exhausted_until: Now::default(),
+            }),
             origin: Instant::now(),
         })))
     }
@@ -137,7 +185,9 @@ impl Limiter {
     /// Whether the burst is used up, so that bytes are being delayed.
     #[doc(hidden)]
     pub fn is_exhausted(&self) -> bool {
-        !self.claim(0).is_zero()
+        self.0
+            .as_ref()
+            .is_some_and(|shared| shared.now() < shared.lock().exhausted_until)
     }
 
     /// The current rate, if there is a limit.
@@ -151,56 +201,67 @@ impl Limiter {
         self.rate().is_none()
     }
 
-    /// Waits until `bytes` may be transferred.
+    /// The bytes of one turn, or `u64::MAX` without a limit.
+    fn turn_bytes(&self) -> u64 {
+        self.rate().map_or(u64::MAX, |rate| {
+            let least = MIN_TURN_BYTES.min(TokenBucket::new(rate).burst);
+            (rate.get() / TURNS_PER_SEC).max(least)
+        })
+    }
+
+    /// Waits until `bytes` may be transferred. Callers take turns, so a large amount does not hold up the others.
     ///
     /// # Cancel safety
     ///
-    /// The bytes are charged even if the future is dropped before it completes.
-    pub async fn take(&self, bytes: u64) {
-        self.begin(bytes).pass().await;
+    /// If the future is dropped, the bytes that it was still waiting for are not charged.
+    pub async fn take(&self, mut bytes: u64) {
+        while bytes > 0 {
+            let turn = bytes.min(self.turn_bytes());
+            bytes -= turn;
+            let Some(mut wait) = self.reserve(turn) else {
+                continue;
+            };
+            let refund = Refund {
+                limiter: self,
+                bytes: turn,
+            };
+            tokio::select! {
+                () = sleep(wait.length) => {}
+                Ok(()) = wait.changed.changed() => {}
+            }
+            std::mem::forget(refund);
+        }
     }
 
     /// Takes `bytes` and returns how long to wait before transferring them.
     pub fn claim(&self, bytes: u64) -> Duration {
-        self.begin(bytes).length
+        self.reserve(bytes)
+            .map_or(Duration::ZERO, |wait| wait.length)
     }
 
-    /// Takes `bytes` and returns a wait that can be awaited later.
-    #[doc(hidden)]
-    pub fn begin(&self, bytes: u64) -> Wait {
-        let mut wait = Wait {
-            length: Duration::ZERO,
-            changed: None,
-        };
-        let Some(shared) = &self.0 else { return wait };
-        let (bucket, seen) = &mut *shared.bucket.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.has_changed().unwrap_or_default() {
-            *bucket = seen.borrow_and_update().map(TokenBucket::new);
+    /// Takes `bytes`. Returns `None` if they may pass at once.
+    fn reserve(&self, bytes: u64) -> Option<Wait> {
+        let shared = self.0.as_ref()?;
+        let (mut state, now) = (shared.lock(), shared.now());
+        let due = state.bucket.as_mut()?.take(now, bytes);
+        if due == now {
+            return None;
         }
-        if let Some(bucket) = bucket {
-            let micros = u64::try_from(shared.origin.elapsed().as_micros()).unwrap_or(u64::MAX);
-            let now = Now::from_micros(micros);
-            wait.length = bucket.take(now, bytes) - now;
-            wait.changed = (!wait.length.is_zero()).then(|| seen.clone());
-        }
-        wait
-    }
-}
-
-impl Wait {
-    /// Whether the bytes may pass at once.
-    pub const fn is_over(&self) -> bool {
-        self.length.is_zero()
+        state.exhausted_until = due + EXHAUSTED_FOR;
+        Some(Wait {
+            length: due - now,
+            changed: state.seen.clone(),
+        })
     }
 
-    /// Waits until the bytes may be transferred or the rate changes.
-    pub async fn pass(self) {
-        let Some(mut changed) = self.changed else {
-            return;
-        };
-        tokio::select! {
-            () = sleep(self.length) => {}
-            Ok(()) = changed.changed() => {}
+    /// Returns bytes that were taken but not transferred.
+    fn give_back(&self, bytes: u64) {
+        if let Some(shared) = &self.0
+            && let Some(bucket) = &mut shared.lock().bucket
+        {
+            bucket.paid_at = bucket
+                .paid_at
+                .saturating_sub(u128::from(bytes) * MICROS_PER_SEC);
         }
     }
 }
@@ -237,13 +298,21 @@ mod tests {
         first.set(Some(rate(1000)));
         let waits = [&first, &second].map(|limiter| limiter.claim(10_200));
         assert_eq!(waits, [Duration::from_secs(10); 2]);
-        let (start, wait) = (Instant::now(), second.begin(1000));
-        first.set(None);
-        wait.pass().await;
+        let start = Instant::now();
+        tokio::join!(second.take(1000), async { first.set(None) });
         assert_eq!(start.elapsed(), Duration::ZERO);
         // Bytes that were taken at an earlier rate do not count against the new one.
         first.set(Some(rate(1000)));
         assert_eq!(second.claim(200), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn cancelled_bytes_are_not_charged() {
+        let limiter = Limiter::new(rate(1_000_000));
+        for _ in 0..100 {
+            assert!(futures::FutureExt::now_or_never(limiter.take(4 << 20)).is_none());
+        }
+        assert!(limiter.claim(1000) <= Duration::from_millis(1));
     }
 
     /// Simulates consumers that saturate one bucket. Returns the time, consumer and size of each transfer.

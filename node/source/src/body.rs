@@ -1,7 +1,7 @@
 //! Streams a response body to the receiver and detects stalls.
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use dfnode_base::limits::{Limiter, SLICE_BYTES};
+use dfnode_base::limits::Meter;
 use dfnode_tracker::SourceFailure;
 use hyper::body::Body as _;
 use hyper::header::TRANSFER_ENCODING;
@@ -91,7 +91,7 @@ pub(super) struct Sink {
     /// Without this, a stall ends the read.
     pub(super) stalls: Option<Stalls>,
     pub(super) redirects: Redirects,
-    pub(super) limits: Vec<Limiter>,
+    pub(super) limits: Vec<Meter>,
     pub(super) patience: Patience,
 }
 
@@ -165,9 +165,9 @@ impl Sink {
 
     /// Sends bytes to the receiver, within the rate limits.
     pub(super) async fn deliver(&self, mut bytes: Bytes) -> Result<(), ReadError> {
-        let is_limited = self.limits.iter().any(|limit| !limit.is_unlimited());
-        let slice = if is_limited { SLICE_BYTES } else { bytes.len() };
         while !bytes.is_empty() {
+            let turns = self.limits.iter().map(Meter::turn_bytes);
+            let slice = usize::try_from(turns.fold(u64::MAX, u64::min)).unwrap_or(usize::MAX);
             let slice = bytes.split_to(slice.min(bytes.len()));
             for limit in &self.limits {
                 limit.take(slice.len() as u64).await;

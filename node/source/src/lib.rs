@@ -65,6 +65,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::limits::Meter;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
 use dfnode_http::{Lapse, Routes, Wait};
@@ -163,7 +164,13 @@ impl Source {
             redirects: Arc::clone(&redirects),
             events: sender,
             stalls,
-            limits: request.what.limits.clone(),
+            limits: request
+                .what
+                .limits
+                .iter()
+                .cloned()
+                .map(Meter::new)
+                .collect(),
             patience: self.http.patience,
         };
         let task = tokio::spawn(self.clone().read_into(request, sink, is_part));

@@ -123,6 +123,8 @@ impl Driver {
                 let settings = self.context.apply_settings();
                 self.mesh.set_targets(&settings, &mut self.inputs.discovery);
                 self.tasks.adjust_limits();
+                self.exchange
+                    .report_upload_limit(&mut self.machines.tracker);
             }
             Command::Remove(who, request, reply) => {
                 drop(reply.send(self.remove(now, who, &request)));

@@ -145,6 +145,8 @@ impl Driver {
     /// Runs until the node stops. On `leave` it notifies its peers first; on `stop` it returns immediately.
     pub(crate) async fn run(mut self, stored: StoredTasks) {
         let now = Clock::now();
+        self.exchange
+            .report_upload_limit(&mut self.machines.tracker);
         for task in stored {
             self.tasks.restore(now, &mut self.machines, task);
         }

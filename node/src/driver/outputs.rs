@@ -119,6 +119,9 @@ impl Driver {
                     }
                 }
                 self.mesh.send_message(now, tracker, to, &message);
+                if let Message::Want(want) = &message {
+                    self.exchange.pay(tracker, &self.tasks, want.task);
+                }
             }
             Output::Connect { peer } => self.mesh.connect(now, tracker, &peer),
             Output::ReadSource { task, lease } => {

@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use quinn::{Connection, SendStream, VarInt};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 pub(crate) use self::receive::accept;
+use super::block_body::BlockAnnouncement;
 use super::block_header::BlockHeader;
 use super::endpoint::CONNECTION_WINDOW_BYTES;
+use super::throttle::{SIZES, Throttle, size_index};
 
 /// Error codes for streams that end early.
 const CODE_UNWANTED: VarInt = VarInt::from_u32(1);
@@ -56,6 +58,8 @@ const WINDOW_UNIT_BYTES: u32 = 1024;
 pub(crate) struct Outbox {
     turn: AtomicU32,
     room: Semaphore,
+    /// Under a limit, one block of each size is written at a time. Together they fit in the window.
+    writing: [Mutex<()>; SIZES],
 }
 
 impl Default for Outbox {
@@ -64,6 +68,7 @@ impl Default for Outbox {
         Self {
             turn: AtomicU32::new(0),
             room: Semaphore::new(units as usize),
+            writing: Default::default(),
         }
     }
 }
@@ -92,8 +97,13 @@ pub(crate) async fn send(
     connection: &Connection,
     outbox: &Outbox,
     header: BlockHeader,
-    body: Bytes,
+    mut body: Bytes,
+    throttle: Option<&Throttle>,
 ) -> Result<(), SendBlockError> {
+    let writing = match throttle {
+        Some(_) => Some(outbox.writing[size_index(&header)].lock().await),
+        None => None,
+    };
     let _permit = tokio::select! {
         room = outbox.permit_for(&header) => room?,
         _ = connection.closed() => return Err(SendBlockError::Closed),
@@ -105,23 +115,35 @@ pub(crate) async fn send(
     let mut stream = ResetOnDrop(stream);
     // This fails only on a closed stream, which the next write reports.
     let _ = stream.0.set_priority(outbox.next_priority());
-    let mut chunks = [Bytes::copy_from_slice(&header.encode()), body];
-    stream
-        .0
-        .write_all_chunks(&mut chunks)
-        .await
-        .map_err(|error| match error {
-            quinn::WriteError::Stopped(_) => SendBlockError::Stopped,
-            quinn::WriteError::ConnectionLost(_)
-            | quinn::WriteError::ClosedStream
-            | quinn::WriteError::ZeroRttRejected => SendBlockError::Closed,
-        })?;
+    let block = BlockAnnouncement::plain(header);
+    let start = Bytes::copy_from_slice(&header.encode());
+    if let Some(throttle) = throttle {
+        write(&mut stream.0, &mut [start]).await?;
+        while !body.is_empty() {
+            let sent = block.payload_bytes() - body.len();
+            let length = throttle.next_slice(block, sent, body.len()).await;
+            write(&mut stream.0, &mut [body.split_to(length)]).await?;
+        }
+    } else {
+        write(&mut stream.0, &mut [start, body]).await?;
+    }
+    drop(writing);
     stream.0.finish().map_err(|_| SendBlockError::Closed)?;
     match stream.0.stopped().await {
         Ok(None) => Ok(()),
         Ok(Some(_)) => Err(SendBlockError::Stopped),
         Err(_) => Err(SendBlockError::Closed),
     }
+}
+
+async fn write(stream: &mut SendStream, chunks: &mut [Bytes]) -> Result<(), SendBlockError> {
+    let written = stream.write_all_chunks(chunks).await;
+    written.map_err(|error| match error {
+        quinn::WriteError::Stopped(_) => SendBlockError::Stopped,
+        quinn::WriteError::ConnectionLost(_)
+        | quinn::WriteError::ClosedStream
+        | quinn::WriteError::ZeroRttRejected => SendBlockError::Closed,
+    })
 }
 
 #[cfg(test)]

@@ -43,6 +43,7 @@ mod socket;
 mod sync_stream;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod tls;
 mod twins;
 
@@ -78,6 +79,7 @@ use self::seal::Seal;
 pub use self::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
 pub use self::socket::is_lost;
 pub use self::sync_stream::{SyncAnswer, SyncError, SyncReply};
+pub use self::throttle::Throttle;
 use self::tls::TlsConfigs;
 pub use self::tls::TlsError;
 pub use self::twins::Twins;

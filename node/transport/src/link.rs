@@ -24,6 +24,7 @@ use super::demux::canonical;
 use super::lane::{Lane, Lanes};
 use super::receiving::Receiving;
 use super::sync_stream::{self, SyncAnswer, SyncError};
+use super::throttle::Throttle;
 
 /// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
 /// the session's silence timeout of 500 ms.
@@ -148,14 +149,46 @@ impl Link {
     ///
     /// Dropping the future cancels the block, unless it has already arrived completely.
     pub async fn send_block(&self, header: BlockHeader, body: Bytes) -> Result<(), SendBlockError> {
+        self.send_plain(header, body, None).await
+    }
+
+    /// Like [`Self::send_block`], within an upload limit.
+    #[doc(hidden)]
+    pub async fn send_plain(
+        &self,
+        header: BlockHeader,
+        body: Bytes,
+        throttle: Option<&Throttle>,
+    ) -> Result<(), SendBlockError> {
         if body.len() != header.length as usize {
             return Err(SendBlockError::WrongLength);
         }
-        let over_lane = self.0.lanes.send(BlockAnnouncement::plain(header), &body);
-        match self.with_keepalives(over_lane).await {
-            Some(outcome) => outcome,
-            None => block_stream::send(&self.0.connection, &self.0.outbox, header, body).await,
-        }
+        let Inner {
+            lanes,
+            connection,
+            outbox,
+            ..
+        } = &*self.0;
+        self.with_keepalives(async {
+            let block = BlockAnnouncement::plain(header);
+            if !self.overtakes(&header, throttle)
+                && let Some(outcome) = lanes.send(block, &body, throttle).await
+            {
+                return outcome;
+            }
+            Box::pin(block_stream::send(
+                connection, outbox, header, body, throttle,
+            ))
+            .await
+        })
+        .await
+    }
+
+    /// Whether a block should take a QUIC stream, because the limit holds up larger ones on the lane. A lane carries one
+    /// block at a time, so files would otherwise share the limit in proportion to their block sizes.
+    #[doc(hidden)]
+    pub fn overtakes(&self, header: &BlockHeader, throttle: Option<&Throttle>) -> bool {
+        throttle.is_some_and(Throttle::is_exhausted) && self.0.lanes.backlog.has_larger_than(header)
     }
 
     /// Whether [`Self::send_compressed`] is likely to work.
@@ -176,17 +209,18 @@ impl Link {
         &self,
         header: BlockHeader,
         frame: &Bytes,
+        throttle: Option<&Throttle>,
     ) -> Option<Result<(), SendBlockError>> {
         let compressed = Some(u32::try_from(frame.len()).ok()?);
-        self.with_keepalives(
-            self.0
-                .lanes
-                .send(BlockAnnouncement { header, compressed }, frame),
-        )
+        self.with_keepalives(self.0.lanes.send(
+            BlockAnnouncement { header, compressed },
+            frame,
+            throttle,
+        ))
         .await
     }
 
-    /// Awaits a lane transfer and sends keep-alives while the link is quiet. Lane traffic causes no QUIC
+    /// Awaits a transfer and sends keep-alives while the link is quiet. Lane traffic causes no QUIC
     /// acknowledgements, and without any the peer would be considered dead.
     pub(super) async fn with_keepalives<T>(&self, sending: impl Future<Output = T>) -> T {
         let mut sending = pin!(sending);

@@ -9,6 +9,7 @@
 
 mod blocks;
 mod lanes;
+mod limits;
 mod links;
 mod packets;
 mod requests;

@@ -1,5 +1,7 @@
 //! Inputs from the driver: the results of source reads, block transfers and signing.
 
+use std::time::Duration;
+
 use dfnode_gossip::{Now, PeerId};
 
 use super::LocalTracker;
@@ -114,6 +116,14 @@ impl LocalTracker {
     pub fn handle_taken(&mut self, now: Now, by: &PeerId) {
         if let Some(link) = self.links.get_mut(by) {
             link.taken = now;
+        }
+    }
+
+    /// Records the round trip of the link to a peer, including its queues. The timeouts of transfers follow it.
+    #[doc(hidden)]
+    pub fn set_round_trip(&mut self, peer: &PeerId, round_trip: Duration) {
+        if let Some(link) = self.links.get_mut(peer) {
+            link.round_trip = round_trip;
         }
     }
 

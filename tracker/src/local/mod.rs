@@ -190,6 +190,7 @@ impl LocalTracker {
             slots: Slots {
                 uploads: Direction::new(config.upload_slots.max(1)),
                 downloads: Direction::new(config.download_slots.max(1)),
+                upload_limit: None,
             },
             priorities: Priorities::default(),
             small_files: SmallFiles::default(),

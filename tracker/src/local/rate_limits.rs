@@ -1,9 +1,11 @@
 //! The tracker's interface for rate limits. The driver enforces them; the tracker keeps them from binding other hosts.
 
+use std::num::NonZeroU64;
+
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::ids::TaskId;
+use crate::ids::{BlockIndex, TaskId};
 use crate::message::Message;
 use crate::rate_limit::RateLimit;
 
@@ -15,6 +17,38 @@ impl LocalTracker {
             task.set_limit(now, rate, is_reached);
         }
         self.settle(now);
+    }
+
+    /// Sets the bytes per second at which the driver sends blocks, over all tasks.
+    #[doc(hidden)]
+    pub const fn set_upload_limit(&mut self, rate: Option<NonZeroU64>) {
+        self.slots.upload_limit = rate;
+    }
+
+    /// The bytes that the driver should take from a task's download limit, and report with [`Self::handle_paid`]. They
+    /// grow when a `Want` is sent.
+    #[doc(hidden)]
+    pub fn unpaid_bytes(&self, id: &TaskId) -> u64 {
+        let task = self.tasks.get_open(id);
+        task.map_or(0, |task| task.session.unpaid_bytes())
+    }
+
+    /// Reports that a task's download limit has let `bytes` through.
+    #[doc(hidden)]
+    pub fn handle_paid(&mut self, now: Now, id: &TaskId, bytes: u64) {
+        let mut cx = context!(self, now);
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.session.handle_paid(&mut cx, bytes);
+        }
+        self.settle(now);
+    }
+
+    /// Whether a block that has arrived must wait for the download limit. If so, its request no longer times out, and
+    /// the driver asks again after the next payment.
+    #[doc(hidden)]
+    pub fn hold_if_unpaid(&mut self, from: &PeerId, id: &TaskId, block: BlockIndex) -> bool {
+        let task = self.tasks.get_mut(id);
+        task.is_some_and(|task| task.session.hold_if_unpaid(from, block))
     }
 
     /// Sets whether so many reads share this node that each gets only a block at a time. Blocks that no neighbour waits

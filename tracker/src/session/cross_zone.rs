@@ -159,7 +159,7 @@ impl Session {
     pub(super) fn pick_across(&self, cx: &Context<'_>, theirs: &BlockSet) -> Option<BlockIndex> {
         let (now, me) = (cx.now, cx.view.me());
         let timeout = self.border_timeout(now, starved_after(self.class()));
-        let starved = now.saturating_since(self.last_gain) >= timeout;
+        let starved = now.saturating_since(self.last_gain.max(self.last_payment())) >= timeout;
         if self.gateway.gateways.is_empty() && !starved {
             return None;
         }

@@ -1,5 +1,8 @@
 //! The download side: requesting a block for each upload offer, and verifying it on arrival.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use dfnode_gossip::{Now, PeerId};
 
 use super::{IDLE_TIMEOUT, Session, runs};
@@ -12,6 +15,9 @@ use crate::output::{Output, Verdict};
 /// A sender transmits blocks sequentially. While its link is active, a queued block may wait for this multiple of the
 /// idle timeout.
 const QUEUED_TIMEOUT_FACTOR: u32 = 12;
+
+/// How often a holder that sends nothing is told that this node still waits.
+const REMINDER_PERIOD: Duration = Duration::from_millis(200);
 
 /// No run begins while this many requests share slots. A holder that sends only the last block of each run could
 /// otherwise collect requests for the whole file.
@@ -27,6 +33,8 @@ pub(super) struct BlockRequest {
     tag: DigestTag,
     /// Whether the request holds a download slot. In a run only the last block does, because it arrives last.
     has_slot: bool,
+    /// Whether the block is here, and waits for the download limit.
+    pub(super) has_arrived: bool,
 }
 
 impl Session {
@@ -51,7 +59,7 @@ impl Session {
             cx.send(from, decline(DeclineReason::Nothing));
             return;
         }
-        let full = self.free_slots(cx) == 0;
+        let full = !known.takes_requests() || self.free_slots(cx) == 0;
         if full || (self.is_far(&from) && self.downloads_across() == 0) {
             cx.send(from, decline(DeclineReason::Full));
             return;
@@ -63,10 +71,10 @@ impl Session {
             return;
         };
         // A run would hold its slot for long under a rate limit.
-        let most = match self.limit {
-            Some(limit) if limit.bytes_per_sec < u64::MAX => 1,
-            _ if self.sharing >= MAX_SHARING => 1,
-            Some(_) | None => self.run_blocks(cx.now, cx.slots.downloads.pool(self.class()), &from),
+        let most = if self.download_limit().is_some() || self.sharing >= MAX_SHARING {
+            1
+        } else {
+            self.run_blocks(cx.now, cx.slots.downloads.pool(self.class()), &from)
         };
         let run = self.run_from(first, &from, most.min(runs::allowed_by(offer.grant)));
         for block in run.clone() {
@@ -96,6 +104,7 @@ impl Session {
             last_byte: cx.now,
             tag: digest.tag(),
             has_slot,
+            has_arrived: false,
         };
         self.wanted.entry(block).or_default().push(wanted);
         self.out.insert(block);
@@ -171,6 +180,10 @@ impl Session {
         if let Some(asked) = asked {
             let took = cx.now.saturating_since(asked.since);
             self.distance.note_block(took);
+            if let Some(known) = self.peers.get_mut(&from) {
+                known.has_stalled = false;
+                known.patience.note_transfer(took);
+            }
             if self.is_far(&from) {
                 self.gateway.note_crossing(took);
             } else {
@@ -181,6 +194,7 @@ impl Session {
             .downloads
             .note_moved(cx.now, self.class(), self.bytes_of(block));
         self.cancel_wanted(cx, block);
+        self.spend(block);
         self.gain(cx, block);
         self.request_offers(cx);
         self.offer(cx);
@@ -270,30 +284,54 @@ impl Session {
         self.request_offers(cx);
     }
 
+    /// Whether a request has received no data for too long.
+    fn has_timed_out(&self, cx: &Context<'_>, request: &BlockRequest) -> bool {
+        let silent = cx.now.saturating_since(request.last_byte);
+        if request.has_arrived || silent < IDLE_TIMEOUT {
+            return false;
+        }
+        let Some(peer) = self.peers.get(&request.from) else {
+            return true;
+        };
+        let link = cx.links.get(&request.from);
+        let invested = request.last_byte.saturating_since(request.since);
+        let mut timeout = peer
+            .patience
+            .timeout_after(link, invested)
+            .max(self.transfer_time * 2);
+        if peer.far {
+            timeout = timeout.max(self.gateway.idle_timeout());
+        }
+        let link_is_idle = link.is_none_or(|link| cx.now.saturating_since(link.moved) >= timeout);
+        silent >= timeout && (link_is_idle || silent >= timeout * QUEUED_TIMEOUT_FACTOR)
+    }
+
+    /// Sends `Room` to holders whose blocks do not come. A holder that waits for its disk, or up to 0.3.0 for its
+    /// limit, gets no acknowledgements and would otherwise take this node for dead.
+    pub(super) fn remind_holders(&mut self, cx: &mut Context<'_>) {
+        for request in self.wanted.values().flatten() {
+            let from = request.from;
+            let (Some(peer), Some(link)) = (self.peers.get_mut(&from), cx.links.get(&from)) else {
+                continue;
+            };
+            let since = request.since.max(link.moved).max(peer.reminded);
+            if !request.has_arrived && cx.now.saturating_since(since) >= REMINDER_PERIOD {
+                peer.reminded = cx.now;
+                cx.send(from, Message::Room(self.task));
+            }
+        }
+    }
+
     /// Cancels requests that have received no data for too long.
     pub(super) fn end_silent_wants(&mut self, cx: &mut Context<'_>) {
-        let usual = IDLE_TIMEOUT.max(self.transfer_time * 2);
-        let across = usual.max(self.gateway.idle_timeout());
-        let silent_for = |since: Now| cx.now.saturating_since(since);
         let overdue: Vec<(BlockIndex, PeerId)> = self
             .wanted
             .iter()
             .flat_map(|(block, asked)| asked.iter().map(|one| (*block, *one)))
-            .filter(|(_, one)| {
-                let timeout = if self.is_far(&one.from) {
-                    across
-                } else {
-                    usual
-                };
-                let link_is_idle = cx
-                    .links
-                    .get(&one.from)
-                    .is_none_or(|link| silent_for(link.moved) >= timeout);
-                let silent = silent_for(one.last_byte);
-                silent >= timeout && (link_is_idle || silent >= timeout * QUEUED_TIMEOUT_FACTOR)
-            })
+            .filter(|(_, one)| self.has_timed_out(cx, one))
             .map(|(block, one)| (block, one.from))
             .collect();
+        let holders: BTreeSet<PeerId> = overdue.iter().map(|(_, from)| *from).collect();
         for (block, from) in overdue {
             self.remove_request(cx, &from, block);
             cx.out.push_back(Output::StopReceive {
@@ -311,9 +349,17 @@ impl Session {
                     }),
                 );
             }
-            if let Some(known) = self.peers.get_mut(&from)
-                && cx.now.saturating_since(known.last_heard) >= IDLE_TIMEOUT
-            {
+        }
+        for holder in holders {
+            let Some(known) = self.peers.get_mut(&holder) else {
+                continue;
+            };
+            known.has_stalled = true;
+            // Its other requests keep their timeout, or a dead neighbour would hold their slots for longer.
+            if known.inbound == 0 {
+                known.patience.note_expiry();
+            }
+            if !known.spoke_within(cx.now, IDLE_TIMEOUT) {
                 known.silent = true;
                 self.lost_neighbours = true;
             }

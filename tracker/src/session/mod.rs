@@ -12,9 +12,11 @@ mod digests;
 mod distance;
 mod download;
 mod handshake;
+mod limits;
 mod nearby;
 mod neighbour;
 mod offer_requests;
+mod patience;
 mod picking;
 mod priorities;
 mod runs;
@@ -45,7 +47,7 @@ use crate::scope::{Part, Scope};
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
 /// How often transfer timeouts are checked.
 const TICK: Duration = Duration::from_millis(50);
-/// A block request is cancelled after this long without data, so that another neighbour can serve it.
+/// The shortest [timeout](patience) of a transfer that makes no progress.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A downloading neighbour that has been silent for this long may be dead.
@@ -87,6 +89,7 @@ pub(crate) struct Session {
     pub(crate) readers: u32,
     /// This node's rate limit for the task, if it ever had one.
     pub(crate) limit: Option<RateLimit>,
+    account: limits::Account,
     /// The [hops](crate::priority) to the nearest caller that waits, as the neighbours were last told.
     pub(crate) hops: u8,
     /// Whether any neighbour has been background. If not, offers skip the search for one.
@@ -118,6 +121,8 @@ pub(crate) struct Session {
     /// How often this node sent each block: rare blocks are suggested in turn.
     sent: Tally,
     transfer_time: Duration,
+    /// How long the last upload took.
+    upload_time: Duration,
     /// Whether this node has signed digests of this version.
     signs: bool,
     /// Whether neighbours were lost or fell silent since there were last enough of them.
@@ -139,6 +144,7 @@ impl Session {
             awaited: BlockSet::new(),
             readers: 0,
             limit: None,
+            account: limits::Account::default(),
             hops: 0,
             has_met_background: false,
             began: now,
@@ -160,6 +166,7 @@ impl Session {
             next_offer_id: 0,
             sent: Tally::default(),
             transfer_time: Duration::from_millis(100),
+            upload_time: Duration::ZERO,
             signs: false,
             lost_neighbours: false,
             gateway: ZoneGateway::new(now),
@@ -251,6 +258,7 @@ impl Session {
     /// Stops downloading. Held blocks are still served.
     pub(crate) fn unwant(&mut self, cx: &mut Context<'_>) {
         self.wants = false;
+        self.account = limits::Account::default();
         self.release_all_wanted(cx);
         self.broadcast_have(cx, None);
     }
@@ -430,6 +438,7 @@ impl Session {
             self.allow_for_distance(cx);
             self.end_silent_uploads(cx);
             self.end_silent_wants(cx);
+            self.remind_holders(cx);
             self.scan_other_zones(cx.now);
             self.ask_digests_again(cx);
             self.check_quiet_holders(cx);

@@ -80,7 +80,7 @@ impl Session {
         let needless = [&near, &self.have, &self.reading, &self.outside];
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| is_quiet(peer)) {
             match peer.asked {
-                Some(at) if now.saturating_since(at) >= RESPONSE_TIMEOUT => {
+                Some(at) if now.saturating_since(at) >= peer.patience.timeout(cx.links.get(id)) => {
                     peer.silent = true;
                     self.lost_neighbours = true;
                 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::concurrency::Baseline;
+use super::patience::Patience;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, VersionId};
@@ -101,6 +102,11 @@ pub(super) struct Neighbour {
     pub(super) asked: Option<Now>,
     /// Whether it timed out. It is ignored until it sends another message.
     pub(super) silent: bool,
+    pub(super) patience: Patience,
+    /// Whether a request to it has timed out, and it has delivered no block since.
+    pub(super) has_stalled: bool,
+    /// When it was last told that this node still waits for its blocks.
+    pub(super) reminded: Now,
 }
 
 impl Neighbour {
@@ -129,6 +135,9 @@ impl Neighbour {
             grew: now,
             asked: None,
             silent: false,
+            patience: Patience::new(),
+            has_stalled: false,
+            reminded: now,
         }
     }
 
@@ -143,6 +152,11 @@ impl Neighbour {
 
     pub(super) fn is_partner(&self) -> bool {
         self.state == HandshakeState::Known && self.same_version && !self.silent
+    }
+
+    /// Whether it may be asked for a block. After a stall it gets one slot, which it may then hold for long.
+    pub(super) const fn takes_requests(&self) -> bool {
+        !self.has_stalled || self.inbound == 0
     }
 
     /// Whether the backoff from its last `Decline`, if any, has ended.

@@ -11,16 +11,6 @@ use crate::context::Context;
 use crate::message::Message;
 
 impl Session {
-    /// The downloads that the rate limit lets through in a second, plus two. More would only wait, in slots that other
-    /// tasks need.
-    fn transfers_within_limit(&self) -> usize {
-        let (Some(limit), Some(meta)) = (&self.limit, &self.meta) else {
-            return usize::MAX;
-        };
-        let blocks = limit.bytes_per_sec / u64::from(meta.layout.block_bytes()).max(1);
-        usize::try_from(blocks.saturating_add(2)).unwrap_or(usize::MAX)
-    }
-
     /// How many more block downloads may start.
     ///
     /// A reader downloads less from peers, so that with n readers its source stream gets 1/n of its bandwidth. A reader
@@ -28,10 +18,9 @@ impl Session {
     pub(super) fn free_slots(&self, cx: &Context<'_>) -> usize {
         let out = (self.out.len() as usize).saturating_sub(self.sharing);
         let free = cx.slots.downloads.free(cx.now, &self.task, self.class());
-        if free == 0 {
+        if free == 0 || self.waits_for_limit() {
             return 0;
         }
-        let free = free.min(self.transfers_within_limit().saturating_sub(out));
         if self.straggles() {
             return free;
         }
@@ -78,7 +67,7 @@ impl Session {
         let mut owed: Vec<PeerId> = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.owed_room && peer.is_partner())
+            .filter(|(_, peer)| peer.owed_room && peer.is_partner() && peer.takes_requests())
             .map(|(id, _)| *id)
             .collect();
         let mut recipients = Vec::new();

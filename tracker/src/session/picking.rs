@@ -138,7 +138,9 @@ impl Session {
     fn is_overdue(&self, now: Now, block: BlockIndex, from: &PeerId) -> bool {
         let hedge = (self.transfer_time * HEDGE_FACTOR).max(MIN_HEDGE);
         match self.wanted.get(&block).map(Vec::as_slice) {
-            Some([one]) => one.from != *from && now.saturating_since(one.since) >= hedge,
+            Some([one]) => {
+                one.from != *from && !one.has_arrived && now.saturating_since(one.since) >= hedge
+            }
             _ => false,
         }
     }

@@ -17,7 +17,7 @@ impl Session {
         if cx.slots.downloads.yields(cx.now, self.class()) && self.neighbours().next().is_some() {
             cx.now.min(self.last_gain + BACKGROUND_PATIENCE)
         } else {
-            self.last_gain
+            self.last_gain.max(self.last_payment())
         }
     }
 

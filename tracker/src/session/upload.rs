@@ -7,16 +7,13 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::concurrency::FEW_TRANSFERS;
 use super::neighbour::{Neighbour, Upload};
-use super::{MAX_NEIGHBOURS, Session, runs};
+use super::{IDLE_TIMEOUT, MAX_NEIGHBOURS, Session, runs};
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
 use crate::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
 use crate::output::Output;
 use crate::priority::Class;
 
-/// A neighbour with a pending offer or upload times out after this long without activity. Acknowledging block data
-/// counts as activity.
-const UPLOAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Neighbours that have been silent for this long get offers last. Otherwise dead peers, which are always furthest
 /// behind, would hold every slot.
 const SUSPECT_AFTER: Duration = Duration::from_millis(250);
@@ -99,6 +96,12 @@ impl Session {
     /// Picks the neighbour for the next offer: the one furthest behind among those with the fewest uploads from us.
     fn most_behind(&self, cx: &mut Context<'_>, class: Class) -> Option<PeerId> {
         let across = self.uploads_across() > 0;
+        let most = cx
+            .slots
+            .uploads
+            .pool(class)
+            .max()
+            .min(self.uploads_within_limit(cx));
         let willing: Vec<(&PeerId, &Neighbour)> = self
             .peers
             .iter()
@@ -106,7 +109,7 @@ impl Session {
                 peer.is_partner()
                     && peer.wants
                     && peer.class() == class
-                    && peer.uploads.len() < cx.slots.uploads.pool(class).max()
+                    && peer.uploads.len() < most
                     && (across || !peer.far)
                     && peer.accepts_offers(cx.now)
             })
@@ -115,6 +118,9 @@ impl Session {
             return None;
         }
         let fastest = self.concurrency.fastest;
+        // While uploads are slow, a neighbour that waits for its turn has nothing to say, and an offer to a dead one
+        // holds a slot no longer than an upload does.
+        let is_fast = self.upload_time < IDLE_TIMEOUT;
         let mut best: Option<(usize, f64, u64, PeerId)> = None;
         for (id, peer) in willing {
             let is_suspect = cx.now.saturating_since(peer.last_heard) >= SUSPECT_AFTER;
@@ -122,7 +128,12 @@ impl Session {
                 continue;
             }
             let key = (
-                peer.uploads.len() + if is_suspect { MAX_NEIGHBOURS } else { 0 },
+                peer.uploads.len()
+                    + if is_suspect && is_fast {
+                        MAX_NEIGHBOURS
+                    } else {
+                        0
+                    },
                 peer.lateness(fastest),
                 cx.rng.draw(),
                 *id,
@@ -350,6 +361,9 @@ impl Session {
         block: BlockIndex,
         done: bool,
     ) {
+        if done {
+            self.time_upload(cx.now, &to, block);
+        }
         if !self.end_upload(cx, &to, block) {
             return;
         }
@@ -373,6 +387,19 @@ impl Session {
             );
         }
         self.offer(cx);
+    }
+
+    /// Records how long a delivered block took.
+    fn time_upload(&mut self, now: Now, to: &PeerId, block: BlockIndex) {
+        let Some(known) = self.peers.get_mut(to) else {
+            return;
+        };
+        let mut uploads = known.uploads.values();
+        if let Some(Upload::Sending { since, .. }) = uploads.find(|it| it.blocks().contains(&block))
+        {
+            self.upload_time = now.saturating_since(*since);
+            known.patience.note_transfer(self.upload_time);
+        }
     }
 
     fn end_upload(&mut self, cx: &mut Context<'_>, to: &PeerId, block: BlockIndex) -> bool {
@@ -417,7 +444,7 @@ impl Session {
         }
     }
 
-    /// Reclaims the upload slots of neighbours that have timed out.
+    /// Reclaims the upload slots of neighbours that have timed out. Acknowledging block data counts as activity.
     pub(super) fn end_silent_uploads(&mut self, cx: &mut Context<'_>) {
         for (id, peer) in &mut self.peers {
             let oldest = peer.uploads.values().map(|upload| match upload {
@@ -426,8 +453,13 @@ impl Session {
             let Some(oldest) = oldest.min() else { continue };
             let taken = cx.links.get(id).map_or(oldest, |link| link.taken);
             let quiet_since = oldest.max(peer.last_heard).max(taken);
-            if cx.now.saturating_since(quiet_since) < UPLOAD_TIMEOUT {
+            let invested = quiet_since.saturating_since(oldest);
+            let timeout = peer.patience.timeout_after(cx.links.get(id), invested);
+            if cx.now.saturating_since(quiet_since) < timeout {
                 continue;
+            }
+            if peer.inbound == 0 {
+                peer.patience.note_expiry();
             }
             peer.silent = true;
             self.lost_neighbours = true;

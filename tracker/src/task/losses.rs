@@ -78,9 +78,7 @@ impl Task {
         let links = session.neighbours().filter_map(|peer| cx.links.get(&peer));
         let began = *self.losses.stranded.get_or_insert(cx.now);
         let since = links.map(|link| link.moved).fold(began, Ord::max);
-        let rate = session.limit.map_or(u64::MAX, |it| it.bytes_per_sec.max(1));
-        let own_pause = Duration::from_secs(session.bytes_of(BlockIndex(0)) / rate);
-        if cx.now.saturating_since(since) >= STRANDED_TIMEOUT + own_pause {
+        if cx.now.saturating_since(since.max(session.last_payment())) >= STRANDED_TIMEOUT {
             self.fail(cx, TaskFailure::NoSource);
         }
     }

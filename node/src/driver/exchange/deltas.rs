@@ -9,7 +9,7 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId, Want};
 use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, NoDelta, Reach, Versions};
-use dfnode_transport::{BlockHeader, Link};
+use dfnode_transport::{BlockHeader, Link, Throttle};
 
 use super::sends::{SendKey, Sent};
 use super::{Context, Exchange, Report};
@@ -106,9 +106,10 @@ impl DeltaUpload {
         self,
         context: &Context,
         link: &Link,
+        throttle: Option<&Throttle>,
         digest: BlockDigest,
     ) -> Option<Sent> {
-        let sent = self.try_send(context, link, digest).await;
+        let sent = self.try_send(context, link, throttle, digest).await;
         sent.map_err(|why| count_fallback(context, why)).ok()
     }
 
@@ -116,6 +117,7 @@ impl DeltaUpload {
         &self,
         context: &Context,
         link: &Link,
+        throttle: Option<&Throttle>,
         digest: BlockDigest,
     ) -> Result<Sent, NoDelta> {
         let Self {
@@ -134,8 +136,7 @@ impl DeltaUpload {
             .delta_for(key, *reach, digest, length, versions);
         let delta = context.faults.on_upload(delta.await?);
         let bytes = u64::from(header.length);
-        context.limits.upload.take(bytes).await;
-        let outcome = link.send_compressed(*header, &delta).await;
+        let outcome = link.send_compressed(*header, &delta, throttle).await;
         if outcome.ok_or(NoDelta::NoLane)?.is_err() {
             return Ok(Sent::BrokenOff);
         }

@@ -1,6 +1,7 @@
 //! Sends blocks to peers and receives theirs. Knows no caller.
 
 mod deltas;
+mod payments;
 mod peers;
 mod received;
 mod sends;
@@ -22,11 +23,13 @@ type Context = super::context::Context<Report>;
 pub(super) enum Report {
     /// An upload ended.
     Sent { key: SendKey, turn: u64, sent: Sent },
-    /// A throttled block may be processed.
+    /// The download limits have let bytes through.
+    Paid(payments::Paid),
+    /// The disk has room for a block that waited.
     Admitted(Received),
     /// A compressed block was decoded.
     Decoded(Received),
-    /// A block is still throttled; the tracker must not time it out.
+    /// A block still waits for the disk; the tracker must not time it out.
     StillFlowing { from: PeerId, header: BlockHeader },
     /// The store found a block damaged.
     Damaged { task: TaskId, block: BlockIndex },
@@ -36,6 +39,7 @@ pub(super) enum Report {
 pub(super) struct Exchange {
     context: Context,
     sends: Sends,
+    payments: payments::Payments,
     peers: Peers,
     delta_requests: deltas::Requests,
 }
@@ -45,6 +49,7 @@ impl Exchange {
         Self {
             context,
             sends: Sends::default(),
+            payments: payments::Payments::new(),
             peers: Peers::default(),
             delta_requests: deltas::Requests::default(),
         }
@@ -68,12 +73,13 @@ impl Exchange {
     ) {
         match report {
             Report::Sent { key, turn, sent } => {
-                if self.sends.end(key, turn) {
+                if let Some(counted) = self.sends.end(key, turn) {
                     mesh.use_link(now, &key.to);
-                    self.handle_sent(now, tracker, tasks, key, sent);
+                    self.handle_sent(now, tracker, tasks, key, sent, counted);
                 }
             }
-            Report::Admitted(received) => self.admit_block(now, tracker, tasks, received),
+            Report::Paid(paid) => self.handle_paid(now, tracker, tasks, paid),
+            Report::Admitted(received) => self.admit_when_paid(now, tracker, tasks, received),
             Report::Decoded(received) => self.handle_block(now, tracker, tasks, received),
             Report::StillFlowing { from, header } => {
                 tracker.handle_flow(now, &from, &header.task, header.block);

@@ -15,13 +15,13 @@ use super::deltas::{Plan, count_fallback};
 use super::{Exchange, Report};
 use crate::driver::tasks::Tasks;
 
-/// Interval at which a throttled block is reported to the tracker as still in transit.
+/// Interval at which a block that waits for the disk is reported to the tracker as still in transit.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 
 /// A peer's block, hashed but not yet verified.
 pub(in crate::driver) struct Received {
-    from: PeerId,
-    header: BlockHeader,
+    pub(super) from: PeerId,
+    pub(super) header: BlockHeader,
     body: Bytes,
     digest: BlockDigest,
     /// The bytes that compression kept off the wire.
@@ -96,45 +96,24 @@ impl Exchange {
         received: Received,
     ) {
         let Received { from, header, .. } = received;
-        if !self.is_of_use(tracker, tasks, &header) {
-            // Limits apply only to useful blocks. The tracker decides what to do with this one.
-            self.admit_block(now, tracker, tasks, received);
-            return;
+        if !tasks.limiter(&header.task).is_unlimited()
+            || !self.context.limits.download.is_unlimited()
+        {
+            tasks.report_limit(now, tracker, &header.task);
         }
-        let bytes = received.body.len() as u64;
-        let of_node = self.context.limits.download.begin(bytes);
-        let of_task = tasks.limiter(&header.task).begin(bytes);
-        let can_write = self.context.store.write_capacity().now_or_never().is_some();
-        if of_node.is_over() && of_task.is_over() && can_write {
-            self.admit_block(now, tracker, tasks, received);
+        if self.context.store.write_capacity().now_or_never().is_some() {
+            self.admit_when_paid(now, tracker, tasks, received);
             return;
         }
         let context = self.context.clone();
         self.context.spawn(async move {
-            let free = async {
-                tokio::join!(of_node.pass(), of_task.pass());
-                context.store.write_capacity().await;
-            };
+            let free = context.store.write_capacity();
             tokio::pin!(free);
             while timeout(HEARTBEAT_PERIOD, &mut free).await.is_err() {
                 context.report(Report::StillFlowing { from, header }).await;
             }
             context.report(Report::Admitted(received)).await;
         });
-    }
-
-    /// Whether the tracker may keep this block. Only such blocks count against rate limits.
-    fn is_of_use(&self, tracker: &LocalTracker, tasks: &Tasks, header: &BlockHeader) -> bool {
-        let limiter = tasks.limiter(&header.task);
-        if limiter.is_unlimited() && self.context.limits.download.is_unlimited() {
-            return true;
-        }
-        let Some(task) = tracker.task(&header.task) else {
-            return false;
-        };
-        let is_current = task.meta.is_some_and(|meta| meta.version == header.version);
-        let is_signed = tracker.digest(&header.task, header.block).is_some();
-        !task.complete && is_current && (is_signed || header.block == WHOLE_FILE)
     }
 
     /// Has the tracker verify a block's digest, and stores the block if it is good.

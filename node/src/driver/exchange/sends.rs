@@ -1,12 +1,16 @@
 //! Uploads blocks from the store to peers, each in a background task.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use dfnode_base::limits::{Limiter, Meter};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, LocalTracker, TaskId, VersionId, WHOLE_FILE};
-use dfnode_transport::{BlockHeader, Link, SendBlockError};
+use dfnode_transport::{BlockHeader, Link, SendBlockError, Throttle};
 use rustix::io::Errno;
 use tokio::task::AbortHandle;
 use tracing::{debug, trace};
@@ -34,6 +38,29 @@ struct Running {
     /// Distinguishes this upload from an earlier one of the same block, whose report may still be queued.
     turn: u64,
     abort: AbortHandle,
+    limited: Option<Limited>,
+}
+
+/// An upload's state under the upload limit.
+struct Limited {
+    /// The share of the limit, which the blocks of one task for one peer have together.
+    meter: Arc<Meter>,
+    /// The bytes that the host's statistics already include.
+    counted: Arc<AtomicU64>,
+}
+
+impl Limited {
+    /// A block may take many seconds under a limit, so its throttle counts the bytes as they leave. That excludes a whole
+    /// file, whose trailer does not count.
+    fn throttle(&self, context: Context, block: BlockIndex) -> Throttle {
+        let counted = Arc::clone(&self.counted);
+        Throttle::new(Arc::clone(&self.meter), move |bytes| {
+            if block != WHOLE_FILE {
+                counted.fetch_add(bytes, Ordering::Relaxed);
+                context.stats.to_peers.add(bytes);
+            }
+        })
+    }
 }
 
 impl Sends {
@@ -42,10 +69,31 @@ impl Sends {
         self.running.len()
     }
 
-    /// Removes an upload that has ended. Returns `false` if it was cancelled or replaced.
-    pub(super) fn end(&mut self, key: SendKey, turn: u64) -> bool {
-        let running = self.running.get(&key);
-        running.is_some_and(|running| running.turn == turn) && self.running.remove(&key).is_some()
+    /// Removes an upload that has ended. Returns its bytes that are already counted, or `None` if it was cancelled or
+    /// replaced.
+    pub(super) fn end(&mut self, key: SendKey, turn: u64) -> Option<u64> {
+        if self.running.get(&key)?.turn != turn {
+            return None;
+        }
+        let limited = self.running.remove(&key)?.limited;
+        Some(limited.map_or(0, |it| it.counted.load(Ordering::Relaxed)))
+    }
+
+    /// The state of a new upload, if there is a limit.
+    fn limit(&self, key: SendKey, limiter: &Limiter) -> Option<Limited> {
+        if limiter.is_unlimited() {
+            return None;
+        }
+        let [first, last] = [BlockIndex(0), WHOLE_FILE].map(|block| SendKey { block, ..key });
+        let mut others = self.running.range(first..=last);
+        let meter = match others.find_map(|(_, other)| other.limited.as_ref()) {
+            Some(other) => Arc::clone(&other.meter),
+            None => Arc::new(Meter::new(limiter.clone())),
+        };
+        Some(Limited {
+            meter,
+            counted: Arc::default(),
+        })
     }
 
     /// The peers that are receiving uploads.
@@ -55,6 +103,12 @@ impl Sends {
 }
 
 impl Exchange {
+    /// Tells the tracker the current upload limit.
+    pub(in crate::driver) fn report_upload_limit(&self, tracker: &mut LocalTracker) {
+        let rate = self.context.limits.upload.rate();
+        tracker.set_upload_limit(rate.and_then(|rate| NonZeroU64::new(rate.get())));
+    }
+
     /// Starts an upload, if there is a link to the receiver.
     pub(in crate::driver) fn send_block(
         &mut self,
@@ -76,20 +130,38 @@ impl Exchange {
         let digest = tracker.digest(&key.task, key.block);
         let file = (key.block == WHOLE_FILE).then(|| tracker.file_trailer(&key.task, version));
         let delta = self.plan_delta(now, tasks, key, version).zip(digest);
+        let limited = self.sends.limit(key, &context.limits.upload);
+        let throttle = limited
+            .as_ref()
+            .map(|it| it.throttle(context.clone(), key.block));
         let turn = self.sends.next;
         self.sends.next += 1;
         let abort = self.context.spawn(async move {
             let _in_use = in_use;
+            let throttle = throttle.as_ref();
             let sent = if let Some((delta, digest)) = delta
-                && let Some(sent) = Box::pin(delta.send(&context, &link, digest)).await
+                && let Some(sent) = Box::pin(delta.send(&context, &link, throttle, digest)).await
             {
                 sent
             } else {
-                upload(&context, &link, key, version, digest, file.flatten()).await
+                upload(
+                    &context,
+                    &link,
+                    throttle,
+                    key,
+                    version,
+                    digest,
+                    file.flatten(),
+                )
+                .await
             };
             context.report(Report::Sent { key, turn, sent }).await;
         });
-        let running = Running { turn, abort };
+        let running = Running {
+            turn,
+            abort,
+            limited,
+        };
         if let Some(older) = self.sends.running.insert(key, running) {
             older.abort.abort();
         }
@@ -102,7 +174,7 @@ impl Exchange {
         }
     }
 
-    /// An upload ended.
+    /// An upload ended, of which `counted` bytes are already in the statistics.
     pub(super) fn handle_sent(
         &mut self,
         now: Now,
@@ -110,12 +182,16 @@ impl Exchange {
         tasks: &mut Tasks,
         key: SendKey,
         sent: Sent,
+        counted: u64,
     ) {
         tasks.note_upload(key.task);
         if let Sent::All { bytes, saved } = sent {
             self.context.stats.saved_sending.add(saved);
             tasks.count_saved(&key.task, saved);
-            self.context.stats.to_peers.add(bytes);
+            self.context
+                .stats
+                .to_peers
+                .add(bytes.saturating_sub(counted));
             self.peers.sent(key.to, bytes);
             self.context
                 .traces
@@ -145,6 +221,7 @@ pub(in crate::driver) enum Sent {
 async fn upload(
     context: &Context,
     link: &Link,
+    throttle: Option<&Throttle>,
     key: SendKey,
     version: VersionId,
     digest: Option<BlockDigest>,
@@ -178,7 +255,6 @@ async fn upload(
     let digest = digest.or_else(|| file.as_ref().map(|_| BlockDigest::of(&body)));
     let body = context.faults.on_upload(body);
     let bytes = body.len() as u64;
-    context.limits.upload.take(bytes).await;
     let Ok(length) = u32::try_from(bytes) else {
         return Sent::Unreadable;
     };
@@ -194,7 +270,7 @@ async fn upload(
         length,
     };
     let timer = context.compression.time_upload();
-    match transmit(link, header, body, frame).await {
+    match transmit(link, throttle, header, body, frame).await {
         Ok(on_wire) => {
             timer.delivered(on_wire);
             Sent::All {
@@ -212,15 +288,17 @@ async fn upload(
 /// Sends the block's `frame` if possible, and else its `body`. Returns the length of what was sent.
 async fn transmit(
     link: &Link,
+    throttle: Option<&Throttle>,
     header: BlockHeader,
     body: Bytes,
     frame: Option<Bytes>,
 ) -> Result<usize, SendBlockError> {
     if let Some(frame) = frame
-        && let Some(outcome) = link.send_compressed(header, &frame).await
+        && !link.overtakes(&header, throttle)
+        && let Some(outcome) = link.send_compressed(header, &frame, throttle).await
     {
         return outcome.map(|()| frame.len());
     }
-    link.send_block(header, body).await?;
+    link.send_plain(header, body, throttle).await?;
     Ok(header.length as usize)
 }

@@ -148,6 +148,13 @@ impl Mesh {
         to: PeerId,
         message: &Message,
     ) {
+        if matches!(
+            message,
+            Message::Hello(_) | Message::Offer(_) | Message::Want(_)
+        ) && let Some(link) = self.links.get(&to)
+        {
+            tracker.set_round_trip(&to, link.rtt());
+        }
         if let Some(confirmation) = tracker.confirmation(now, &to, message) {
             self.send_encoded(
                 now,

@@ -56,16 +56,17 @@ pub(super) async fn start(
 impl BlockWriter for RecordWriter {
     async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()> {
         let header = encode_header(outgoing.block);
-        let mut rest = &outgoing.payload[..];
-        let first = self.next_content(&mut rest);
+        let first = outgoing.slice(0, self.content_bytes()).await;
         self.write(&[(Kind::Header, &header), (Kind::Payload, first)])
             .await?;
-        while !rest.is_empty() {
-            if outgoing.unwanted.is_cancelled() {
+        let mut sent = first.len();
+        while sent < outgoing.payload.len() {
+            let next = outgoing.slice(sent, self.content_bytes());
+            let Some(content) = outgoing.unwanted.run_until_cancelled(next).await else {
                 return self.write(&[(Kind::Payload, &[])]).await;
-            }
-            let content = self.next_content(&mut rest);
+            };
             self.write(&[(Kind::Payload, content)]).await?;
+            sent += content.len();
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::block_body::{BlockAnnouncement, BodyError, ChunkSource};
 use crate::close::Close;
+use crate::throttle::Throttle;
 
 pub(crate) type Stream = tokio_rustls::TlsStream<BufReader<TcpStream>>;
 
@@ -22,6 +23,18 @@ pub(super) struct OutgoingBlock {
     pub(super) block: BlockAnnouncement,
     pub(super) payload: Bytes,
     pub(super) unwanted: CancellationToken,
+    pub(super) throttle: Option<Throttle>,
+}
+
+impl OutgoingBlock {
+    /// Waits until up to `most` bytes at offset `at` may be sent, and returns them.
+    pub(super) async fn slice(&self, at: usize, most: usize) -> &[u8] {
+        let mut length = most.min(self.payload.len() - at);
+        if let Some(throttle) = &self.throttle {
+            length = throttle.next_slice(self.block, at, length).await;
+        }
+        &self.payload[at..at + length]
+    }
 }
 
 /// The sending end of a lane protocol.

@@ -8,6 +8,7 @@ use super::connection::Lane;
 use super::protocol::OutgoingBlock;
 use crate::block_body::BlockAnnouncement;
 use crate::block_stream::SendBlockError;
+use crate::throttle::{Backlog, Throttle};
 
 /// The state of the outgoing lane.
 #[derive(Clone, Debug)]
@@ -27,6 +28,7 @@ pub(crate) struct Lanes {
     pub(super) outgoing: watch::Sender<Outgoing>,
     /// Passes incoming lanes to the task that reads them.
     entered: mpsc::Sender<Lane>,
+    pub(crate) backlog: Backlog,
 }
 
 impl Lanes {
@@ -35,6 +37,7 @@ impl Lanes {
         let lanes = Self {
             outgoing: watch::Sender::new(Outgoing::Unused),
             entered,
+            backlog: Backlog::default(),
         };
         (lanes, lanes_of_peer)
     }
@@ -45,12 +48,14 @@ impl Lanes {
         &self,
         block: BlockAnnouncement,
         payload: &Bytes,
+        throttle: Option<&Throttle>,
     ) -> Option<Result<(), SendBlockError>> {
         let jobs = self.jobs().await?;
         if block.compressed.is_some() && !jobs.carries_compressed {
             return None;
         }
-        let (job, outcome) = Job::new(block, payload.clone());
+        let _queued = self.backlog.enter(&block.header);
+        let (job, outcome) = Job::new(block, payload.clone(), throttle.cloned());
         jobs.queue.send(job).await.ok()?;
         // A job queued on a broken lane is dropped only with the last sender, and `outcome` waits for that.
         drop(jobs);
@@ -127,6 +132,7 @@ impl Job {
     pub(super) fn new(
         block: BlockAnnouncement,
         payload: Bytes,
+        throttle: Option<Throttle>,
     ) -> (
         Self,
         impl Future<Output = Option<Result<(), SendBlockError>>>,
@@ -139,6 +145,7 @@ impl Job {
                 block,
                 payload,
                 unwanted: unwanted.clone(),
+                throttle,
             },
             answer: Answer { outcome, unwanted },
         };

@@ -43,15 +43,12 @@ impl RecordWriter {
         }
     }
 
-    /// Takes one record's content from the start of `rest`, in a length that suits the link.
-    pub(super) fn next_content<'a>(&self, rest: &mut &'a [u8]) -> &'a [u8] {
-        let limit = match self.last_slow_write {
+    /// The longest content of a record that suits the link.
+    pub(super) fn content_bytes(&self) -> usize {
+        match self.last_slow_write {
             Some(at) if at.elapsed() < SLOW_FOR => SHORT_RECORD_BYTES,
             Some(_) | None => MAX_RECORD_BYTES,
-        };
-        let content;
-        (content, *rest) = rest.split_at(limit.min(rest.len()));
-        content
+        }
     }
 
     /// Sends one record for each of `contents`, all in one write.

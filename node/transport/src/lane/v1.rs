@@ -24,13 +24,22 @@ const CANCELLED: u8 = 0;
 impl BlockWriter for WriteHalf<Stream> {
     async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()> {
         let mut start = Bytes::copy_from_slice(&outgoing.block.header.encode());
-        for part in outgoing.payload.chunks(PART_BYTES) {
-            if outgoing.unwanted.is_cancelled() {
+        let mut sent = 0;
+        while sent < outgoing.payload.len() {
+            let within_part = sent % PART_BYTES;
+            if within_part == 0 && outgoing.unwanted.is_cancelled() {
                 let mut bytes = start.chain(&[CANCELLED][..]);
                 self.write_all_buf(&mut bytes).await?;
                 break;
             }
-            let mut bytes = start.chain(&[PART_FOLLOWS][..]).chain(part);
+            let marker: &[u8] = if within_part == 0 {
+                &[PART_FOLLOWS]
+            } else {
+                &[]
+            };
+            let slice = outgoing.slice(sent, PART_BYTES - within_part).await;
+            sent += slice.len();
+            let mut bytes = start.chain(marker).chain(slice);
             self.write_all_buf(&mut bytes).await?;
             start = Bytes::new();
         }

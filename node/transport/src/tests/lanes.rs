@@ -21,7 +21,7 @@ impl Node {
 
 impl Pair {
     /// The next block that reaches Bob.
-    async fn block(&mut self) -> (BlockHeader, Bytes, BlockDigest) {
+    pub(super) async fn block(&mut self) -> (BlockHeader, Bytes, BlockDigest) {
         loop {
             match self.bob.next().await {
                 Arrival::Flow { .. } => {}
@@ -37,7 +37,7 @@ impl Pair {
     }
 
     /// Waits until `block` starts to reach Bob or, if `whole`, has arrived. Skips blocks that were cancelled too late.
-    async fn hears_of(&mut self, block: BlockHeader, whole: bool) {
+    pub(super) async fn hears_of(&mut self, block: BlockHeader, whole: bool) {
         loop {
             match self.bob.next().await {
                 Arrival::Flow { header, .. } if header == block && !whole => return,
@@ -97,7 +97,7 @@ async fn cancel_blocks(mut pair: Pair) {
         let sending = body.clone();
         let mut sent = tokio::spawn(async move {
             link.lanes()
-                .send(BlockAnnouncement::plain(header), &sending)
+                .send(BlockAnnouncement::plain(header), &sending, None)
                 .await
         });
         pair.hears_of(header, false).await;
@@ -116,7 +116,8 @@ async fn cancel_blocks(mut pair: Pair) {
     let (header, body) = block(9, 1000);
     let link = pair.link.clone();
     let (sent, ()) = tokio::join!(
-        link.lanes().send(BlockAnnouncement::plain(header), &body),
+        link.lanes()
+            .send(BlockAnnouncement::plain(header), &body, None),
         pair.hears_of(header, true)
     );
     assert_eq!(sent, Some(Ok(())));
@@ -202,10 +203,10 @@ async fn only_new_lanes_carry_compressed_blocks() {
     let (header, body) = block(1, 300_000);
     let shorter = body.slice(..200_000);
     let old = pair_with_released().await;
-    assert_eq!(old.back.send_compressed(header, &shorter).await, None);
+    assert_eq!(old.back.send_compressed(header, &shorter, None).await, None);
     let mut new = pair().await;
     assert_eq!(
-        new.link.send_compressed(header, &shorter).await,
+        new.link.send_compressed(header, &shorter, None).await,
         Some(Ok(()))
     );
     assert!(
@@ -220,7 +221,9 @@ async fn nodes_without_aegis_keep_records_and_compression() {
     let pair = linked(slow, Node::start(&keys).await).await;
     let (header, body) = block(1, 300_000);
     for link in [&pair.link, &pair.back] {
-        let sent = link.send_compressed(header, &body.slice(..200_000)).await;
+        let sent = link
+            .send_compressed(header, &body.slice(..200_000), None)
+            .await;
         assert_eq!(sent, Some(Ok(())));
     }
 }
@@ -229,7 +232,7 @@ async fn nodes_without_aegis_keep_records_and_compression() {
 async fn a_frame_must_be_shorter_than_its_block() {
     let mut pair = pair().await;
     let (header, body) = block(1, 1000);
-    assert_eq!(pair.link.send_compressed(header, &body).await, None);
+    assert_eq!(pair.link.send_compressed(header, &body, None).await, None);
     pair.bob.link_down().await;
 }
 
@@ -271,7 +274,8 @@ impl Pair {
             length: body.len() as u32,
             ..block(number, 1).0
         });
-        let [a, b, c, d] = headers.map(|it| link.lanes().send(BlockAnnouncement::plain(it), body));
+        let [a, b, c, d] =
+            headers.map(|it| link.lanes().send(BlockAnnouncement::plain(it), body, None));
         let receiving = async {
             for _ in headers {
                 assert!(self.block().await.1 == *body);

@@ -23,6 +23,7 @@ mod rate_limits;
 mod runs;
 mod sessions;
 mod single_responses;
+mod slow_transfers;
 mod small_files;
 mod streams;
 mod succession;

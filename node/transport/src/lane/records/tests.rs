@@ -161,6 +161,7 @@ async fn records_are_short_after_a_slow_write() {
         length: u32::try_from(2 * MAX_RECORD_BYTES).unwrap(),
     };
     let outgoing = OutgoingBlock {
+        throttle: None,
         block: BlockAnnouncement::plain(header),
         payload: vec![0; 2 * MAX_RECORD_BYTES].into(),
         unwanted: CancellationToken::new(),

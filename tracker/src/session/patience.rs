@@ -1,0 +1,47 @@
+//! How long a neighbour may be silent before its transfers are given up.
+//!
+//! The first timeout is short, so that other neighbours soon replace a dead one. It follows the round trip and grows
+//! whenever it expires, so that a slow neighbour still delivers.
+
+use std::time::Duration;
+
+use super::IDLE_TIMEOUT;
+use crate::context::LinkActivity;
+
+/// The factor by which an expired timeout grows, and by which a timeout exceeds an observed time.
+const FACTOR: u32 = 4;
+/// The longest timeout.
+const MAX_TIMEOUT: Duration = Duration::from_secs(16);
+
+/// The timeout of one neighbour.
+#[derive(Debug)]
+pub(super) struct Patience(Duration);
+
+impl Patience {
+    pub(super) const fn new() -> Self {
+        Self(IDLE_TIMEOUT)
+    }
+
+    pub(super) fn timeout(&self, link: Option<&LinkActivity>) -> Duration {
+        let round_trip = link.map_or(Duration::ZERO, |link| link.round_trip);
+        round_trip.saturating_mul(FACTOR).clamp(self.0, MAX_TIMEOUT)
+    }
+
+    /// The timeout of a transfer that made progress for the time `invested`, which giving it up would waste.
+    pub(super) fn timeout_after(
+        &self,
+        link: Option<&LinkActivity>,
+        invested: Duration,
+    ) -> Duration {
+        (invested / FACTOR).clamp(self.timeout(link), MAX_TIMEOUT)
+    }
+
+    pub(super) fn note_expiry(&mut self) {
+        self.0 = (self.0 * FACTOR).min(MAX_TIMEOUT);
+    }
+
+    /// Shortens the timeout again after a quick transfer.
+    pub(super) fn note_transfer(&mut self, took: Duration) {
+        self.0 = (took * FACTOR).clamp(IDLE_TIMEOUT, self.0);
+    }
+}
