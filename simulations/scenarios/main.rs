@@ -3,6 +3,7 @@
 mod crowds;
 mod deaths;
 mod lies;
+mod limits;
 mod pace;
 mod priorities;
 mod record;

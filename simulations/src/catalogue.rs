@@ -2,6 +2,8 @@
 //!
 //! Tests run them with fixed seeds. The `sweep` command runs them over a range of seeds.
 
+mod limits;
+
 use std::time::Duration;
 
 use crate::case::Case;
@@ -51,6 +53,7 @@ pub fn catalogue() -> Vec<Case> {
     cases.extend(sources());
     cases.extend(zones());
     cases.extend(large());
+    cases.extend(limits::cases());
     cases
 }
 

@@ -85,6 +85,8 @@ struct HostPorts {
     ports: [Port; 2],
     /// `None` for a host outside all zones.
     zone: Option<ZoneIndex>,
+    /// The download limit, if the host has one.
+    limit: Option<Port>,
 }
 
 /// The ports of all hosts and zones, and the flows that cross them.
@@ -118,7 +120,11 @@ impl Links {
             self.add_port(up_bytes_per_sec),
             self.add_port(down_bytes_per_sec),
         ];
-        self.hosts.push(HostPorts { ports, zone: None });
+        self.hosts.push(HostPorts {
+            ports,
+            zone: None,
+            limit: None,
+        });
         self.hosts.len() - 1
     }
 
@@ -145,6 +151,11 @@ impl Links {
 
     /// Returns the ports that a transfer crosses and their number.
     fn path(&self, from: Host, to: Host) -> ([Port; 5], usize) {
+        if from == to
+            && let Some(limit) = self.hosts[to].limit
+        {
+            return ([limit; 5], 1);
+        }
         let (from, to) = (&self.hosts[from], &self.hosts[to]);
         let mut path = [from.ports[0]; 5];
         let mut hops = 1;
@@ -160,8 +171,23 @@ impl Links {
             path[hops] = machine;
             hops += 1;
         }
+        if from.limit.is_none()
+            && let Some(limit) = to.limit
+        {
+            path[hops] = limit;
+            hops += 1;
+        }
         path[hops] = to.ports[1];
         (path, hops + 1)
+    }
+
+    /// Limits a host's uplink, and gives it a port for its download limit. Flows from the source, which has no limit,
+    /// share that port with the host's flows to itself. Call it before any flow starts.
+    pub(crate) fn set_limit(&mut self, host: Host, bytes_per_sec: f64) {
+        let uplink = &mut self.ports[self.hosts[host].ports[0]];
+        uplink.bytes_per_sec = uplink.bytes_per_sec.min(bytes_per_sec);
+        uplink.level = uplink.bytes_per_sec;
+        self.hosts[host].limit = Some(self.add_port(bytes_per_sec));
     }
 
     /// Scales a host's rates by `share`. Call it before any flow starts.

@@ -1,5 +1,6 @@
 //! Simulation parameters.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 /// How nodes learn of each other.
@@ -165,6 +166,8 @@ pub struct Scenario {
     pub compressed_percent: u64,
     /// Bits per second of each host, each way.
     pub host_bits_per_sec: u64,
+    /// The rate limit of every host in bytes per second, each way.
+    pub total_limit: Option<NonZeroU64>,
     /// Bits per second of the source.
     pub source_bits_per_sec: u64,
     /// Total bits per second of all hosts and the source, if they share one machine's processors.
@@ -208,6 +211,7 @@ impl Default for Scenario {
             file_bytes: 100_000_000,
             compressed_percent: 100,
             host_bits_per_sec: 100_000_000,
+            total_limit: None,
             source_bits_per_sec: 100_000_000,
             machine_bits_per_sec: None,
             source: SourceKind::default(),
@@ -245,11 +249,12 @@ impl Scenario {
     /// max{F/us, F/d, N·F/(us + Σu), F/t}: the source must send each byte once, each host must receive all of it, all
     /// uplinks together must carry N copies, and one copy must cross the border into each zone.
     pub fn bound_secs(&self) -> f64 {
+        let limit = self.total_limit.map_or(u64::MAX, |rate| rate.get() * 8);
         #[expect(clippy::cast_precision_loss, reason = "sizes and rates far below 2^53")]
         let (file, nodes, host, source) = (
             self.file_bytes as f64 * 8.0,
             self.nodes as f64,
-            self.host_bits_per_sec as f64,
+            self.host_bits_per_sec.min(limit) as f64,
             self.source_bits_per_sec as f64,
         );
         #[expect(clippy::cast_precision_loss, reason = "rates far below 2^53")]

@@ -69,6 +69,9 @@ pub(crate) struct Sweep {
     /// Only scenarios of at most this many hosts.
     #[arg(long, default_value_t = 100)]
     nodes: usize,
+    /// Only scenarios whose file has at most this many gigabytes.
+    #[arg(long, default_value_t = 2)]
+    gigabytes: u64,
     /// Number of parallel runs.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -85,6 +88,7 @@ impl Sweep {
         let cases: Vec<Case> = catalogue()
             .into_iter()
             .filter(|case| case.name.contains(&self.only) && case.scenario.nodes <= self.nodes)
+            .filter(|case| case.scenario.file_bytes.div_ceil(1_000_000_000) <= self.gigabytes)
             .collect();
         let mut todo: Vec<Case> = Vec::new();
         for case in &cases {

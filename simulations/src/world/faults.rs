@@ -116,7 +116,9 @@ impl World {
             .iter()
             .filter(|(_, payload)| match payload {
                 Payload::Block(Transfer { from, to, .. }) => *from == node || *to == node,
-                Payload::Source { node: reader, .. } => *reader == node,
+                Payload::Source { node: own, .. } | Payload::Payment { node: own, .. } => {
+                    *own == node
+                }
             })
             .map(|(flow, _)| *flow)
             .collect();
@@ -170,7 +172,7 @@ impl World {
             .iter()
             .filter_map(|(flow, payload)| match payload {
                 Payload::Source { node, lease } => Some((*flow, *node, *lease)),
-                Payload::Block(_) => None,
+                Payload::Block(_) | Payload::Payment { .. } => None,
             })
             .collect();
         for (flow, node, lease) in reads {

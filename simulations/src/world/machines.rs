@@ -31,6 +31,7 @@ impl World {
                 break;
             }
         }
+        self.pay(index);
         self.longest_burst = self.longest_burst.max(burst);
         if let Some(deadline) = self.nodes[index].deadline() {
             let due = deadline.as_micros().max(self.now);
@@ -133,6 +134,7 @@ impl World {
             part: None,
         };
         self.nodes[node].tracker.register(now, task, wish);
+        self.limit_download(node);
         self.drain(node);
     }
 

@@ -3,6 +3,7 @@
 mod faults;
 mod invariants;
 mod lanes;
+mod limits;
 mod log;
 mod machines;
 mod network;
@@ -34,7 +35,7 @@ use crate::scenario::{Scenario, When};
 
 /// How long the run continues after the last download ends, so that pending work can finish.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
-/// A run that exceeds this is considered livelocked.
+/// A run that exceeds this in each virtual hour is considered livelocked.
 const MAX_EVENTS_PER_NODE: u64 = 1_000_000;
 /// Number of events between progress reports, which gives about ten reports a second.
 const EVENTS_PER_PROGRESS: u64 = 8_192;
@@ -44,6 +45,7 @@ const EVENTS_PER_PROGRESS: u64 = 8_192;
 enum Envelope {
     Race(Box<dfnode_tracker::RaceMessage>),
     Confirmation(Box<dfnode_tracker::Confirmation>),
+    RateLimit(Box<dfnode_tracker::RateLimit>),
     Bytes(Packet),
     Unencoded(Box<Message>),
 }
@@ -109,6 +111,7 @@ enum Event {
 enum Payload {
     Block(Transfer),
     Source { node: usize, lease: u64 },
+    Payment { node: usize, bytes: u64 },
 }
 
 struct World {
@@ -122,6 +125,8 @@ struct World {
     payload: BTreeMap<FlowId, Payload>,
     /// The TCP connections, by sender and receiver. Empty unless the scenario models them.
     lanes: BTreeMap<(usize, usize), Lane>,
+    /// The nodes whose payment is under way, with the blocks that wait for it.
+    paying: BTreeMap<usize, Vec<Transfer>>,
     source_host: usize,
     /// Bytes that crossed the border into each zone.
     into_zone: Vec<f64>,
@@ -202,6 +207,7 @@ impl World {
             links: Links::default(),
             payload: BTreeMap::new(),
             lanes: BTreeMap::new(),
+            paying: BTreeMap::new(),
             source_host: 0,
             into_zone: Vec::new(),
             source_alive: true,
@@ -239,6 +245,7 @@ impl World {
         );
         for node in 0..world.scenario.nodes {
             world.add_node(node, host);
+            world.limit_host(node);
         }
         world.source_host = world.links.add_host(source, source);
         if let Some(bits) = world.scenario.machine_bits_per_sec {
@@ -273,7 +280,8 @@ impl World {
             if time > limit {
                 break;
             }
-            if self.events >= MAX_EVENTS_PER_NODE * self.nodes.len() as u64 {
+            let hours = 1 + time / micros(Duration::from_hours(1));
+            if self.events >= MAX_EVENTS_PER_NODE * hours * self.nodes.len() as u64 {
                 self.violation("the run exceeds its event limit");
                 break;
             }

@@ -32,6 +32,15 @@ impl World {
                 }
                 return;
             }
+            Envelope::RateLimit(limit) => {
+                if self.reaches(from, to)
+                    && let Some(node) = self.alive(to)
+                {
+                    node.tracker.handle_rate_limit(now, peer, &limit);
+                    self.drain(to);
+                }
+                return;
+            }
             Envelope::Unencoded(message) => *message,
             Envelope::Bytes(bytes) => {
                 let Ok(Some(message)) = wire::decode(&bytes) else {
@@ -143,6 +152,7 @@ impl World {
     pub(super) fn send(&mut self, index: usize, to: PeerId, message: Message) {
         let tracker = &self.nodes[index].tracker;
         let confirmation = tracker.confirmation(self.clock(), &to, &message);
+        let limit = tracker.rate_limit(&message);
         let Some(to) = self.index.get(&to).copied() else {
             return;
         };
@@ -161,6 +171,11 @@ impl World {
             (Envelope::Unencoded(Box::new(message)), length)
         };
         self.post((index, to), name, envelope, length);
+        if let Some(limit) = limit {
+            let length = wire::encode_rate_limit(&limit).len();
+            let envelope = Envelope::RateLimit(Box::new(limit));
+            self.post((index, to), "rate limit", envelope, length);
+        }
     }
 
     pub(super) fn send_race_message(&mut self, index: usize, to: PeerId, message: RaceMessage) {

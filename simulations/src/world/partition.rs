@@ -23,7 +23,7 @@ impl World {
             .iter()
             .filter(|(_, payload)| match payload {
                 Payload::Block(Transfer { from, to, .. }) => !self.reaches(*from, *to),
-                Payload::Source { .. } => false,
+                Payload::Source { .. } | Payload::Payment { .. } => false,
             })
             .map(|(flow, _)| *flow)
             .collect();

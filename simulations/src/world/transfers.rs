@@ -153,6 +153,7 @@ impl World {
                 self.block_arrives(transfer);
                 self.block_answered(transfer);
             }
+            Payload::Payment { node, bytes } => self.paid(node, bytes),
             Payload::Source { node, lease } => {
                 self.lane_moves_on(self.source_host, node);
                 self.source_block(node, lease);
@@ -168,7 +169,7 @@ impl World {
             version,
             bytes,
         } = transfer;
-        if !self.nodes[to].alive {
+        if !self.nodes[to].alive || self.hold_if_unpaid(transfer) {
             return;
         }
         let (now, task, sender) = (self.clock(), self.task, self.nodes[from].member.peer);

@@ -36,6 +36,7 @@ impl World {
         let (from, to) = match payload {
             Payload::Block(Transfer { from, to, .. }) => (from, to),
             Payload::Source { node, .. } => (self.source_host, node),
+            Payload::Payment { .. } => return,
         };
         let into = self.links.zone_of(to);
         if let Some(into) = into.filter(|_| self.links.zone_of(from) != into) {
