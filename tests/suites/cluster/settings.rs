@@ -4,8 +4,9 @@ use dfnode_node::Settings;
 use dfnode_node::get::{GetRequest, SourcePolicy, WaitReason};
 use dfnode_node::limits::ByteRate;
 use dfnode_tests::servers::counting::{Origin, Resource, noise};
+use tokio::time::Instant;
 
-use crate::fixture::{Cluster, ME, TIMEOUT, collect, eventually};
+use crate::fixture::{Cluster, ME, TIMEOUT, collect, eventually, get};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_downloads_follow_the_limits() {
@@ -47,4 +48,28 @@ async fn a_lone_node_joins_a_new_target() {
     let node = cluster.node(lone);
     node.update(|settings| settings.set_join(join)).await;
     cluster.meet().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn either_ends_limit_only_delays_blocks() {
+    let content = &noise(270_000, 73);
+    let runs = [0, 1].map(|limited| async move {
+        let origin = Origin::start(&[("/file", Resource::file(content))]).await;
+        let cluster = Cluster::start(2).await;
+        cluster.get(0, origin.url("/file")).await.unwrap();
+        // At this rate a block takes longer than a peer may be silent.
+        let slow = "60K".parse().unwrap();
+        let node = cluster.node(limited);
+        node.update(|settings| settings.set_total_limit(Some(slow)))
+            .await;
+        let mut request = GetRequest::new(origin.url("/file"));
+        request.source = SourcePolicy::Never;
+        let began = Instant::now();
+        assert!(get(&cluster.node(1), request).await.unwrap().bytes == *content);
+        assert!(
+            began.elapsed().as_secs() >= 4,
+            "node {limited} keeps its limit"
+        );
+    });
+    futures::future::join_all(runs).await;
 }

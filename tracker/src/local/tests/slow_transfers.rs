@@ -5,13 +5,23 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use super::sessions::pair;
 use crate::ids::BlockIndex;
 use crate::layout::MIN_BLOCK_BYTES;
+use crate::local::LinkState;
 use crate::message::Message;
 use crate::output::Output;
 
 const FIRST: BlockIndex = BlockIndex(0);
+
+/// A reader that sends the first block to a taker, over a link that both know.
+fn pair() -> (Cluster, usize, usize) {
+    let (mut cluster, reader, taker) = super::sessions::pair();
+    for (node, other) in [(reader, taker), (taker, reader)] {
+        let peer = cluster.peer(other);
+        cluster.nodes[node].handle_link(cluster.now, peer, LinkState::Up);
+    }
+    (cluster, reader, taker)
+}
 
 fn cancels(cluster: &Cluster) -> usize {
     let sent = cluster.sent.iter();
