@@ -6,6 +6,7 @@ use std::ops::Range;
 use dfnode_gossip::Now;
 
 use super::neighbour::Neighbour;
+use super::patience::Patience;
 use super::{QUIET, RESPONSE_TIMEOUT, Session};
 use crate::blocks::BlockSet;
 use crate::context::Context;
@@ -79,8 +80,10 @@ impl Session {
         let near = self.held_by(|peer| peer.spoke_within(now, QUIET));
         let needless = [&near, &self.have, &self.reading, &self.outside];
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| is_quiet(peer)) {
+            // The answer does not wait behind blocks, so slow transfers do not lengthen this timeout.
+            let timeout = Patience::new().timeout(cx.links.get(id));
             match peer.asked {
-                Some(at) if now.saturating_since(at) >= peer.patience.timeout(cx.links.get(id)) => {
+                Some(at) if now.saturating_since(at) >= timeout => {
                     peer.silent = true;
                     self.lost_neighbours = true;
                 }
