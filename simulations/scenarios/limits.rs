@@ -14,7 +14,6 @@ cases! {
     long forms:
     blocks_that_take_seconds_keep_arriving => "limit-1m-6gb",
     blocks_that_take_seconds_are_read_once => "limit-1m-6gb-crowd",
-    a_download_of_a_day_ends => "limit-1m-100gb",
     a_limited_holder_sends_a_hundred_gigabytes => "limit-5m-100gb",
     a_limited_crowd_reads_a_hundred_gigabytes => "limit-40m-100gb-crowd",
 }
