@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout};
 
 const RESOLVER_SETTINGS: &str = "/etc/resolv.conf";
@@ -138,9 +137,9 @@ impl Names {
 }
 
 async fn resolve(name: &str) -> Result<Addresses, LookupError> {
-    let found = lookup_host((name, 0)).await;
+    let found = crate::simulated::resolve(name).await;
     let found = found.map_err(|error| LookupError::Failed(error.to_string()))?;
-    Ok(found.take(MAX_ADDRESSES).collect())
+    Ok(found.into_iter().take(MAX_ADDRESSES).collect())
 }
 
 #[cfg(test)]

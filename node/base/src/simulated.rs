@@ -9,6 +9,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+use tokio::net::{TcpStream, lookup_host};
+
 /// How a simulated host differs from the machine.
 pub trait Host: Any + Send + Sync {
     /// How far its wall clock is ahead.
@@ -19,6 +22,20 @@ pub trait Host: Any + Send + Sync {
     fn write_error(&self, bytes: usize) -> Option<io::Error>;
     /// Whether its packets to `peer` are lost.
     fn is_cut_from(&self, peer: SocketAddr) -> bool;
+    /// Its name server and TCP connections, unless they are the machine's.
+    fn network(&self) -> Option<Arc<dyn Network>> {
+        None
+    }
+}
+
+/// A network whose names and connections may take time.
+pub trait Network: Send + Sync {
+    /// The addresses of `name`.
+    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
+    /// Opens a connection that leads to `address`.
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<TcpStream>>;
+    /// Sets the options of a connection.
+    fn prepare(&self, stream: &TcpStream);
 }
 
 thread_local! {
@@ -47,4 +64,34 @@ pub fn check_write(bytes: usize) -> io::Result<()> {
 /// Whether this thread's packets to `peer` are lost.
 pub fn is_cut_from(peer: SocketAddr) -> bool {
     host().is_some_and(|host| host.is_cut_from(peer))
+}
+
+/// Asks this thread's name server for the addresses of `name`.
+pub(crate) async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+    match network() {
+        Some(network) => network.resolve(name).await,
+        None => Ok(lookup_host((name, 0)).await?.collect()),
+    }
+}
+
+/// Opens a TCP connection in this thread's network.
+///
+/// # Errors
+/// See [`TcpStream::connect`].
+pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    match network() {
+        Some(network) => network.connect(address).await,
+        None => TcpStream::connect(address).await,
+    }
+}
+
+/// Lets this thread's network set the options of a connection.
+pub fn prepare(stream: &TcpStream) {
+    if let Some(network) = network() {
+        network.prepare(stream);
+    }
+}
+
+fn network() -> Option<Arc<dyn Network>> {
+    host()?.network()
 }

@@ -391,7 +391,7 @@ impl Dialer {
         loop {
             if let Some(mut address) = untried.next() {
                 address.set_port(authority.port());
-                tries.push(TcpStream::connect(address));
+                tries.push(dfnode_base::simulated::connect(address));
             }
             match timeout(STAGGER, tries.next()).await {
                 Ok(Some(Ok(stream))) => {

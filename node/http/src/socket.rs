@@ -27,6 +27,7 @@ const PROBES: u32 = 30;
 /// Does not set `TCP_USER_TIMEOUT`, which would disconnect a client that pauses reading, and which overrides the probe
 /// count (tcp(7)).
 pub fn keep_alive(stream: &TcpStream) {
+    dfnode_base::simulated::prepare(stream);
     // Best effort: the connection works without these options.
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, true);

@@ -83,7 +83,7 @@ impl Opener {
     /// Opens a lane to `addr` and checks that it leads to `peer`.
     pub(super) async fn connect(&self, addr: SocketAddr, peer: PeerId) -> io::Result<Lane> {
         let permit = self.permit()?;
-        let stream = TcpStream::connect(addr).await?;
+        let stream = dfnode_base::simulated::connect(addr).await?;
         prepare(&stream)?;
         // This end reads only one byte for each block.
         let stream = BufReader::new(stream);
