@@ -1,0 +1,169 @@
+//! Compares dfnode with the plain client, when sources, links and peers are slow.
+//!
+//! A seed gives a [`story`]. Whole daemons [`play`] it on a simulated [`clock`], and a [`judge`] compares them with the
+//! plain [`clients`]. tests/README.md lists the commands and variables.
+#![expect(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    clippy::print_stderr,
+    clippy::print_stdout,
+    reason = "test code, which reads the machine's clock and shows what it sees"
+)]
+
+mod agent;
+mod clients;
+mod clock;
+mod content;
+mod host;
+mod judge;
+mod network;
+mod play;
+mod server;
+mod sources;
+mod story;
+mod world;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+use std::{env, fmt};
+
+use dfnode_base::ambient::Clock;
+use dfnode_testkit::sizes;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::Command;
+use tokio::runtime::Builder;
+use tokio::time::timeout;
+use tracing_subscriber::fmt::format::Writer;
+
+use crate::play::{Verdict, play};
+use crate::story::Story;
+
+/// Makes this program a player, which reads seeds and writes verdicts. The clock needs a process to itself.
+const PLAYER: &str = "DFNODE_PATIENCE_PLAYER";
+const LOG: &str = "DFNODE_E2E_LOG";
+const VERDICT: &str = "verdict: ";
+/// The real time for one story. It ends a task that spins, and so stops the simulated clock.
+const STORY_TIMEOUT: Duration = Duration::from_mins(3);
+/// Stories of kinds that the first hundred lack: a hub that is slow to resolve a branch (111), a server that moves (118),
+/// and connections that take longer than `hf` waits (334, 833) or that a pin needs several of (436).
+const RARE_STORIES: [u64; 5] = [111, 118, 334, 436, 833];
+
+#[test]
+fn dfnode_keeps_up_with_the_plain_client() {
+    if env::var_os(PLAYER).is_some() {
+        return play_seeds();
+    }
+    let first = number("DFNODE_PATIENCE_SEED");
+    let runs = number("DFNODE_PATIENCE_RUNS").unwrap_or_else(|| match first {
+        Some(_) => 1,
+        None if sizes::full() => 5000,
+        None => 100,
+    });
+    let start = first.unwrap_or(1);
+    let mut seeds: BTreeSet<_> = (start..start + runs).collect();
+    if first.is_none() {
+        seeds.extend(RARE_STORIES);
+    }
+    let runs = seeds.len();
+    let seeds = Mutex::new(seeds);
+    let players = (0..number("DFNODE_PATIENCE_AT_ONCE").unwrap_or(2)).map(|_| run_player(&seeds));
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let verdicts: Vec<_> = runtime
+        .block_on(join_all(players))
+        .into_iter()
+        .flatten()
+        .collect();
+    let compared = verdicts.iter().filter(|it| it.plain_succeeds).count();
+    let violations = verdicts.iter().filter(|it| it.violation.is_some()).count();
+    eprintln!("{runs} stories; the plain client succeeds in {compared}; {violations} violations");
+    assert_eq!(violations, 0);
+    assert!(
+        runs < 100 || compared > verdicts.len() * 2 / 3,
+        "too few stories compare anything"
+    );
+}
+
+fn number(variable: &str) -> Option<u64> {
+    env::var(variable).ok().map(|text| text.parse().unwrap())
+}
+
+/// Starts a player, and gives it seeds until none is left.
+async fn run_player(seeds: &Mutex<BTreeSet<u64>>) -> Vec<Verdict> {
+    let mut player = Command::new(env::current_exe().unwrap())
+        .arg("--nocapture")
+        .env_clear()
+        .envs(env::vars_os().filter(|(name, _)| name == LOG || name == "TMPDIR"))
+        .env(PLAYER, "1")
+        .env("RUST_MIN_STACK", "16000000")
+        .env("SSL_CERT_FILE", "/dev/null")
+        .env("AWS_EC2_METADATA_DISABLED", "true")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut input = player.stdin.take().unwrap();
+    let mut lines = BufReader::new(player.stdout.take().unwrap()).lines();
+    let mut verdicts = Vec::new();
+    loop {
+        let Some(seed) = seeds.lock().pop_first() else {
+            drop(input);
+            assert!(player.wait().await.unwrap().success());
+            return verdicts;
+        };
+        input
+            .write_all(format!("{seed}\n").as_bytes())
+            .await
+            .unwrap();
+        let verdict: Verdict = loop {
+            let Ok(Ok(Some(line))) = timeout(STORY_TIMEOUT, lines.next_line()).await else {
+                panic!("{}", report(seed, "the player has crashed or hangs"));
+            };
+            if let Some((_, verdict)) = line.split_once(VERDICT) {
+                break serde_json::from_str(verdict).unwrap();
+            }
+        };
+        if let Some(violation) = &verdict.violation {
+            eprintln!("{}", report(seed, violation));
+        }
+        verdicts.push(verdict);
+    }
+}
+
+fn report(seed: u64, violation: &str) -> String {
+    let replay = format!(
+        "DFNODE_PATIENCE_SEED={seed} {LOG}=info cargo test --workspace --test patience -- --nocapture"
+    );
+    format!(
+        "seed {seed}: {violation}\n  {:?}\n  replay: {replay}",
+        Story::of(seed)
+    )
+}
+
+fn play_seeds() {
+    // This fixes the clock's origin, which must not lie in the future of a later story.
+    Clock::now();
+    if let Ok(filter) = env::var(LOG) {
+        let time: fn(&mut Writer<'_>) -> fmt::Result = |line| {
+            write!(
+                line,
+                "{:8.3}",
+                Duration::from_micros(Clock::now().as_micros()).as_secs_f64()
+            )
+        };
+        tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_ansi(false)
+            .with_timer(time)
+            .with_writer(io::stderr)
+            .init();
+    }
+    for seed in io::stdin().lines() {
+        let verdict = play(&Story::of(seed.unwrap().parse().unwrap()));
+        println!("{VERDICT}{}", serde_json::to_string(&verdict).unwrap());
+    }
+}
