@@ -16,6 +16,7 @@ use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::select;
 use tokio::time::Instant;
 
 use self::questions::question_for;
@@ -204,7 +205,15 @@ impl HttpClient {
             Some(logins) => logins.take(&origin).await,
             None => None,
         };
-        let idle = own.or_else(|| self.connector.pool.take(&origin));
+        let mut idle = own.or_else(|| self.connector.pool.take(&origin));
+        let mut opened = None;
+        if idle.is_none() {
+            select! {
+                biased;
+                connected = Box::pin(self.connect(&origin, None)) => opened = Some(connected?),
+                freed = self.connector.pool.take_late(&origin) => idle = Some(freed),
+            }
+        }
         if let Some(mut connection) = idle.filter(is_usable) {
             let copy = is_repeatable(&request).then(|| copy(&request));
             // Requests with a body get no deadline, because the server may read the body slowly.
@@ -227,7 +236,10 @@ impl HttpClient {
             self.connector.pool.clear(&origin);
             self.connector.dialer.forget(&origin.authority);
         }
-        let mut connection = self.connect(&origin, None).await?;
+        let mut connection = match opened {
+            Some(connection) => connection,
+            None => self.connect(&origin, None).await?,
+        };
         let answer = connection.send(request, routes.via()).await;
         let answer = answer.map_err(|(error, _unsent)| self.broken(&origin, &error))?;
         self.keep(origin, connection, logins);

@@ -8,10 +8,13 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::client::Connection;
+use super::health::Wait;
 use super::origin::Origin;
 
 /// Maximum number of idle connections per origin.
 const MAX_PER_ORIGIN: usize = 32;
+/// How often a request that is still connecting looks for an idle connection.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between sweeps for expired connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -39,6 +42,17 @@ impl Pool {
             }
         }
         None
+    }
+
+    /// Waits for a connection that another request leaves, for a request whose own is slow to open.
+    pub(super) async fn take_late(&self, origin: &Origin) -> Connection {
+        sleep(Wait::LATE).await;
+        loop {
+            if let Some(connection) = self.take(origin) {
+                return connection;
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
     }
 
     /// Adds a connection that is ready for a request.
