@@ -47,7 +47,7 @@ pub(super) async fn serve(
         shared.stats.outage_responses.add(1);
         noted
     };
-    let (connections, wait) = (&shared.client.connections, Notes::wait_of_clients());
+    let (connections, wait) = (&shared.client.connections, Notes::wait_for_listings());
     let lapsing = connections.lapse(&site.origin, "/", wait);
     let (answer, page) = match shared
         .notes

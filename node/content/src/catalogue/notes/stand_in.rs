@@ -23,9 +23,9 @@ use super::tree::Pages;
 const FOLDER_RETRIES: usize = 2;
 /// A job's listing also answers if the source asks for a longer pause than this.
 const MAX_FOLDER_PAUSE: Duration = Duration::from_secs(15);
-/// How long `get` waits for a hub that is alive before a job's notes answer. The hub's own client has long given up.
+/// How long `get` waits for a hub that is alive before a job's notes answer.
 const HUB_WAIT: Wait = Wait {
-    limit: Duration::from_mins(1),
+    limit: super::state::LIVE_HUB_TIMEOUT,
     ..Wait::PATIENT
 };
 

@@ -21,7 +21,9 @@ use super::topic::Topic;
 use super::tree::{MAX_TREE_BYTES, Tree};
 use crate::upstream::{KeyedLocks, Recent};
 
-/// The clients of hubs give up after this time.
+/// How long a hub that is alive gets before notes answer a caller who has no timeout.
+pub(super) const LIVE_HUB_TIMEOUT: Duration = Duration::from_mins(1);
+/// The clients of hubs give up on a file after this time.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a source's answers about rights and full names are remembered, and also its last failure.
 const LATELY: Duration = Duration::from_mins(1);
@@ -87,6 +89,14 @@ impl Notes {
     /// How long a hub gets when one of its own clients waits.
     pub fn wait_of_clients() -> Wait {
         Wait::PATIENT.before(CLIENT_TIMEOUT)
+    }
+
+    /// The same for a description or a listing, on which those clients have no timeout.
+    pub fn wait_for_listings() -> Wait {
+        Wait {
+            limit: LIVE_HUB_TIMEOUT,
+            ..Self::wait_of_clients()
+        }
     }
 
     /// Waits for the answer of `server`.
