@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dfnode_api::stand_in::Witness;
 use dfnode_content::catalogue::Catalogue;
-use dfnode_content::catalogue::notes::is_of_nothing;
+use dfnode_content::catalogue::notes::{Notes, is_of_nothing};
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
 use dfnode_content::upstream::{body, set};
-use dfnode_http::Body;
+use dfnode_http::{Body, Wait};
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::hooks::Observer as _;
 use dfnode_source::hubs::{DigestKind, Expected, File, Hub, Mismatch, Place, Question, is_hash};
@@ -18,6 +18,7 @@ use hyper::header::{
     USER_AGENT, WARNING,
 };
 use hyper::{Method, Request, Response};
+use tokio::time::Instant;
 use tracing::debug;
 use url::Position;
 
@@ -25,7 +26,7 @@ use super::page::{COMMIT, LINKED_SIZE, STAND_IN, absent};
 use super::state::{key_of, repository_key};
 use super::{checked, xet};
 use crate::bypass::{Bypass, check_for_content};
-use crate::serve::download::{OpenError, Whole, open, part};
+use crate::serve::download::{OpenError, Whole, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
@@ -42,6 +43,7 @@ pub(super) async fn serve(
     request: Request<()>,
     described: &mut Option<Fetch>,
 ) -> Result<Response<Body>, Bypass> {
+    let head_due = Instant::now() + Notes::wait_of_clients().limit;
     let headers = request.headers();
     check_for_content(headers)?;
     if !is_plain(headers) {
@@ -94,6 +96,7 @@ pub(super) async fn serve(
             file,
             witness,
             about,
+            head_due,
         };
         return read.serve(shared, request, fetch, wanted).await;
     }
@@ -152,7 +155,9 @@ async fn describe(
         wants_details: true,
     };
     shared.stats.authorisations.add(1);
-    match shared.notes.describe(fetch, place, question).await {
+    let (notes, fetch, place) = (Arc::clone(&shared.notes), fetch.clone(), place.clone());
+    let asking = Box::pin(async move { notes.describe(&fetch, &place, question).await });
+    match shared.hubs.outlasting_its_client(asking).await {
         Ok(Ok(file)) => Ok(Described::File(file, Witness::Hub)),
         // The client must see the hub's own words.
         Ok(Err(SourceFailure::Refused { .. })) => {
@@ -204,6 +209,8 @@ struct Read<'a> {
     file: File,
     witness: Witness,
     about: HeaderMap,
+    /// The client gives up soon after this time, unless the response has begun.
+    head_due: Instant,
 }
 
 impl Read<'_> {
@@ -237,7 +244,15 @@ impl Read<'_> {
             shared.stats.fallbacks.add(1);
             Bypass::NodeFailed
         };
-        let started = open(shared, fetch.clone(), wanted).await;
+        // The response can begin without the node only if the hub could continue it.
+        let mut patience = Duration::MAX;
+        if file.length.is_some() && is_hash(&file.revision) {
+            let left = self.head_due.saturating_duration_since(Instant::now());
+            if left < shared.timeouts.node + Wait::LATE {
+                patience = left.saturating_sub(Wait::LATE);
+            }
+        }
+        let started = open_within(shared, fetch.clone(), wanted, patience, Duration::ZERO).await;
         if let Err(OpenError::Failed(StreamError::Get(GetError::DigestMismatch {
             expected,
             got,

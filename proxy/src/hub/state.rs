@@ -1,12 +1,16 @@
 //! What one listener remembers of hubs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::stand_in::Witness;
 use dfnode_content::upstream::Recent;
 use dfnode_content::upstream::credential::Credential;
 use dfnode_source::hubs::{File, Place};
-use tokio::time::Instant;
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 
 /// How long the hub's word about a caller's rights counts.
 const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
@@ -14,6 +18,8 @@ const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
 const LISTING_TTL: Duration = Duration::from_hours(1);
 /// How long a client may try by itself to resume a response that has broken off.
 const RESUMPTION_TIME: Duration = Duration::from_mins(2);
+/// The limit on requests to hubs that go on after their clients have left. Further ones end with their clients.
+const MAX_ABANDONED: usize = 32;
 
 /// A hash of names that a client chose, and that may be long.
 pub(super) type Key = [u8; 32];
@@ -35,6 +41,40 @@ pub(crate) struct Hubs {
     pub(super) listed: Recent<Key, Instant>,
     /// The files in git whose response has broken off after unchecked bytes.
     pub(super) broken_off: Recent<Key>,
+    abandoned: Arc<Semaphore>,
+}
+
+impl Hubs {
+    /// Runs `asking`, and lets it finish if the client leaves. A client that has timed out tries again, and its next
+    /// request then finds the connection open.
+    pub(super) async fn outlasting_its_client<T: Send + 'static>(
+        &self,
+        asking: BoxFuture<'static, T>,
+    ) -> T {
+        let mut open = OpenRequest {
+            asking: None,
+            hubs: self,
+        };
+        let answer = open.asking.insert(asking).await;
+        open.asking = None;
+        answer
+    }
+}
+
+struct OpenRequest<'a, T: Send + 'static> {
+    asking: Option<BoxFuture<'static, T>>,
+    hubs: &'a Hubs,
+}
+
+impl<T: Send + 'static> Drop for OpenRequest<'_, T> {
+    fn drop(&mut self) {
+        if let Some(asking) = self.asking.take()
+            && let Ok(permit) = Arc::clone(&self.hubs.abandoned).try_acquire_owned()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(async move { drop((timeout(RESUMPTION_TIME, asking).await, permit)) });
+        }
+    }
 }
 
 impl Default for Hubs {
@@ -43,6 +83,7 @@ impl Default for Hubs {
             announced: Recent::new(AUTHORIZATION_TTL),
             listed: Recent::new(LISTING_TTL),
             broken_off: Recent::new(RESUMPTION_TIME),
+            abandoned: Arc::new(Semaphore::new(MAX_ABANDONED)),
         }
     }
 }

@@ -49,8 +49,9 @@ const VERDICT: &str = "verdict: ";
 /// The real time for one story. It ends a task that spins, and so stops the simulated clock.
 const STORY_TIMEOUT: Duration = Duration::from_mins(3);
 /// Stories of kinds that the first hundred lack: a hub that is slow to resolve a branch (111), a server that moves (118),
-/// and connections that take longer than `hf` waits (334, 833) or that a pin needs several of (436).
-const RARE_STORIES: [u64; 5] = [111, 118, 334, 436, 833];
+/// connections that take longer than `hf` waits (334, 833) or that a pin needs several of (436), and `hf` resuming at
+/// a slow hub (2910).
+const RARE_STORIES: [u64; 6] = [111, 118, 334, 436, 833, 2910];
 
 #[test]
 fn dfnode_keeps_up_with_the_plain_client() {
