@@ -413,7 +413,7 @@ fn validation_retries_are_limited_during_an_outage() {
     cluster.pass(Duration::from_secs(1));
     assert_eq!(cluster.completions(other), 2, "the best there is");
     assert_eq!(cluster.completions(deaf), 1, "it may still get a response");
-    cluster.pass(Duration::from_secs(30));
+    cluster.pass(crate::source_retries::NO_BYTE_TIMEOUT);
     assert_eq!(cluster.completions(deaf), 2);
     assert_eq!(cluster.reads().len(), before + 2);
 }
