@@ -207,8 +207,7 @@ impl Task {
         let Some(race) = self.race() else { return };
         cx.races.raced_bytes += self.session.bytes_of(block);
         let signed = self.session.ledger.digest(block);
-        let is_kept = !self.is_single() && self.session.have.contains(block);
-        if !is_kept && signed.is_some_and(|signed| signed != digest) {
+        if signed.is_some_and(|signed| signed != digest) {
             // The source has other bytes by now, with which a streaming caller could not go on.
             return self.race_failed(cx, &SourceFailure::Changed);
         }

@@ -263,7 +263,8 @@ impl Task {
             self.session.reading.remove(block);
             // The signer may have dropped its wrong content, and then nobody has the block.
             let is_missing = self.session.is_content() && !self.session.have.contains(block);
-            if self.source_is_stable() || is_missing {
+            // A race must not change what the peers would have given.
+            if !self.is_race(lease) && (self.source_is_stable() || is_missing) {
                 return self.overrule(cx, lease, block, digest, version);
             }
             return (Verdict::Useless, None);
