@@ -51,7 +51,8 @@ impl Task {
         let stay = holes.iter().any(|block| self.losses.holes.contains(block));
         self.losses.holes = holes;
         // Neighbours that yield are quiet, so their blocks look lost.
-        let is_held_back = self.session.last_progress(cx) > self.session.last_gain;
+        let own_progress = self.session.last_gain.max(self.session.last_payment());
+        let is_held_back = self.session.last_progress(cx) > own_progress;
         self.losses.should_report = stay && !is_held_back && cx.rng.below(ONE_IN) == 0;
         let asks = self.session.needs_neighbours() || self.losses.should_report;
         if asks && !self.registration.is_asking() {
@@ -118,7 +119,7 @@ impl Task {
     pub(super) fn read_without_lease(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         let is_idle = cx.now.saturating_since(self.session.last_gain) >= ALL_ISOLATED_AFTER
             && self.losses.not_before.is_none_or(|at| cx.now >= at)
-            && self.reads.is_empty()
+            && self.reads.keys().all(|lease| self.is_race(*lease))
             && cx.ready
             && self.may_read();
         let Some(meta) = self

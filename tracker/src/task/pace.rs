@@ -132,7 +132,8 @@ impl Task {
         }
         // The blocks in flight may have arrived almost completely without being counted.
         let in_flight = cx.slots.downloads.pool(session.class()).of(&self.id).max(1);
-        let unseen_rate = in_flight as u64 * block_bytes / RATED_SECONDS as u64;
+        let unseen_for = now.saturating_since(session.last_gain).as_secs();
+        let unseen_rate = in_flight as u64 * block_bytes / unseen_for.max(RATED_SECONDS as u64);
         let rate = cx.races.rate(now).max(own_rate).max(unseen_rate);
         let limit = session.limit.map_or(u64::MAX, |it| it.bytes_per_sec);
         if rate > limit / 2 || cx.races.is_overloaded(rate) || session.trails_its_equals() {

@@ -52,6 +52,7 @@ impl Callers {
         let mut state = tasks.enter_replica(now, machines, caller, Arc::new(request));
         let before = state.borrow_and_update().clone();
         register(now, &mut machines.tracker, &replica);
+        tasks.report_limit(now, &mut machines.tracker, &caller.task);
         self.replicas.insert(caller, replica);
         let context = self.context.clone();
         self.context.spawn(async move {
