@@ -90,6 +90,10 @@ impl RegistryLogin {
             .send_in_time(&origin, request)
             .await
             .map_err(failed)?;
+        // OAuth refuses a revoked token with 400, and a job must not try that again.
+        if matches!(self, Self::IdentityToken(_)) && answer.status() == StatusCode::BAD_REQUEST {
+            return Err(GetError::SourceRefused { status: 400 });
+        }
         if !answer.status().is_success() {
             return Err(refusal(answer.status()));
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::Extent;
+use dfnode_tracker::{Extent, SourceFailure};
 use futures::FutureExt as _;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -46,9 +46,13 @@ impl Reads {
                     _stop: stop.clone().drop_guard(),
                 });
                 let ask = Box::pin(async move {
-                    // A refusal is an answer too, and the caller should get it.
-                    let _ = context.source.fetch_sample(&request, 0..1).await;
-                    context.report(Report::PlainRequestAnswered { key }).await;
+                    // A refusal is an answer too, and the caller should get it. A busy source may just allow one request.
+                    match context.source.fetch_sample(&request, 0..1).await {
+                        Err(SourceFailure::Busy { .. }) => {}
+                        Ok(_) | Err(_) => {
+                            context.report(Report::PlainRequestAnswered { key }).await;
+                        }
+                    }
                 });
                 self.context
                     .spawn(stop.run_until_cancelled_owned(ask).map(drop));
