@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::budget::Share;
+use futures::future::BoxFuture;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Body as _, Incoming};
@@ -210,7 +211,7 @@ impl HttpClient {
         if idle.is_none() {
             select! {
                 biased;
-                connected = Box::pin(self.connect(&origin, None)) => opened = Some(connected?),
+                connected = self.connect(&origin, None) => opened = Some(connected?),
                 freed = self.connector.pool.take_late(&origin) => idle = Some(freed),
             }
         }
@@ -277,14 +278,17 @@ impl HttpClient {
         }
     }
 
-    async fn connect(
-        &self,
-        origin: &Origin,
-        request: Option<&Arc<CertificateRequest>>,
-    ) -> Result<Connection, HttpError> {
-        let began = Instant::now();
-        let dialed = Box::pin(self.dialer().dial_origin(origin, self.trust())).await?;
-        self.greet(origin, dialed, began, request).await
+    /// The box keeps the types of the callers' futures within the compiler's limit on nesting.
+    fn connect<'a>(
+        &'a self,
+        origin: &'a Origin,
+        request: Option<&'a Arc<CertificateRequest>>,
+    ) -> BoxFuture<'a, Result<Connection, HttpError>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let dialed = Box::pin(self.dialer().dial_origin(origin, self.trust())).await?;
+            self.greet(origin, dialed, began, request).await
+        })
     }
 
     /// Starts TLS and HTTP on a connection whose dialling `began` then.
