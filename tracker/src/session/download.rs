@@ -59,7 +59,9 @@ impl Session {
             cx.send(from, decline(DeclineReason::Nothing));
             return;
         }
-        let full = !known.takes_requests() || self.free_slots(cx) == 0;
+        let full = !known.takes_requests()
+            || self.free_slots(cx) == 0
+            || self.crowds_out_faster(cx, &from);
         if full || (self.is_far(&from) && self.downloads_across() == 0) {
             cx.send(from, decline(DeclineReason::Full));
             return;
@@ -182,6 +184,7 @@ impl Session {
             self.distance.note_block(took);
             if let Some(known) = self.peers.get_mut(&from) {
                 known.has_stalled = false;
+                known.block_time = Some(took);
                 known.patience.note_transfer(took);
             }
             if self.is_far(&from) {

@@ -89,6 +89,8 @@ pub(super) struct Neighbour {
     pub(super) room_sent: Option<Now>,
     /// The number of pending block requests to it.
     pub(super) inbound: u32,
+    /// How long its last block took from the request to the arrival.
+    pub(super) block_time: Option<Duration>,
     /// Batches it has, because we sent them or it sent them to us.
     pub(super) batches: std::collections::BTreeSet<BatchIndex>,
     /// How many entries of the session's `have_queue` were advertised to it.
@@ -128,6 +130,7 @@ impl Neighbour {
             owed_room: false,
             room_sent: None,
             inbound: 0,
+            block_time: None,
             batches: std::collections::BTreeSet::new(),
             advertised: 0,
             have_delayed_since: None,

@@ -3,12 +3,22 @@
 //! Only the receiver knows which blocks are in flight to it. If holders retried on their own, about 95% of offers would
 //! be declined when the source is slow.
 
+use std::time::Duration;
+
 use dfnode_gossip::PeerId;
 
 use super::neighbour::Neighbour;
 use super::{QUIET, Session, TICK};
 use crate::context::Context;
 use crate::message::Message;
+
+/// A holder is slow if its last block took this long, and over [`SLOW_FACTOR`] times as long as another holder's.
+const SLOW_BLOCK_TIME: Duration = Duration::from_millis(200);
+const SLOW_FACTOR: u32 = 4;
+/// A slow holder may always have this many requests, which keep its link busy.
+const SLOW_HOLDER_REQUESTS: u32 = 2;
+/// Beyond those, it leaves this many slots to a faster holder.
+const SLOTS_FOR_FASTER: usize = 2;
 
 impl Session {
     /// How many more block downloads may start.
@@ -35,6 +45,36 @@ impl Session {
         let beside = (self.readers as usize).saturating_sub(1).max(1);
         let beside = beside + self.concurrency.for_distance;
         free.min(beside.saturating_sub(out))
+    }
+
+    /// Whether another request to `holder` would take one of the last slots from a much faster holder that has none.
+    ///
+    /// A holder offers again as soon as its block has arrived, before another can answer `Room`. A slow one would thus
+    /// keep every slot that it gets, and in the end set the pace.
+    pub(super) fn crowds_out_faster(&self, cx: &Context<'_>, holder: &PeerId) -> bool {
+        let Some(peer) = self.peers.get(holder) else {
+            return false;
+        };
+        let took = peer.block_time.unwrap_or_default();
+        if peer.far
+            || took < SLOW_BLOCK_TIME
+            || peer.inbound < SLOW_HOLDER_REQUESTS
+            || self.free_slots(cx) > SLOTS_FOR_FASTER
+        {
+            return false;
+        }
+        let known = self.ledger.known();
+        let busy = [&self.have, &self.out, &self.reading, &self.outside];
+        self.peers.values().any(|other| {
+            let is_idle = other.is_partner() && !other.has_stalled && other.inbound == 0;
+            let is_faster = other
+                .block_time
+                .is_some_and(|time| time * SLOW_FACTOR < took);
+            is_idle
+                && is_faster
+                && !other.far
+                && other.have.iter_matching([known], busy).next().is_some()
+        })
     }
 
     /// Sends `Room` to neighbours whose offers were declined: at most one per free slot and per block to request.
@@ -69,6 +109,7 @@ impl Session {
             .iter()
             .filter(|(_, peer)| peer.owed_room && peer.is_partner() && peer.takes_requests())
             .map(|(id, _)| *id)
+            .filter(|id| !self.crowds_out_faster(cx, id))
             .collect();
         let mut recipients = Vec::new();
         while recipients.len() < slots
