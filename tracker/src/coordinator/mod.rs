@@ -21,6 +21,7 @@ mod slow_readers;
 mod succession;
 mod table;
 mod tables;
+mod turns;
 mod validations;
 mod zones;
 

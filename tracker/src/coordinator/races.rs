@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use dfnode_gossip::{Now, PeerId};
+use dfnode_gossip::PeerId;
 
 use super::leases::SourceLimits;
 use super::registrants::Registrant;
 use super::table::{Role, Table};
+use super::turns::Losses;
 use crate::context::Context;
 use crate::races::{RaceMessage, RaceStep, SLOW_RESPONSE};
 
@@ -20,23 +21,6 @@ const LOSS_TTL: Duration = Duration::from_mins(5);
 const START_OVER_PERIOD: Duration = Duration::from_mins(5);
 /// Downloads that begin within this time belong to one crowd.
 const CROWD_TIME: Duration = Duration::from_secs(10);
-
-/// A table's record of races.
-#[derive(Debug, Default)]
-pub(super) struct Turns {
-    /// Who has the turn, and until when.
-    current: Option<(PeerId, Now)>,
-    losses: Option<Losses>,
-    /// When a single response may be dropped again. Downloads fail if they start over too often.
-    next_start_over: Now,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Losses {
-    bytes: u64,
-    lowest_rate: u64,
-    until: Now,
-}
 
 impl Table {
     pub(super) fn handle_race(

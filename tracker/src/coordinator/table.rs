@@ -7,8 +7,8 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::holder_search::HolderSearch;
 use super::leases::{Leases, SourceLimits};
-use super::races::Turns;
 use super::registrants::{Registrants, sample_of};
+use super::turns::Turns;
 use super::validations::Validations;
 use super::zones::Zones;
 use crate::context::Context;

@@ -13,14 +13,6 @@ use crate::ids::BlockIndex;
 /// Requests may be ahead of the payments by one second's bytes divided by this, which covers the wait for an offer.
 const LEADS_PER_SEC: u64 = 4;
 
-/// The bytes that have been counted against the download limit.
-#[derive(Debug, Default)]
-pub(super) struct Account {
-    /// The bytes that were paid for, and that no accepted block has used yet.
-    paid: u64,
-    last_payment: Now,
-}
-
 impl Session {
     /// The download limit in bytes per second, if there is one.
     pub(super) fn download_limit(&self) -> Option<u64> {

@@ -4,6 +4,7 @@
 //! requests a block, or a [run](runs) of them, or declines. The sender thus chooses the peer and the receiver chooses the
 //! block. Neither takes on more transfers than it can handle, and no block is sent twice.
 
+mod account;
 mod advertise;
 mod concurrency;
 mod counts;
@@ -27,11 +28,13 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+use self::account::Account;
 use self::concurrency::Concurrency;
 use self::counts::{Counts, Tally};
 use self::cross_zone::ZoneGateway;
 use self::distance::Distance;
 use self::neighbour::{HandshakeState, Neighbour};
+pub(crate) use self::patience::IDLE_TIMEOUT;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
@@ -47,8 +50,6 @@ use crate::scope::{Part, Scope};
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
 /// How often transfer timeouts are checked.
 const TICK: Duration = Duration::from_millis(50);
-/// The shortest [timeout](patience) of a transfer that makes no progress.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A downloading neighbour that has been silent for this long may be dead.
 const QUIET: Duration = Duration::from_secs(1);
@@ -89,7 +90,7 @@ pub(crate) struct Session {
     pub(crate) readers: u32,
     /// This node's rate limit for the task, if it ever had one.
     pub(crate) limit: Option<RateLimit>,
-    account: limits::Account,
+    account: Account,
     /// The [hops](crate::priority) to the nearest caller that waits, as the neighbours were last told.
     pub(crate) hops: u8,
     /// Whether any neighbour has been background. If not, offers skip the search for one.
@@ -144,7 +145,7 @@ impl Session {
             awaited: BlockSet::new(),
             readers: 0,
             limit: None,
-            account: limits::Account::default(),
+            account: Account::default(),
             hops: 0,
             has_met_background: false,
             began: now,
@@ -258,7 +259,7 @@ impl Session {
     /// Stops downloading. Held blocks are still served.
     pub(crate) fn unwant(&mut self, cx: &mut Context<'_>) {
         self.wants = false;
-        self.account = limits::Account::default();
+        self.account = Account::default();
         self.release_all_wanted(cx);
         self.broadcast_have(cx, None);
     }

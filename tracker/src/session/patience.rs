@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use super::IDLE_TIMEOUT;
 use crate::context::LinkActivity;
 
+/// The shortest timeout of a transfer that makes no progress.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The factor by which an expired timeout grows, and by which a timeout exceeds an observed time.
 const FACTOR: u32 = 4;
 /// The longest timeout.

@@ -6,6 +6,9 @@ mod peers;
 mod received;
 mod sends;
 
+use std::collections::BTreeMap;
+
+use dfnode_base::limits::Meter;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, LocalTracker, TaskId};
 use dfnode_transport::BlockHeader;
@@ -19,12 +22,23 @@ use super::tasks::Tasks;
 
 type Context = super::context::Context<Report>;
 
+/// The tasks whose payment is under way, with the blocks that wait for it. The blocks' permits bound their memory.
+type Payments = BTreeMap<TaskId, Vec<Received>>;
+
+/// A finished payment.
+pub(super) struct Paid {
+    task: TaskId,
+    bytes: u64,
+    /// The task's share of the host's limit.
+    of_host: Meter,
+}
+
 /// An event or result from a background task.
 pub(super) enum Report {
     /// An upload ended.
     Sent { key: SendKey, turn: u64, sent: Sent },
     /// The download limits have let bytes through.
-    Paid(payments::Paid),
+    Paid(Paid),
     /// The disk has room for a block that waited.
     Admitted(Received),
     /// A compressed block was decoded.
@@ -39,7 +53,7 @@ pub(super) enum Report {
 pub(super) struct Exchange {
     context: Context,
     sends: Sends,
-    payments: payments::Payments,
+    payments: Payments,
     peers: Peers,
     delta_requests: deltas::Requests,
 }
@@ -49,7 +63,7 @@ impl Exchange {
         Self {
             context,
             sends: Sends::default(),
-            payments: payments::Payments::new(),
+            payments: Payments::new(),
             peers: Peers::default(),
             delta_requests: deltas::Requests::default(),
         }

@@ -2,28 +2,15 @@
 //!
 //! A task makes one payment at a time, so it has one share of the host's limit, as a source read has.
 
-use std::collections::BTreeMap;
-
 use dfnode_base::limits::Meter;
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, TaskId};
 
-use super::{Exchange, Received, Report};
+use super::{Exchange, Paid, Received, Report};
 use crate::driver::tasks::Tasks;
 
 /// The most turns at the limit that one payment takes. Smaller payments would wake the event loop more often.
 const TURNS_PER_PAYMENT: u64 = 8;
-
-/// The tasks whose payment is under way, with the blocks that wait for it. The blocks' permits bound their memory.
-pub(super) type Payments = BTreeMap<TaskId, Vec<Received>>;
-
-/// A finished payment.
-pub(in crate::driver) struct Paid {
-    task: TaskId,
-    bytes: u64,
-    /// The task's share of the host's limit.
-    of_host: Meter,
-}
 
 impl Exchange {
     /// Begins to pay for a task's requests, unless it has no limit or is already paying.
