@@ -240,6 +240,13 @@ fn a_refused_shares_files_are_not_listed() {
 
 #[test]
 fn exec_tells_of_a_file_that_the_cache_has_no_room_for() {
+    if std::process::Command::new("curl")
+        .arg("--version")
+        .output()
+        .is_err()
+    {
+        return dfnode_testkit::skip::skip_unless_ci("needs curl");
+    }
     let cluster = Cluster::start(&["cache-size = '4M'"]);
     let [node] = cluster.each();
     let weights = vec![1; 6 << 20];
