@@ -19,12 +19,10 @@ fn equals(nodes: usize, file_bytes: u64) -> Scenario {
 }
 
 /// The first host has `rate` times the others' link, and begins `seconds` before them.
-fn behind(rate: f64, seconds: u64, scenario: Scenario) -> Scenario {
-    Scenario {
-        head_start: Duration::from_secs(seconds),
-        faults: vec![Fault::SlowFirst { rate }],
-        ..scenario
-    }
+fn behind(rate: f64, seconds: u64, mut scenario: Scenario) -> Scenario {
+    scenario.head_start = Duration::from_secs(seconds);
+    scenario.faults = vec![Fault::SlowFirst { rate }];
+    scenario
 }
 
 /// Checks the copies, and that no host with the usual link needs over 10 s more than twice a plain client's time.

@@ -122,6 +122,10 @@ impl Errand for ShowReason {
 
 /// A running download.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the larger variant is the usual one"
+)]
 pub(super) enum ActiveDownload {
     /// Runs in another process on this host.
     Daemon(RemoteDownload),

@@ -400,7 +400,7 @@ impl Dialer {
                 }
                 // A refusal is the server's own answer, so it says more than a missing route to another address.
                 Ok(Some(Err(error))) if last.kind() != io::ErrorKind::ConnectionRefused => {
-                    last = error
+                    last = error;
                 }
                 Ok(None) => return Err(DialError::Refused(authority.to_string(), last)),
                 Ok(Some(Err(_))) | Err(_) => {}

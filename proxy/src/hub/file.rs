@@ -169,12 +169,12 @@ async fn describe(
             debug!(hub = site.endpoint, %error, "the hub does not describe a file");
             Err(Bypass::Response)
         }
-        Err(noted) => {
+        Err(recalled) => {
             shared.stats.outage_responses.add(1);
-            Ok(match noted.file {
+            Ok(match recalled.file {
                 Some(file) => Described::File(file, Witness::Notes),
                 None => Described::Absent {
-                    commit: noted.commit,
+                    commit: recalled.commit,
                 },
             })
         }

@@ -1,5 +1,6 @@
 //! Serves URLs that match a rule. They are shared like downloads of `dfnode get`.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,44 +84,14 @@ pub(crate) async fn serve_or_redirect(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     let is_private = has_login(&get.url, request.headers());
-    let standing_in = async {
-        let connections = &shared.client.connections;
-        connections
-            .lapse(origin, request.uri().path(), Wait::PATIENT)
-            .await;
-        let silence = UpstreamError::Silent(origin.authority.to_string());
-        Box::pin(without_source(
-            shared,
-            origin,
-            head(request),
-            &get,
-            wanted,
-            Err(&silence),
-        ))
-        .await
-    };
     let FirstRequest {
         asked,
         answer,
         claim,
-    } = select! {
-        biased;
-        first = FirstRequest::send(shared, origin, request, &get) => first,
-        Some(response) = standing_in, if !is_private => return Ok(response),
+    } = match ask_or_stand_in(shared, origin, request, &get, wanted, is_private).await {
+        ControlFlow::Continue(first) => first,
+        ControlFlow::Break(response) => return Ok(response),
     };
-    if !is_private
-        && let Some(response) = without_source(
-            shared,
-            origin,
-            head(request),
-            &get,
-            wanted,
-            answer.as_ref().map(Response::status),
-        )
-        .await
-    {
-        return Ok(response);
-    }
     let (about, told) = match answer {
         Ok(answer)
             if can_be_shared(&answer, wanted)
@@ -193,6 +164,45 @@ pub(crate) async fn serve_or_redirect(
     };
     let answer = part(shared, origin, head(request), get, started, wanted, whole);
     answer.await.ok_or(Bypass::NodeFailed)
+}
+
+/// Sends the first request. Breaks with the cluster's version of a public file if the source is down.
+async fn ask_or_stand_in(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: &Request<()>,
+    get: &GetRequest,
+    wanted: RequestedRange,
+    is_private: bool,
+) -> ControlFlow<Response<Body>, FirstRequest> {
+    let standing_in = async {
+        let (connections, path) = (&shared.client.connections, request.uri().path());
+        connections.lapse(origin, path, Wait::PATIENT).await;
+        let silence = UpstreamError::Silent(origin.authority.to_string());
+        let asked = head(request);
+        Box::pin(without_source(
+            shared,
+            origin,
+            asked,
+            get,
+            wanted,
+            Err(&silence),
+        ))
+        .await
+    };
+    let first = select! {
+        biased;
+        first = FirstRequest::send(shared, origin, request, get) => first,
+        Some(response) = standing_in, if !is_private => return ControlFlow::Break(response),
+    };
+    let status = first.answer.as_ref().map(Response::status);
+    if !is_private
+        && let Some(response) =
+            without_source(shared, origin, head(request), get, wanted, status).await
+    {
+        return ControlFlow::Break(response);
+    }
+    ControlFlow::Continue(first)
 }
 
 /// Whether a request has a credential or a signed URL, which makes its file and that file's name private.

@@ -353,6 +353,16 @@ where
         .await;
 }
 
+/// Waits as a slow or silent registry does.
+async fn hesitate(kind: &Kind, path: &str) {
+    if !kind.delay.is_zero() && path != "/v2/" {
+        sleep(kind.delay).await;
+    }
+    if kind.is_silent {
+        std::future::pending::<()>().await;
+    }
+}
+
 async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
     let mut kind = shared.kind.lock().unwrap().clone();
     let counts = &shared.counts;
@@ -371,12 +381,7 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
     if request.headers().contains_key(hyper::header::UPGRADE) {
         return upgrade(&mut request);
     }
-    if !kind.delay.is_zero() && path != "/v2/" {
-        sleep(kind.delay).await;
-    }
-    if kind.is_silent {
-        std::future::pending::<()>().await;
-    }
+    hesitate(&kind, &path).await;
     match kind.to_nodes {
         _ if !is_of_node(&request) => {}
         ToNodes::AsToAll => {}

@@ -32,7 +32,7 @@ impl Table {
             // A reader whose token has expired registers again, and ignores failures until it has the answer. So the
             // table keeps the refusal until the reader reports that no peer helps it.
             SourceFailure::Refused { status: 401 } if has_begun => {
-                self.stop_leasing_to(from, failure)
+                self.stop_leasing_to(from, failure);
             }
             SourceFailure::Refused { .. } => self.exclude_reader(cx, from, failure),
             SourceFailure::Final { .. } => {

@@ -223,8 +223,8 @@ impl Task {
         let mut spent = race.spent + bytes;
         let took = cx.now.saturating_since(responded) + cx.races.lateness();
         // The peers may have become faster. Races of other tasks share the link, so their bytes count as well.
-        let rate = race.rate.max(cx.races.rate(cx.now));
-        let needed = bytes_in(took, rate).saturating_mul(WINNING_PERCENT) / 100;
+        let to_beat = race.rate.max(cx.races.rate(cx.now));
+        let needed = bytes_in(took, to_beat).saturating_mul(WINNING_PERCENT) / 100;
         let wins = cx.races.raced_bytes - raced_before >= needed;
         let is_starting = took < (latency * SLOW_START_RESPONSES).min(MAX_SLOW_START);
         if !is_done && (wins || !is_long_enough || is_starting) {
@@ -247,16 +247,22 @@ impl Task {
         if wins && self.is_single() {
             self.send_race_step(cx, RaceStep::StartOver);
         } else if wins {
-            cx.races.note_win(cx.now, bytes, rate);
+            cx.races.note_win(cx.now, bytes, to_beat);
             // Several growing reads would follow, and each would wait for its response.
-            self.race_on(cx, rate, spent, latency * GROWING_READS >= SLOW_RESPONSE);
+            self.race_on(cx, to_beat, spent, latency * GROWING_READS >= SLOW_RESPONSE);
         } else if is_unclear && is_done && !self.is_single() {
-            self.race_on(cx, rate, spent, false);
+            self.race_on(cx, to_beat, spent, false);
         } else {
             cx.races.note_loss(cx.now);
             // The bytes of a proven race were not wasted.
             let bytes = if race.is_proven { 0 } else { spent };
-            self.send_race_step(cx, RaceStep::Lost { rate, bytes });
+            self.send_race_step(
+                cx,
+                RaceStep::Lost {
+                    rate: to_beat,
+                    bytes,
+                },
+            );
         }
         self.finish_if_done(cx);
     }

@@ -40,7 +40,7 @@ impl HttpClient {
             let lapse = self.health().watch(origin, |watch| {
                 let now = Instant::now();
                 if watch.begins_question(now, came) {
-                    let asking = self.clone().is_alive(origin.clone(), question);
+                    let asking = self.clone().gets_answer(origin.clone(), question);
                     watch.keep_open(spawn(async { _ = asking.await }));
                 }
                 watch.lapse(now, came, wait)
@@ -63,7 +63,7 @@ impl HttpClient {
             loop {
                 sleep(PERIOD).await;
                 if incidents.cause(Incident::Down, &server).is_some()
-                    && client.clone().is_alive(asked.clone(), question).await
+                    && client.clone().gets_answer(asked.clone(), question).await
                 {
                     return incidents.end(Incident::Down, &server);
                 }
@@ -77,7 +77,7 @@ impl HttpClient {
     }
 
     /// Asks the question, and records an answer.
-    async fn is_alive(self, origin: Origin, question: &'static str) -> bool {
+    async fn gets_answer(self, origin: Origin, question: &'static str) -> bool {
         let is_alive = match timeout(CONNECT_LIMIT, Box::pin(self.ask(&origin, question))).await {
             Ok(Ok(status)) => !says_down(status),
             Ok(Err(HttpError::Dial(_))) | Err(_) => false,
