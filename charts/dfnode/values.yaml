@@ -52,9 +52,9 @@ caCertificates: ""
 hostCertificates: /etc/ssl/certs
 # The host's folder for the cache and the node's identity.
 dataDir: /var/lib/dfnode
-# How much of that disk the cache leaves free, as a share or a size. By default the kubelet removes images and evicts
-# pods below 15%. The cluster's setting `keep-free` replaces this default, but no other value.
-keepFree: 20%
+# How much of that disk the cache always leaves free, as a share or a size. By default idle files give way at 20%, and
+# files in use at 16%, because the kubelet evicts pods below 15%. The cluster's setting `keep-free` replaces that default.
+keepFree: ""
 # The host's folder that holds only the node's socket, for pods that mount it. Default: /run/ and the DaemonSet's name.
 socketDir: ""
 

@@ -151,10 +151,9 @@ impl<'a> Hooks<'a> {
         self,
         file: Arc<Descriptor>,
         key: Option<Key>,
-        must_copy: bool,
     ) -> Result<Offered, OpError> {
         let store = self.store().ok_or_else(OpError::stopping)?;
-        ops::shares::offer(&self.0.ops, &store, file, key, must_copy).await
+        ops::shares::offer(&self.0.ops, &store, file, key, false).await
     }
 
     /// The task of a URL, as a download would name it.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use dfnode_api::sources::SourceSettings;
 use dfnode_base::limits::ByteRate;
 use dfnode_credentials::NodeKey;
-use dfnode_store::StoreConfig;
+use dfnode_store::{DEFAULT_SHARE_SPACE, Portion, StoreConfig};
 use dfnode_transport::discovery::JoinTarget;
 use serde::de::{IntoDeserializer as _, value};
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,10 @@ settings! { |config|
     store, set_store: StoreConfig = config.store.clone();
     /// Whether the cache also shrinks when other programs leave less than its floor free. Default: no.
     shrinks_to_floor, set_shrinks_to_floor: bool = false;
+    /// The part of the disk for which a cache that shrinks evicts idle files, if that is more than its floor. Default: 0%.
+    idle_floor, set_idle_floor: Portion = Portion::Percent(0);
+    /// The part of the cache's space that users' shares may take. Default: 50%.
+    share_space, set_share_space: Portion = DEFAULT_SHARE_SPACE;
     /// Whether a daemon writes large files straight into outputs, and keeps no copy of its own. Default: no.
     writes_outputs, set_writes_outputs: bool = false;
     /// The members to join. Removing one does not part the node from its cluster.

@@ -68,6 +68,7 @@ unknown variable and refuses an unknown key. `config` and `extraEnv` take preced
   "containerd-root" (.Values.containerd.root | default "off")
   "extra-socket" "/run/dfnode/dfnode.sock"
   "keep-free" (.Values.keepFree | default "20%")
+  "keep-free-in-use" (and (not .Values.keepFree) (include "dfnode.overridable" . | contains "keep-free") "16%")
   "outage-pulls" (eq (toString .Values.outagePulls) "false" | ternary "off" .Values.outagePulls)
   "overridable" (include "dfnode.overridable" .)
   "pod-proxy" (and $upstreams (printf "%s:%s" $address (include "dfnode.podProxyPort" .)))

@@ -3,7 +3,6 @@
 mod bool_flag;
 mod folder;
 mod get;
-mod keep_free;
 mod log;
 mod rate;
 mod rows;
@@ -13,7 +12,6 @@ mod variables;
 
 pub use folder::FolderOrOff;
 pub use get::GetOptions;
-pub use keep_free::KeepFree;
 pub use log::{LogArgs, LogFormat};
 pub use rate::{Rate, bits_warning};
 pub use rows::Scope;

@@ -21,7 +21,7 @@ use dfnode_node::{Config, StartError, StartOptions};
 use dfnode_proxy::Config as ProxyConfig;
 use rustix::io::Errno;
 
-use crate::config::{FOLDER_MODE, Settings, absolute, certificates, routes};
+use crate::config::{FOLDER_MODE, Origin, Settings, absolute, certificates, routes};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
 use crate::settings::{NodeArgs, Span, StatusAddr};
@@ -232,7 +232,14 @@ pub fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
         config.spare_bytes = None;
     }
     if let Some(keep_free) = settings.values.keep_free {
-        config.free_floor_bytes = keep_free.of(disk_bytes(there)?.0);
+        let (total, _free) = disk_bytes(there)?;
+        config.free_floor_bytes = keep_free.of(total);
+        // What an operator sets for the cluster is a hard floor, even on the hosts of the chart.
+        if let Some(in_use) = settings.values.keep_free_in_use
+            && !matches!(settings.origin("keep-free"), Origin::Cluster(_))
+        {
+            config.free_floor_bytes = config.free_floor_bytes.min(in_use.of(total));
+        }
     }
     config.writers = threads::store_writers();
     config.idle_ttl = settings.values.cache_ttl.map(|span| span.0);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use dfnode_cluster::shares::MAX_REPLICAS;
+use dfnode_cluster::shares::{KEPT_VERSIONS, MAX_REPLICAS};
 use dfnode_daemon::settings::Span;
 use dfnode_source::share::Name;
 
@@ -27,6 +27,10 @@ pub(crate) struct ShareArgs {
     /// Keep this many copies on other hosts, so that it outlasts this one [default: as for the name's last version, or 0]
     #[arg(long, value_name = "COUNT", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=MAX_REPLICAS as u64))]
     pub(crate) replicas: Option<usize>,
+
+    /// Keep this many versions of the name, from 1 to 3 [default: as for the name's last version, or 3]
+    #[arg(long, value_name = "COUNT", requires = "name", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=KEPT_VERSIONS as u64))]
+    pub(crate) keep: Option<usize>,
 
     /// How long the share lasts
     #[arg(long, value_name = "DURATION", default_value = "7d")]

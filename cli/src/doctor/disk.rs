@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use dfnode_cluster::problems::platform;
+use dfnode_cluster::problems::{KUBELET_PERCENT, platform};
 use dfnode_daemon::start::store_config;
 use dfnode_node::checkup::Disk;
 use dfnode_node::store::{StoreConfig, disk_bytes};
@@ -18,8 +18,6 @@ use crate::config::absolute;
 
 const TOPIC: &str = "disk";
 const KUBELET: &str = "var/lib/kubelet";
-/// The share of the disk for images that the kubelet wants free by default.
-const KUBELET_PERCENT: u64 = 15;
 
 pub(super) fn check(subject: &Subject) -> Option<Check> {
     let (disk, usage) = match &subject.running {
@@ -47,14 +45,14 @@ pub(super) fn check(subject: &Subject) -> Option<Check> {
             ),
         ),
         None if subject.has(ProblemKind::DiskFull) => return None,
-        // No node runs, or one without a list of problems.
+        // No node runs, it has no list of problems, or the disk is only as full as the kubelet likes it.
         None if disk.free_bytes <= disk.floor_bytes => Check::fail(
             TOPIC,
             format!(
-                "only {free} free in {folder}; the cache needs more than {floor}, or downloads bypass it and the peers"
+                "only {free} free in {folder}; the cache needs more than {floor} to store a download"
             ),
             ProblemKind::DiskFull.remedy(platform()),
-        ),
+        ).noted_if(subject.running.is_some() && kubelets_threshold(subject).is_some_and(|it| disk.free_bytes >= it)),
         None => Check::ok(
             TOPIC,
             format!("{free} free in {folder}, of which the cache leaves {floor}{usage}"),
@@ -62,12 +60,16 @@ pub(super) fn check(subject: &Subject) -> Option<Check> {
     })
 }
 
+fn kubelets_threshold(subject: &Subject) -> Option<u64> {
+    Some(disk_bytes(&subject.data).ok()?.0 / 100 * KUBELET_PERCENT)
+}
+
 /// Warns if the cache shares a disk with a kubelet, and may fill it until that evicts pods.
 pub(super) fn beside_kubelet(subject: &Subject, root: Option<&Path>) -> Option<Check> {
     let (status, checkup) = subject.running.as_ref()?;
     let kubelet = root.unwrap_or_else(|| Path::new("/")).join(KUBELET);
     let device = |path: &Path| Some(path.metadata().ok()?.dev());
-    let threshold = disk_bytes(&subject.data).ok()?.0 / 100 * KUBELET_PERCENT;
+    let threshold = kubelets_threshold(subject)?;
     if device(&kubelet)? != device(&subject.data)? || checkup.disk.floor_bytes >= threshold {
         return None;
     }

@@ -77,6 +77,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         name: args.name.clone(),
         files,
         replicas: args.replicas,
+        keep: args.keep,
         ttl: args.ttl.0,
     };
     let published = steer.call(publish).await?;
@@ -90,9 +91,16 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
 /// Prints the address and who can read it, and waits for the replicas.
 async fn report(sharer: &Sharer<'_>, address: Address, id: u32) -> Result<Exit, Failure> {
     let (steer, args) = (sharer.steer, sharer.args);
+    let told = Cell::new(0);
     let view = async || {
         let id = Some(id);
         let found = steer.call(ListShares { share: None, id }).await?.pop();
+        if let Some(ShareView { notes, .. }) = &found {
+            notes
+                .iter()
+                .skip(told.replace(notes.len()))
+                .for_each(print::note);
+        }
         let ended = "the share has ended, or one with fewer replicas has replaced it";
         found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!(ended)))
     };
@@ -162,10 +170,10 @@ impl Sharer<'_> {
         for group in &groups {
             let part = match group.source {
                 Source::Kept(part) => part,
-                Source::File(_) => part_of(large.next().context("a file was not offered")?),
+                Source::File(_) => part_of(&large.next().context("a file was not offered")?),
                 Source::Pack => {
                     let pack = temporary(|pack| tree.pack(group, pack))?;
-                    part_of(self.offer(&pack, true, root).await?)
+                    part_of(&self.offer(&pack, true, root).await?)
                 }
             };
             tree.assign(group, part);
@@ -202,13 +210,27 @@ impl Sharer<'_> {
     }
 
     async fn offer(&self, file: &File, copy: bool, path: &Path) -> Result<OfferedFile, Failure> {
-        let request = OfferFile {
+        let mut request = OfferFile {
             key: self.key,
             copy,
+            name: self.args.name.clone(),
             file: None,
         };
         let mut client = Client::connect(&self.steer.data_dir.socket()).await?;
-        let offered = client.call_with(&request, Some(file)).await?;
+        let mut offered = client.call_with(&request, Some(file)).await?;
+        // A node of release 0.3.0 or earlier takes no name.
+        if offered
+            .as_ref()
+            .is_err_and(|it| it.message.contains("unknown field"))
+        {
+            request.name = None;
+            client = Client::connect(&self.steer.data_dir.socket()).await?;
+            offered = client.call_with(&request, Some(file)).await?;
+        }
+        offered
+            .iter()
+            .flat_map(|it| &it.notes)
+            .for_each(print::note);
         self.is_fragile
             .update(|it| it || offered.as_ref().is_ok_and(|it| !it.is_lasting));
         offered.map_err(|error| {
@@ -221,7 +243,7 @@ impl Sharer<'_> {
     }
 }
 
-const fn part_of(offered: OfferedFile) -> Part {
+const fn part_of(offered: &OfferedFile) -> Part {
     Part {
         digest: offered.address.digest,
         length: offered.length,

@@ -8,6 +8,9 @@ use dfnode_node::parent::is_about_a_parent;
 use dfnode_node::{Warning, WarningKind};
 use dfnode_view::problems::{Finding, Platform, ProblemKind};
 
+/// The share of the disk for images that the kubelet wants free by default.
+pub const KUBELET_PERCENT: u64 = 15;
+
 /// Where this process runs.
 pub fn platform() -> Platform {
     std::env::var_os("KUBERNETES_SERVICE_HOST").map_or(Platform::Host, |_| Platform::Pod)

@@ -108,6 +108,7 @@ impl DriverContext {
         self.limits.download.set(settings.total_limit());
         self.limits.task.set(settings.task_limit());
         self.store.set_limits(settings.store());
+        self.store.set_share_space(settings.share_space());
         settings
     }
 

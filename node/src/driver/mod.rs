@@ -278,10 +278,11 @@ impl Driver {
             dfnode_base::buffers::release_spare();
             let store = self.context.store.clone();
             let shrinks = self.context.settings.borrow().shrinks_to_floor();
+            let idle_floor = self.context.settings.borrow().idle_floor();
             let evict = move || {
                 store.evict_idle();
                 if shrinks {
-                    store.evict_to_floor();
+                    store.evict_to_floors(idle_floor);
                 }
             };
             // Large files take long to remove.

@@ -111,8 +111,11 @@ async fn keep(
     mut must_copy: bool,
 ) -> Result<bool, OpError> {
     let task = file.task();
-    let no_room =
-        || OpError::failed("the cache cannot take a copy of it; make room, or raise cache-size");
+    let no_room = || {
+        OpError::failed(
+            "the cache cannot take a copy of it; free some of the disk, or raise cache-size",
+        )
+    };
     let mut left = add_twin(store, file).await?;
     // The store may have the content already, perhaps in a file that somebody else can change.
     if left.is_some() && copy(store, task).await {

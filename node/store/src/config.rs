@@ -21,7 +21,7 @@ pub struct StoreConfig {
     /// The quota for all tasks together. Default: 10 GiB; a node sets a tenth of the disk.
     pub cache_bytes: u64,
     /// If set, files in use may exceed `cache_bytes`, provided that the disk has space for the file, a caller's copy of
-    /// it, and this many more bytes. Otherwise every node would read a large file from the source on its own. Default:
+    /// it, and this many more bytes. Pinned and shared files then do not count against `cache_bytes` at all. Default:
     /// `None`; a node without a configured cache size sets a tenth of the disk.
     pub spare_bytes: Option<u64>,
     /// The free space to leave on the disk, regardless of `cache_bytes`. Default: 1 GiB.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use dfnode_base::ambient::Clock;
+use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_base::limits::ByteSize;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::{mpsc, watch};
@@ -27,12 +27,16 @@ use super::outside::{Registry, record};
 use super::progress::WriteFailure;
 use super::room::SpaceDecision;
 use super::writer::{Job, Part, WriteQueue};
-use super::{StoreConfig, StoreEvent};
+use super::{DEFAULT_SHARE_SPACE, Portion, StoreConfig, StoreEvent};
+
+/// A task counts as in use for this long after its last caller, because other hosts pull the same image a little later.
+const IDLE_AFTER_MS: u64 = 15_000;
 
 pub(super) struct Inner {
     pub(super) folder: PathBuf,
     /// No other lock is taken while this one is held.
     config: Mutex<StoreConfig>,
+    share_space: Mutex<Portion>,
     pub(super) queue: WriteQueue,
     pub(super) committer: Committer,
     pub(super) index: Index,
@@ -41,6 +45,7 @@ pub(super) struct Inner {
     pub(super) outside: Registry,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
+    pub(super) refused_bytes: AtomicU64,
     catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
     admission: Mutex<()>,
@@ -60,12 +65,14 @@ impl Inner {
             holds: Ledger::default(),
             folder,
             config: Mutex::new(config),
+            share_space: Mutex::new(DEFAULT_SHARE_SPACE),
             queue: WriteQueue::new(),
             committer: Committer::new(),
             index,
             outside: Registry::default(),
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
+            refused_bytes: AtomicU64::new(0),
             catalog,
             admission: Mutex::new(()),
             events,
@@ -81,6 +88,12 @@ impl Inner {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+
+    pub(super) fn share_space(&self) -> MutexGuard<'_, Portion> {
+        self.share_space
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn set_config(&self, config: StoreConfig) {
@@ -175,18 +188,27 @@ impl Inner {
 
     /// Reserves `need` more bytes for a task, evicting others as necessary.
     fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
-        let (mut config, mut is_raised) = (self.config(), false);
+        let mut config = self.limits_for(entry);
+        let mut may_raise = config.spare_bytes.is_none();
         loop {
             let free = self.free_bytes();
             let room = self.catalog().try_reserve(&config, entry, need, free);
             match room {
                 SpaceDecision::Enough => return Ok(()),
-                SpaceDecision::None(ReserveError::NoRoom { .. }) if !is_raised => {
-                    (config.cache_bytes, is_raised) = (self.quota_beside_shares(entry), true);
+                SpaceDecision::None(ReserveError::NoRoom { .. }) if may_raise => {
+                    config.cache_bytes = self.quota_beside_shares(entry);
+                    may_raise = false;
                 }
                 // If the task was pinned meanwhile, the next iteration picks another.
                 SpaceDecision::Evict(task) => _ = self.evict(task),
-                SpaceDecision::None(error) => return Err(error),
+                SpaceDecision::None(error) => {
+                    let catalog = self.catalog();
+                    if catalog.is_protected(entry.task) {
+                        let all = catalog.protected_bytes().saturating_add(need);
+                        self.refused_bytes.store(all, Ordering::Relaxed);
+                    }
+                    return Err(error);
+                }
             }
         }
     }
@@ -228,20 +250,28 @@ impl Inner {
     }
 
     /// Evicts tasks, least recently used first, until the floor is free and stays so when all reservations are written.
-    pub(super) fn enforce_floor(&self) {
+    /// Idle tasks go until `idle_floor` is free too.
+    pub(super) fn enforce_floor(&self, idle_floor: u64) {
         let _one_at_a_time = self
             .admission
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         // The disk is measured once, because some file systems show the space of a removed file only seconds later.
         let (free, floor) = (self.free_bytes(), self.config().free_floor_bytes);
+        let idle_floor = idle_floor.max(floor);
+        let idle_before_ms = unix_millis().saturating_sub(IDLE_AFTER_MS);
         let mut freed = 0;
         loop {
             let victim = {
                 let catalog = self.catalog();
-                let wanted = floor.saturating_add(catalog.unwritten_bytes());
-                let is_short = free.saturating_add(freed) < wanted;
-                catalog.least_used().filter(|_| is_short)
+                catalog.least_used().filter(|it| {
+                    let floor = if it.used_at_ms < idle_before_ms {
+                        idle_floor
+                    } else {
+                        floor
+                    };
+                    free.saturating_add(freed) < floor.saturating_add(catalog.unwritten_bytes())
+                })
             };
             let Some(victim) = victim else { break };
             let entry = self.entry(victim.task);
@@ -251,7 +281,7 @@ impl Inner {
             }
         }
         if freed > 0 {
-            let (freed, floor) = (ByteSize(freed), ByteSize(floor));
+            let (freed, floor) = (ByteSize(freed), ByteSize(idle_floor));
             info!(%freed, %floor, "the disk is filling up; evicted cached files to keep its floor free");
         }
     }

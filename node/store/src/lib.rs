@@ -13,6 +13,7 @@
 
 mod about;
 mod backlog;
+mod budget;
 mod catalog;
 mod committer;
 mod config;
@@ -30,6 +31,7 @@ mod lock;
 mod newer;
 pub mod notes;
 pub mod outside;
+mod portion;
 mod progress;
 mod put;
 mod read;
@@ -63,6 +65,7 @@ use tokio::task::spawn_blocking;
 
 pub use self::about::About;
 pub use self::backlog::StoredTasks;
+pub use self::budget::Space;
 #[doc(hidden)]
 pub use self::catalog::Against;
 use self::catalog::Catalog;
@@ -72,6 +75,7 @@ pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 use self::inner::Inner;
 use self::lock::FolderLock;
+pub use self::portion::{DEFAULT_SHARE_SPACE, Portion};
 pub use self::progress::{Progress, WriteFailure};
 pub use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
@@ -226,7 +230,7 @@ impl Store {
         let catalog = inner.catalog();
         StoreStats {
             used_bytes: catalog.used_bytes(),
-            cache_bytes: inner.config().cache_bytes,
+            cache_bytes: catalog.whole_quota(&inner.config()),
             tasks: catalog.len(),
             waiting_bytes: u64::try_from(*inner.queue.waiting().borrow()).unwrap_or(0),
             written_bytes: inner.written_bytes.load(Ordering::Relaxed),

@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use super::catalog::Against;
 use super::entry::Opening;
 use super::inner::Inner;
-use super::{About, ReserveError, SpaceWatches, Store};
+use super::{About, Portion, ReserveError, SpaceWatches, Store, disk_bytes};
 
 impl Store {
     /// Reserves space and creates the file for a version of a task.
@@ -136,7 +136,14 @@ impl Store {
     /// Evicts unpinned tasks while the disk has less than
     /// [`free_floor_bytes`](super::StoreConfig::free_floor_bytes) free, whoever filled it. Blocking.
     pub fn evict_to_floor(&self) {
-        self.inner().enforce_floor();
+        self.inner().enforce_floor(0);
+    }
+
+    /// Like [`Self::evict_to_floor`], but idle tasks go until `idle_floor` of the disk is free. Blocking.
+    #[doc(hidden)]
+    pub fn evict_to_floors(&self, idle_floor: Portion) {
+        let total = disk_bytes(&self.inner().folder).map_or(0, |(total, _)| total);
+        self.inner().enforce_floor(idle_floor.of(total));
     }
 }
 

@@ -23,12 +23,12 @@ fn the_only_copy_outlasts_quota_clock_and_record() {
     let cluster = Cluster::start(&[""]);
     let ([node], model) = (cluster.each(), noise(1, 3_000_000));
     let address = share(node, &model, &["--name", "team/model"]);
-    node.ok(&["config", "set", "--cluster", "cache-size=4M"]);
-    node.wait_for_line(&["status", "--json"], &["more than half of the cache"]);
+    node.ok(&["config", "set", "--cluster", "cache-size=2M"]);
+    node.wait_for_line(&["status", "--json"], &["more than the cache-size"]);
     fs::write(node.path("further"), "text").unwrap();
     let further = node.run(&["share", "further", "--copy"]);
     assert!(
-        further.code == Some(1) && further.stderr.contains("shares may take half"),
+        further.code == Some(1) && further.stderr.contains("raise cache-size to"),
         "{further:#?}"
     );
     node.ok(&[

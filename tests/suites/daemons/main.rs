@@ -22,6 +22,7 @@ mod problems;
 mod record;
 mod removal;
 mod roles;
+mod room;
 mod settings;
 mod shares;
 mod stores;

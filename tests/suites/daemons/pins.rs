@@ -101,13 +101,14 @@ fn a_pin_outlasts_eviction_and_names_its_troubles() {
         true,
         "only the newest job is meant"
     );
-    let short = asking.run(&["pin", &large, "--label", "a=b", "--wait"]);
+    let huge = cluster.source.publish("huge", &noise(1, 2 * LENGTH));
+    let short = asking.run(&["pin", &huge, "--label", "a=b", "--wait"]);
     assert!(
-        short.code == Some(1) && short.stderr.contains("pins may take half of its cache"),
+        short.code == Some(1) && short.stderr.contains("raise cache-size to 6000K"),
         "{short:#?}"
     );
     small.wait_for_line(&["status", "--json"], &["has no room"]);
-    small.ok(&["unpin", &large]);
+    small.ok(&["unpin", &huge]);
     for url in [&large, &other, &format!("{other}?again")] {
         small.get(url);
     }

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use dfnode_cluster::commands::settings::{ClusterSettings, Followed, Obstacle};
+use dfnode_node::store::Portion;
 use toml::{Table, Value};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{Origin, Settings, overlay, table_of};
 use crate::log;
-use crate::settings::{KeepFree, NodeArgs, Scope, keys, keys_with};
+use crate::settings::{NodeArgs, Scope, keys, keys_with};
 
 /// The thresholds for warnings. A rate limit, cache size or lifetime gets one if it is below its threshold, and the
 /// share of the disk to keep free gets one if it reaches its threshold.
@@ -59,7 +60,7 @@ fn risk(values: NodeArgs) -> Option<String> {
             size.0
         ));
     }
-    if let Some(KeepFree::Percent(percent @ LARGE_FREE_PERCENT..)) = values.keep_free {
+    if let Some(Portion::Percent(percent @ LARGE_FREE_PERCENT..)) = values.keep_free {
         return Some(format!(
             "a host empties its cache once other files take {}% of its disk",
             100 - percent

@@ -137,6 +137,8 @@ fn released_keys_are_read_and_written() {
         parent-token-file = '/t'
         child-limit = '9M'
         share-limit = 'size=1G'
+        share-space = '30%'
+        keep-free-in-use = '16%'
         host-name = 'a'
         label = ['gpu=h100']
         admin-key = ['dfnode_public_0000000000000000000000000000000000000000000000000000000000000000']

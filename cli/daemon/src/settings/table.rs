@@ -15,6 +15,7 @@ use dfnode_node::limits::ByteSize;
 use dfnode_node::outbound::DirectRule;
 use dfnode_node::parent::ParentUrl;
 use dfnode_node::source::NodeKey;
+use dfnode_node::store::{DEFAULT_SHARE_SPACE, Portion};
 use dfnode_node::{Config, OutagePulls, Settings, StartOptions};
 use dfnode_proxy::{HostPattern, HubUrl, Rule, StoreUrl, Tools};
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,6 @@ use url::Url;
 use super::bool_flag::BoolFlag as _;
 use super::folder::FolderOrOff;
 use super::get::GetOptions;
-use super::keep_free::KeepFree;
 use super::log::LogFormat;
 use super::rate::{Rate, text_or_number};
 use super::rows::{Scope, is_unset, settings};
@@ -117,8 +117,8 @@ settings! {
     #[serde(deserialize_with = "text_or_number")]
     local_limit: Option<Rate>, LiveInCluster;
 
-    /// The maximum cache size, including files in use [default: a tenth of the disk; files in use may exceed that if
-    /// there is plenty of free space]
+    /// The maximum cache size, including pins, shares and files in use [default: a tenth of the disk for idle files; only
+    /// the free space limits the others]
     #[arg(long, value_name = "SIZE", env = "DFNODE_CACHE_SIZE")]
     #[serde(deserialize_with = "text_or_number")]
     cache_size: Option<ByteSize>, LiveInCluster;
@@ -127,7 +127,13 @@ settings! {
     /// [default: only stop growing at 2%, at most 1 GiB]
     #[arg(long, value_name = "SHARE|SIZE", env = "DFNODE_KEEP_FREE")]
     #[serde(deserialize_with = "text_or_number")]
-    keep_free: Option<KeepFree>, LiveInCluster;
+    keep_free: Option<Portion>, LiveInCluster;
+
+    /// Let files that are in use, pinned or shared go below this host's own `--keep-free`, until only this much is free
+    /// [default: they do not]
+    #[arg(long, value_name = "SHARE|SIZE", env = "DFNODE_KEEP_FREE_IN_USE")]
+    #[serde(deserialize_with = "text_or_number")]
+    keep_free_in_use: Option<Portion>, LiveOnHost;
 
     /// Evict files that have been unused for this long [default: only when space is needed]
     #[arg(long, value_name = "TIME", env = "DFNODE_CACHE_TTL")]
@@ -153,6 +159,12 @@ settings! {
     /// unlimited]
     #[arg(long, value_name = "LIMITS", env = "DFNODE_SHARE_LIMIT")]
     share_limit: Option<ShareLimit> = ShareLimit::default(), LiveInCluster;
+
+    /// Limit the shares of all users together to this size, or to this part of the space that the cache can have
+    /// [default: 50%]
+    #[arg(long, value_name = "SHARE|SIZE", env = "DFNODE_SHARE_SPACE")]
+    #[serde(deserialize_with = "text_or_number")]
+    share_space: Option<Portion> = DEFAULT_SHARE_SPACE, LiveInCluster;
 
     /// A PEM file of certificates to trust in addition to the system's
     #[arg(long, value_name = "FILE", env = "DFNODE_CACERT")]
@@ -317,6 +329,8 @@ impl NodeArgs {
         settings.set_compresses(self.no_compression != Some(true));
         settings.set_writes_outputs(self.no_hard_links != Some(true));
         settings.set_shrinks_to_floor(self.keep_free.is_some());
+        settings.set_idle_floor(self.keep_free.unwrap_or(Portion::Percent(0)));
+        settings.set_share_space(self.share_space.unwrap_or(DEFAULT_SHARE_SPACE));
         settings.set_outage_pulls(self.outage_pulls.unwrap_or_default());
         settings.set_source_keys(self.source.clone());
         settings.set_shared_mounts(
@@ -349,6 +363,7 @@ mod tests {
                 "drain-timeout",
                 "max-age",
                 "share-limit",
+                "share-space",
                 "registry",
                 "proxy-rule",
                 "store",

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::{download, find};
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};
+use crate::get::shared::options;
 use crate::{print, signals};
 
 /// The pauses after failures. A new version ends them.
@@ -103,6 +104,12 @@ impl Watcher<'_> {
             }
         }
         self.delivered = self.seen;
+        if !options(self.args).is_ok_and(|it| it.quiet == Some(true)) {
+            print::note(format!(
+                "{} has arrived as version {address}",
+                self.name.url()
+            ));
+        }
         run_command(self.args, *address, self.output).await;
         Ok(())
     }

@@ -320,6 +320,7 @@ impl Job {
             owner,
             uid: 0,
             moved_by: None,
+            keep: None,
             replicas: 2,
             files: 1,
             created: self.spec.created,

@@ -14,8 +14,8 @@ use crate::error::printable;
 
 /// The limit on the copies that a user may ask for. An operator can pin a share on more hosts.
 pub const MAX_REPLICAS: usize = 32;
-/// How many versions a name keeps.
-pub(crate) const KEPT_VERSIONS: usize = 3;
+/// How many versions a name keeps at most.
+pub const KEPT_VERSIONS: usize = 3;
 /// How long a name stays its owner's after its last version has expired.
 const RESERVED_MS: u64 = 90 * 24 * 3_600_000;
 const ENDED: &str = "ended a share";
@@ -37,6 +37,9 @@ pub(crate) struct Share {
     pub(crate) moved_by: Option<PublicKey>,
     /// The copies on other hosts.
     pub(crate) replicas: usize,
+    /// How many versions its name keeps once this one is acknowledged, if its user has said so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) keep: Option<usize>,
     pub(crate) files: usize,
     /// In milliseconds since 1970. It grows with each version of a name.
     pub(crate) created: u64,

@@ -16,6 +16,7 @@ use crate::problems::platform;
 
 /// Is part of each warning about a job that this host lacks.
 pub(crate) const NOT_HERE: &str = "is not on this host, which";
+const MAKE_ROOM: &str = "make room there, or end some pins or shares";
 const AGAIN: &str = "pin it again";
 
 /// What `who` may call a job.
@@ -102,7 +103,7 @@ impl Jobs {
                     "lost",
                     ProblemKind::PinLost.remedy(platform()),
                 ),
-                Problem::NoRoom(_) => short(ProblemKind::NoRoom.remedy(platform())),
+                Problem::NoRoom(_) => short(MAKE_ROOM),
                 Problem::Blocked(_) => short("`dfnode unblock` lifts the block"),
                 Problem::Other(_) => short(ProblemKind::Warning.remedy(platform())),
             };
@@ -154,13 +155,13 @@ impl Jobs {
                     _ => return None,
                 };
                 let remedy = if placed.declining.is_empty() {
-                    kind
+                    kind.remedy(platform())
                 } else {
-                    ProblemKind::NoRoom
+                    MAKE_ROOM
                 };
                 Some(Finding {
                     hosts: placed.declining.iter().map(|it| it.name().into()).collect(),
-                    ..finding(kind, job, &what, remedy.remedy(platform()))
+                    ..finding(kind, job, &what, remedy)
                 })
             });
         found.collect()

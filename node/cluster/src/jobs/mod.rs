@@ -44,13 +44,13 @@ use std::sync::Arc;
 
 pub(crate) use self::catalogue::enter_jobs;
 pub(crate) use self::here::{JobsHere, jobs_here};
-pub(crate) use self::keeping::{ReadClock, check_share, own_problem, read_clock};
+pub(crate) use self::keeping::{ReadClock, check_clock, own_problem, read_clock};
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
 pub(crate) use self::names::without_version;
 pub(crate) use self::presence::has;
 pub use self::presence::{Has, HasReply};
-pub(crate) use self::progress::Here;
+pub(crate) use self::progress::{Here, is_lack_of_room};
 pub use self::request::{Prepared, StartJob};
 pub(crate) use self::request::{record_failure, start_job};
 pub(crate) use self::resolve::patterns;

@@ -13,6 +13,15 @@ use tokio::time::Instant;
 use super::forecast::History;
 use crate::error::printable;
 
+/// The beginnings of the problems about room. Other hosts get only a problem's words, so these must not change.
+pub(super) const NO_ROOM: &str = "has no room";
+const NO_SPACE: &str = "has no space left";
+
+/// Whether a host's problem, in words, is a lack of room.
+pub(crate) fn is_lack_of_room(problem: &str) -> bool {
+    problem.starts_with(NO_ROOM) || problem.starts_with(NO_SPACE)
+}
+
 /// What this host knows of its own part in a job.
 #[derive(Debug, Default)]
 pub(super) struct Local {
@@ -42,7 +51,7 @@ pub(super) enum Problem {
 
 impl Problem {
     pub(super) fn no_space() -> Self {
-        Self::NoRoom("has no space left".to_owned())
+        Self::NoRoom(NO_SPACE.to_owned())
     }
 
     pub(super) fn of_store(error: &HoldError) -> Self {

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::copy::FILES_AT_ONCE;
+use super::keeping::source_error;
 use super::listing::{Listing, write_notes};
 use super::reading::{Begun, Reading, begin, start_of};
 use super::retries::Retries;
@@ -76,12 +77,16 @@ impl JobSource {
         if waits_out(first, begun.as_ref().err()).await {
             begun = begin(jobs, caller, first, &reading).await;
         }
-        let first = begun.map_err(|error| Error::Source(first.name(), error))?;
         let lengths = files.iter().filter_map(|file| file.entry.length);
+        let bytes = lengths.fold(0, u64::saturating_add);
+        let first = match begun {
+            Ok(begun) => begun,
+            Err(error) => return Err(source_error(jobs, first.name(), bytes, error).await),
+        };
         Ok(Self {
             first: Some(first),
             count: files.len(),
-            bytes: lengths.fold(0, u64::saturating_add),
+            bytes,
             files,
             resolved,
             caller,
@@ -190,7 +195,7 @@ impl JobSource {
                 };
                 let attempt = reading.lock().end_attempt();
                 let pause = retries.next(Instant::now(), &error, attempt);
-                let error = Error::Source(wanted.name(), error);
+                let error = source_error(jobs, wanted.name(), self.bytes, error).await;
                 let Some(pause) = pause else {
                     return Err(error);
                 };

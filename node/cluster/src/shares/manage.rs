@@ -9,7 +9,7 @@ use dfnode_source::share::{Address, Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Shares;
+use super::{Shares, versions};
 use crate::actor::Actor;
 use crate::entries::job::Job;
 use crate::entries::share::{Share, claim};
@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::jobs::shares::{
     all, catch_up, is_meant, lookup, not_found, parse, versions_of, wait_for_other,
 };
-use crate::jobs::{self, JobView, Jobs};
+use crate::jobs::{JobView, Jobs};
 
 /// How long a node waits for the next version of a name that is watched.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -89,6 +89,10 @@ pub struct ShareView {
     pub expires_unix_ms: u64,
     /// The pin that keeps it on its own host and its replicas.
     pub pin: JobView,
+    /// Only for the command that has shared it: a sentence for each earlier version that has made room for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub notes: Vec<String>,
 }
 
 /// Those of the shares in `found` that the actor may know of.
@@ -184,8 +188,15 @@ pub(crate) async fn list(
     if let Some(target) = target.filter(|_| found.is_empty()) {
         return Err(not_found(&target));
     }
-    let (pins, found): (Vec<_>, Vec<_>) = found.into_iter().unzip();
-    let view = |(share, pin): (Share, JobView)| ShareView {
+    let mut pins = versions::views(&shares, &found).await;
+    let mut notes = Vec::new();
+    if request.id.is_some()
+        && let Some(((_, share), pin)) = found.last().zip(pins.last_mut())
+    {
+        Box::pin(versions::settle(&shares, share, pin)).await;
+        notes = shares.versions.notes(share.id);
+    }
+    let view = |((_, share), pin): ((Arc<Job>, Share), JobView)| ShareView {
         address: share.address.to_string(),
         name: share.name.map(String::from),
         secret: share.is_secret,
@@ -193,7 +204,7 @@ pub(crate) async fn list(
         files: share.files,
         expires_unix_ms: share.expires,
         pin,
+        notes: notes.clone(),
     };
-    let pins = jobs::views(&jobs, pins).await;
     Ok(found.into_iter().zip(pins).map(view).collect())
 }

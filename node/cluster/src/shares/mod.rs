@@ -5,6 +5,7 @@
 //! - `offer` takes a user's open files, and `publish` writes the share that they make up, under a key from `slots`.
 //! - `manage` finds and lists shares, and `unshare` ends them.
 //! - `renewals` leads from the id of a share to that of the same content shared again.
+//! - `versions` ends a name's earlier versions, for `--keep` and for room.
 //! - `upkeep` removes the files of shares that have ended or are blocked.
 
 mod manage;
@@ -14,6 +15,7 @@ mod renewals;
 mod slots;
 mod unshare;
 mod upkeep;
+mod versions;
 
 use std::sync::Arc;
 
@@ -25,7 +27,7 @@ pub(crate) use self::publish::publish;
 pub use self::publish::{Publish, Published, SharedPart};
 pub use self::unshare::Unshare;
 pub(crate) use self::unshare::unshare;
-pub use crate::entries::share::MAX_REPLICAS;
+pub use crate::entries::share::{KEPT_VERSIONS, MAX_REPLICAS};
 use crate::jobs::Jobs;
 
 /// Starts the upkeep.
@@ -34,9 +36,11 @@ pub(crate) fn start(jobs: &Arc<Jobs>) -> Arc<Shares> {
         jobs: Arc::clone(jobs),
         offers: offer::Offers::default(),
         renewals: renewals::Renewals::default(),
+        versions: versions::Versions::default(),
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });
     upkeep::start(&shares);
+    jobs.cx.spawn(versions::follow(Arc::clone(&shares)));
     shares
 }

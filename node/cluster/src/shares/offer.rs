@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::descriptor::{Descriptor, run_aside};
-use dfnode_node::hooks::Offered;
+use dfnode_node::hooks::{Keeping, Offered};
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::store::Pin;
-use dfnode_source::share::{Address, Key};
+use dfnode_source::share::{Address, Key, Name};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -16,8 +16,12 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::renewals::Renewals;
+use super::versions::{self, Versions};
 use crate::actor::Actor;
+use crate::error::Error;
 use crate::jobs::Jobs;
+use crate::jobs::keeping::{check_room, wait_for_release};
+use crate::jobs::shares::versions_of;
 
 /// A user's files are given up this long after the last of them, unless a share names them.
 const PATIENCE: Duration = Duration::from_mins(5);
@@ -35,13 +39,16 @@ pub struct OfferFile {
     pub key: Option<Key>,
     /// Whether the cache takes a copy.
     pub copy: bool,
+    /// The name whose earlier versions may make room for that copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
     /// Set by the node.
     #[serde(skip)]
     pub file: Option<Arc<Descriptor>>,
 }
 
 /// The reply to [`OfferFile`].
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OfferedFile {
     /// Its address.
     pub address: Address,
@@ -49,6 +56,9 @@ pub struct OfferedFile {
     pub length: u64,
     /// Whether the node would still have it after a restart.
     pub is_lasting: bool,
+    /// A sentence for each version that has made room for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The shares that this host's users are making. A finished one is a job.
@@ -56,6 +66,7 @@ pub(crate) struct Shares {
     pub(super) jobs: Arc<Jobs>,
     pub(super) offers: Offers,
     pub(super) renewals: Renewals,
+    pub(super) versions: Versions,
     /// A random name for this run of the daemon.
     pub(super) run: String,
     /// Held while a share is written.
@@ -174,7 +185,7 @@ pub(crate) async fn offer_file(
             .map_err(OpError::failed)?;
     }
     let hooks = shares.jobs.cx.node.hooks();
-    let offered = hooks.offer_share(file, request.key, request.copy).await?;
+    let offered = hooks.offer_share(file, request.key).await?;
     let Offered {
         address,
         length,
@@ -186,17 +197,70 @@ pub(crate) async fn offer_file(
         copied_bytes: if request.copy { length } else { 0 },
         pin: Some(pin),
     };
-    // The other half of the cache is for operators' pins.
-    let room = hooks
-        .store()
-        .map_or(0, |store| store.stats().cache_bytes / 2);
-    offers.of_user(uid, |it| it.add(address.task(), offer, room));
+    let store = hooks.store().ok_or_else(OpError::stopping)?;
+    let room = store.space().await.share_bytes();
+    let task = address.task();
+    offers.of_user(uid, |it| it.add(task, offer, room));
     offers.changed.notify_one();
+    let mut notes = Vec::new();
+    while request.copy && !store.has_whole(task, Keeping::OwnCopy) {
+        let holds = store.holds().len();
+        if length <= room
+            && store.copy_outside(task).await
+            && store.has_whole(task, Keeping::OwnCopy)
+        {
+            break;
+        }
+        let _turn = shares.publishing.lock().await;
+        // Another file of the same folder may have made room meanwhile.
+        if store.holds().len() < holds {
+            continue;
+        }
+        match Box::pin(make_room(&shares, uid, request.name.as_ref(), length)).await {
+            Ok(note) => notes.push(note),
+            Err(error) => {
+                offers.end(uid, [task].into_iter());
+                notes.insert(0, error.to_string());
+                return Err(OpError::failed(notes.join("; ")));
+            }
+        }
+    }
     Ok(OfferedFile {
         address,
         length,
-        is_lasting,
+        is_lasting: is_lasting || request.copy,
+        notes,
     })
+}
+
+/// Ends the user's oldest spare version of `name` for a copy of `length` bytes, and says so. It ends none if the copy
+/// would not fit even then.
+async fn make_room(
+    shares: &Shares,
+    uid: u32,
+    name: Option<&Name>,
+    length: u64,
+) -> Result<String, Error> {
+    let jobs = &shares.jobs;
+    let versions = name.map(|name| versions_of(jobs, name)).unwrap_or_default();
+    let mut spare = versions::spare(shares, &versions).await;
+    // The newest version has no successor yet.
+    spare.retain(|it| it.share.uid == uid && it.share.id != versions[0].1.id);
+    let ids: Vec<_> = spare.iter().map(|it| it.share.id).collect();
+    check_room(jobs, &[], length, &ids).await?;
+    let Some(old) = spare.first() else {
+        let copies = shares
+            .offers
+            .of_user(uid, |it| it.files.values().map(|it| it.copied_bytes).sum());
+        check_room(jobs, &[], copies, &[]).await?;
+        return Err(Error::Failed(
+            "the cache cannot take a copy of it, because it has changed, files in use take the room, or the disk fails; try again".to_owned(),
+        ));
+    };
+    versions::end(shares, old).await?;
+    let note = versions::tell(&old.share, "this host");
+    wait_for_release(jobs, old.share.id).await;
+    Ok(note)
 }
 
 /// A user's file system may never answer.

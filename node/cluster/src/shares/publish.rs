@@ -16,10 +16,11 @@ use serde::{Deserialize, Serialize};
 use super::Shares;
 use super::manage::{check_owner, is_owner};
 use super::slots::{displaced, slot};
+use super::versions::{self, Spare};
 use crate::actor::Actor;
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, Files, IDS, feed_key, new_id};
-use crate::entries::share::{MAX_REPLICAS, Owner, Share, among, claim, in_effect};
+use crate::entries::share::{KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, among, claim, in_effect};
 use crate::error::Error;
 use crate::jobs::{self, Jobs, listing};
 use crate::record::audit::name_of;
@@ -44,6 +45,9 @@ pub struct Publish {
     pub files: usize,
     /// The copies on other hosts. Default: as many as the share had that this one follows, or none.
     pub replicas: Option<usize>,
+    /// How many versions the name keeps. Default: as its last version says, or three.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<usize>,
     /// How long it lasts.
     pub ttl: Duration,
 }
@@ -76,6 +80,12 @@ impl Publish {
         };
         if self.replicas > Some(MAX_REPLICAS) {
             return Err(format!("a share has at most {MAX_REPLICAS} replicas"));
+        }
+        if self
+            .keep
+            .is_some_and(|it| !(1..=KEPT_VERSIONS).contains(&it))
+        {
+            return Err(format!("a name keeps 1 to {KEPT_VERSIONS} versions"));
         }
         if self.ttl > MAX_TTL || self.ttl < Duration::from_secs(1) {
             return Err("a share lasts from a second to ten years".to_owned());
@@ -115,19 +125,13 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     // Two commands must not take one slot, or one name.
     let turn = shares.publishing.lock().await;
     let share = next_version(jobs, actor, request, address)?;
-    let (ended, ends) = ends(jobs, &share);
-    check_limits(shares, (&share, &files), request.ttl, &ended)?;
-    Box::pin(jobs::check_share(
-        jobs,
-        &share,
-        &files,
-        &ended.iter().copied().collect::<Vec<_>>(),
-    ))
-    .await?;
-    for (_, old) in jobs::shares::all(jobs) {
-        if ended.contains(&old.id) {
-            shares.renewals.note(&old, &share);
-        }
+    Box::pin(jobs::check_clock(jobs, &share)).await?;
+    let given_up = Box::pin(make_way(shares, &share, &files, request.ttl)).await?;
+    let (ended, ends) = ends(jobs, &share, &given_up.all);
+    let mut earlier = jobs::shares::all(jobs);
+    earlier.retain(|(_, old)| ended.contains(&old.id));
+    for (_, old) in &earlier {
+        shares.renewals.note(old, &share);
     }
     let drafts = drafts(shares, &share, &files)?;
     // A long list must be on the disk before the entry that names it.
@@ -140,6 +144,11 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     let entries = [sign(&via, drafts), sign("", ends)];
     record.commit(|| Ok(entries.concat())).await?;
     jobs.refresh();
+    let for_room = earlier
+        .iter()
+        .filter(|(_, old)| given_up.for_room.contains(&old.id));
+    let notes = for_room.map(|(_, old)| versions::tell(old, "this host"));
+    shares.versions.add(&share, &earlier, notes.collect());
     drop(turn);
     let (id, problem) = (share.id, jobs::own_problem(jobs, share.id).await);
     record.audit.flush().await;
@@ -149,6 +158,55 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
         )));
     }
     Ok(Published { id, problem: None })
+}
+
+/// The ids of the versions that give way to a new one.
+#[derive(Default)]
+struct GivenUp {
+    all: Vec<u32>,
+    /// Those of them that the name would have kept on a host with more room.
+    for_room: Vec<u32>,
+}
+
+/// Chooses as few of a name's versions as the `new` one needs. Fails if it would not fit even without all spare ones.
+async fn make_way(
+    shares: &Shares,
+    new: &Share,
+    files: &Files,
+    ttl: Duration,
+) -> Result<GivenUp, Error> {
+    let jobs = &shares.jobs;
+    let earlier = new
+        .name
+        .as_ref()
+        .map(|name| jobs::shares::versions_of(jobs, name))
+        .unwrap_or_default();
+    let mut spare = versions::spare(shares, &earlier).await;
+    spare.retain(|it| it.share.address != new.address);
+    let mut spare = spare.into_iter();
+    let mut given_up = GivenUp::default();
+    // The name would drop its oldest version, even if that is the only acknowledged one.
+    let is_full =
+        earlier.len() >= KEPT_VERSIONS && earlier.iter().all(|(_, it)| it.address != new.address);
+    if is_full
+        && earlier
+            .last()
+            .is_some_and(|(job, _)| job.asking_host == jobs.cx.node.peer())
+    {
+        given_up.all.extend(spare.next().map(|it| it.share.id));
+    }
+    let bytes = files.iter().map(|it| it.length).sum();
+    loop {
+        let (ended, _) = ends(jobs, new, &given_up.all);
+        let allowed = check_limits(shares, (new, files), ttl, &ended);
+        let fits = jobs::keeping::check_room(jobs, files, bytes, &Vec::from_iter(ended)).await;
+        let Err(refusal) = allowed.and(fits) else {
+            return Ok(given_up);
+        };
+        let Spare { share, .. } = spare.next().ok_or(refusal)?;
+        given_up.all.push(share.id);
+        given_up.for_room.push(share.id);
+    }
 }
 
 fn files_of(jobs: &Jobs, parts: &[SharedPart]) -> Result<Files, Error> {
@@ -194,6 +252,7 @@ fn next_version(
         uid,
         moved_by: None,
         replicas: request.replicas.unwrap_or(0),
+        keep: request.keep,
         files: request.files,
         created: now,
         expires: now + ttl_ms,
@@ -212,6 +271,7 @@ fn next_version(
             share.moved_by = actor.key().map(SecretKey::public);
         }
         share.replicas = request.replicas.unwrap_or(newest.replicas);
+        share.keep = request.keep.or(newest.keep);
         share.owner = newest.owner;
         share.created = now.max(newest.created.saturating_add(1));
         share.expires = share.expires.max(newest.expires);
@@ -220,14 +280,14 @@ fn next_version(
 }
 
 /// The ids of the shares that end with a new one, and their ends.
-fn ends(jobs: &Jobs, share: &Share) -> (BTreeSet<u32>, Vec<Draft>) {
+fn ends(jobs: &Jobs, share: &Share, given_up: &[u32]) -> (BTreeSet<u32>, Vec<Draft>) {
     let (record, here) = (
         jobs.record.lock(),
         shares_of(&jobs.record.identity.public()),
     );
     let soon = Some(unix_millis() + MIN_ENTRY_MS);
     let all = record.starting_with(SHARE_PREFIX);
-    let ended = displaced(among(all), &here, share, jobs.record.passed());
+    let ended = displaced(among(all), &here, share, given_up, jobs.record.passed());
     let ends = ended.iter().map(|(entry, old)| {
         let end = old.end(entry);
         (

@@ -34,12 +34,13 @@ pub(super) fn slot(record: &Record, run: &str, share: &Share, unix_ms: u64) -> D
 
 /// Those of `all` shares, the newest first, that end with a `new` one on the host whose keys begin with `here`.
 ///
-/// These are the same content, the versions that the name drops, and the user's shares that had expired at the time
-/// `passed` and reserve no name.
+/// These are the same content, the versions that are `given_up` or that the name drops, and the user's shares that had
+/// expired at the time `passed` and reserve no name.
 pub(super) fn displaced<'a>(
     mut all: Vec<(&'a Arc<Entry>, Share)>,
     here: &str,
     new: &Share,
+    given_up: &[u32],
     passed: u64,
 ) -> Vec<(&'a Arc<Entry>, Share)> {
     let (mut versions, mut reserved) = (1, BTreeSet::new());
@@ -49,7 +50,7 @@ pub(super) fn displaced<'a>(
             // An operator's version ends with that key, so it cannot stand in for the owner's.
             let is_renewed = old.address == new.address
                 && new.moved_by.is_none_or(|key| old.moved_by == Some(key));
-            let is_spare = is_here && (is_renewed || has_expired);
+            let is_spare = is_here && (is_renewed || has_expired || given_up.contains(&old.id));
             versions += usize::from(!is_spare);
             return is_spare || is_here && versions > KEPT_VERSIONS;
         }
@@ -84,7 +85,7 @@ mod tests {
             ..slot(record, run, &share, id.into())
         }
         .sign(&HOST);
-        let ended = displaced(among(record.stored()), "share/", &share, 0);
+        let ended = displaced(among(record.stored()), "share/", &share, &[], 0);
         let ends = ended.iter().map(|(entry, it)| it.end(entry).sign(&HOST));
         let entries = ends.chain([Arc::clone(&own)]).collect();
         assert_eq!(record.apply(0, entries).refused, []);
@@ -104,7 +105,7 @@ mod tests {
                 ..old.clone()
             };
             assert_eq!(
-                displaced(among(record.stored()), "share/", &new, 0).len(),
+                displaced(among(record.stored()), "share/", &new, &[], 0).len(),
                 ended
             );
         }

@@ -21,7 +21,7 @@ use super::runs::{Runs, Sight};
 use super::{View, members};
 use crate::context::Config;
 use crate::jobs::findings::NOT_HERE;
-use crate::problems::{of_warning, platform};
+use crate::problems::{KUBELET_PERCENT, of_warning, platform};
 
 const PROBLEMS: Metric = Metric::new(
     "problems",
@@ -110,10 +110,7 @@ fn of_settings(config: &Config) -> Vec<Finding> {
 }
 
 async fn full_disk(view: &View) -> Option<Finding> {
-    let (data, floor) = (
-        view.data.clone(),
-        view.cx.node.settings().store().free_floor_bytes,
-    );
+    let data = view.data.clone();
     // A disk that hangs takes only one thread, however many ask.
     let measure = async {
         (
@@ -124,7 +121,13 @@ async fn full_disk(view: &View) -> Option<Finding> {
             0,
         )
     };
-    let (_, free) = (*view.disk.get(&view.cx, measure).await)?;
+    let (total, free) = (*view.disk.get(&view.cx, measure).await)?;
+    let settings = view.cx.node.settings();
+    let floor = settings.store().free_floor_bytes;
+    // The chart's hosts have two floors. Their kubelets fill the disk beyond both before they clean it.
+    if settings.idle_floor().of(total) > floor && free >= total / 100 * KUBELET_PERCENT {
+        return None;
+    }
     (free <= floor).then(|| Finding {
         detail: format!(
             "only {} are free, and the cache needs more than {}",

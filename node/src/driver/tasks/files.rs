@@ -98,6 +98,9 @@ impl Tasks {
             validated_at_ms,
         };
         entry.url.note_supplier(&about, &meta);
+        // A job learns its task only after the reservation, for which the file must count as kept already.
+        let is_for_job = entry.requests.values().any(|it| it.is_background());
+        let kept = is_for_job.then(|| self.context.store.shield(task));
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
         let part = self.missing_part(task, &meta);
         let reserved = self.context.store.reserve_part(task, &meta, about, part);
@@ -107,6 +110,7 @@ impl Tasks {
                 Ok(()) => open_reserved(&context, task),
                 Err(error) => Err(error),
             };
+            drop(kept);
             context.report(Report::Reserved { task, meta, file }).await;
         });
     }

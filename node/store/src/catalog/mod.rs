@@ -40,6 +40,7 @@ pub(super) struct Catalog {
     /// The ids of the previous versions of held tasks.
     previous: BTreeMap<TaskId, TaskId>,
     used_bytes: u64,
+    protected_bytes: u64,
     /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
     evictable: ByUse,
     large: ByUse,
@@ -118,6 +119,7 @@ impl Catalog {
             protected: BTreeMap::new(),
             previous: BTreeMap::new(),
             used_bytes: 0,
+            protected_bytes: 0,
             evictable: ByUse::default(),
             large: ByUse::default(),
             quota,
@@ -156,6 +158,9 @@ impl Catalog {
     fn recount<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
         if let Some((bytes, used_at_ms)) = self.share_of(task) {
             self.used_bytes -= bytes;
+            if self.is_protected(task) {
+                self.protected_bytes -= bytes;
+            }
             if let Some(used_at_ms) = used_at_ms {
                 self.evictable.remove(used_at_ms, task, bytes);
                 if bytes > self.quota {
@@ -166,6 +171,9 @@ impl Catalog {
         let changed = change(self);
         if let Some((bytes, used_at_ms)) = self.share_of(task) {
             self.used_bytes += bytes;
+            if self.is_protected(task) {
+                self.protected_bytes += bytes;
+            }
             if let Some(used_at_ms) = used_at_ms {
                 self.evictable.insert(used_at_ms, task, bytes);
                 if bytes > self.quota {
@@ -370,6 +378,11 @@ impl Catalog {
         self.used_bytes
     }
 
+    /// The total charge of the tasks that a hold keeps.
+    pub(super) const fn protected_bytes(&self) -> u64 {
+        self.protected_bytes
+    }
+
     /// The total charge of evictable tasks.
     pub(super) const fn evictable_bytes(&self) -> u64 {
         self.evictable.bytes
@@ -385,8 +398,12 @@ impl Catalog {
         self.unwritten.bytes()
     }
 
+    /// The next task to evict for space. One that lies only in a caller's output would free nothing.
     pub(super) fn least_used(&self) -> Option<Candidate> {
-        self.evictable.least_used()
+        let is_outside = |entry: &Entry| entry.charge() == 0 && entry.has_outside();
+        let mut order = self.evictable.order.iter();
+        let &(used_at_ms, task) = order.find(|it| self.peek(it.1, is_outside) != Some(true))?;
+        Some(Candidate { used_at_ms, task })
     }
 
     /// The least recently used evictable task that exceeds the quota on its own.

@@ -1,6 +1,5 @@
 //! Makes, lists and ends holds.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -8,10 +7,9 @@ use dfnode_tracker::TaskId;
 use tokio::task::spawn_blocking;
 use tracing::debug;
 
-use super::{Hold, HoldError, HoldKind, file};
+use super::{Hold, HoldError, file};
 use crate::Store;
 use crate::catalog::{Against, Catalog};
-use crate::entry::Entry;
 use crate::index::Changes;
 use crate::inner::Inner;
 
@@ -82,41 +80,6 @@ impl Store {
 }
 
 impl Inner {
-    /// Returns the quota that applies to a reservation for `entry`.
-    ///
-    /// The cache copies shares whose files were deleted, and those may fill the whole quota. Half of the quota is
-    /// promised to pins, however, so other files may exceed the quota by as much as shares have taken of that half.
-    ///
-    /// One user's shares must not make another user lose an only copy. So a deleted share may use twice the quota, if
-    /// the shares of one of its owners would fit into half of the quota.
-    pub(crate) fn quota_beside_shares(&self, entry: &Entry) -> u64 {
-        let quota = self.config().cache_bytes;
-        let most = quota.saturating_mul(2);
-        let mut shares: Vec<Hold> = self.holds.saved().values().cloned().collect();
-        shares.retain(|it| it.kind == HoldKind::Share);
-        let other_bytes = |owner: Option<u32>| -> u64 {
-            let holds = shares
-                .iter()
-                .filter(|it| owner.is_none_or(|uid| uid == it.owner));
-            let mut tasks: BTreeSet<_> = holds.flat_map(|it| it.tasks.iter().copied()).collect();
-            tasks.remove(&entry.task);
-            let charge = |task| self.catalog().peek(task, Entry::charge);
-            tasks.into_iter().filter_map(charge).sum()
-        };
-        let own = shares.iter().filter(|it| it.tasks.contains(&entry.task));
-        let owners: BTreeSet<_> = own.map(|it| it.owner).collect();
-        if owners.is_empty() && entry.reference_count() == 0 {
-            return quota.saturating_add(other_bytes(None).min(most).saturating_sub(quota / 2));
-        }
-        let fits =
-            |owner| other_bytes(Some(owner)).saturating_add(entry.whole_bytes()) <= quota / 2;
-        if entry.is_outside_deleted() && owners.into_iter().any(fits) {
-            most
-        } else {
-            quota
-        }
-    }
-
     fn put_hold(&self, mut hold: Hold) -> io::Result<()> {
         let mut unsaved = self.holds.unsaved();
         hold.tasks = self.holds.list_of(&hold.tasks);

@@ -24,12 +24,8 @@ impl Store {
 
     /// An upper bound on the bytes that a hold can keep, even if the cache has them already. Blocks briefly.
     pub fn most_bytes(&self) -> u64 {
-        let (config, used) = (self.inner().config(), self.stats().used_bytes);
-        let on_disk = used.saturating_add(self.inner().free_bytes());
-        let within_quota = on_disk.saturating_sub(config.free_floor_bytes);
-        let beyond = config.spare_bytes.map(|it| it.max(config.free_floor_bytes));
-        let beyond = beyond.map_or(0, |spare| on_disk.saturating_sub(spare));
-        within_quota.min(config.cache_bytes).max(beyond).max(used)
+        let space = self.inner().space(self.inner().free_bytes());
+        space.most_bytes().max(self.stats().used_bytes)
     }
 
     /// Verifies the cache's own copy of a version, adds the bits of `mode` to it, and makes `path` a hard link to it. The

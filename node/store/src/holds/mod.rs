@@ -99,6 +99,16 @@ impl Ledger {
         self.saved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The saved holds of one kind.
+    pub(crate) fn of_kind(&self, kind: HoldKind) -> Vec<Hold> {
+        let saved = self.saved();
+        saved
+            .values()
+            .filter(|it| it.kind == kind)
+            .cloned()
+            .collect()
+    }
+
     /// Sorts `tasks`. Holds of the same content share one list.
     fn list_of(&self, tasks: &[TaskId]) -> Arc<[TaskId]> {
         let mut tasks = tasks.to_vec();

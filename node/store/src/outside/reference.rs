@@ -276,7 +276,7 @@ impl Store {
             return false;
         };
         // A deleted file that the cache cannot take would keep its space for as long as the content is shared.
-        let is_too_large = entry.whole_bytes() > inner.config().cache_bytes;
+        let is_too_large = entry.whole_bytes() > inner.limits_for(&entry).cache_bytes;
         let is_added = entry.add_twin(twin, self.has_room_for_reference(), is_too_large);
         if is_added {
             record::update(&entry);

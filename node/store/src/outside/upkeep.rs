@@ -279,7 +279,7 @@ impl Inner {
         if is_copied || entry.has_empty_outside() {
             return true;
         }
-        let fits = entry.whole_bytes() <= self.config().cache_bytes
+        let fits = entry.whole_bytes() <= self.limits_for(entry).cache_bytes
             || entry.custody() == Some(Custody::Abandoned);
         let is_writable = entry.progress.borrow().failure.is_none();
         is_writable && fits && (!entry.is_part() || self.admit(entry, None).is_ok())

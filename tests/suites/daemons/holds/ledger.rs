@@ -55,11 +55,29 @@ impl Ledger {
         self.attempts.push(new);
         self.end_shares(|it| (it.host, it.name, it.content) == (new.host, new.name, new.content));
         let versions = self.attempts.iter().rev().filter(|it| it.name == new.name);
-        let dropped = versions.map(|it| it.path).nth(KEPT_VERSIONS);
+        let keep = versions.clone().find_map(|it| it.keep);
+        let dropped = versions
+            .map(|it| it.path)
+            .nth(keep.unwrap_or(KEPT_VERSIONS));
         if let (Some(_), Some(dropped)) = (new.name, dropped) {
             let is_unordered = self.confused.contains(&new.host);
             self.end_shares(|it| it.name == new.name && (is_unordered || it.path <= dropped));
         }
+    }
+
+    /// Drops the versions that a host's `log` says have made room for a later one.
+    pub(super) fn end_for_room(&mut self, log: &str) {
+        self.promises.retain(|promise| {
+            let Subject::Share(share) = &promise.subject else {
+                return true;
+            };
+            let has_later = self
+                .attempts
+                .iter()
+                .any(|it| it.name == share.name && it.path > share.path);
+            let name = share.name().unwrap_or_default();
+            !(has_later && log.contains(&format!("{} of {name} to make room", promise.url)))
+        });
     }
 
     /// Whether the share's name must mean this version.

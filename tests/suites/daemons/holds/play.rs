@@ -40,6 +40,9 @@ impl<'a> Player<'a> {
             world.note(&format!("{step:?}"));
             player.step(*step)?;
         }
+        for node in &world.cluster.nodes {
+            player.ledger.end_for_room(&node.log());
+        }
         Ok(player.ledger)
     }
 
@@ -75,6 +78,22 @@ impl<'a> Player<'a> {
             Step::RemoveAll(host) => _ = world.run(host, "rm --all")?,
             Step::CacheSize(host, size) => {
                 world.run(host, &format!("config set --cluster cache-size={size}"))?;
+            }
+            Step::ShareSpace(host, size) => {
+                nodes[host].configure(&format!("share-space = '{size}'"));
+                world.run(host, "reload")?;
+            }
+            Step::ExpectListed(share) => {
+                if let Some(address) = self.addresses.get(&share.content)
+                    && !world
+                        .run(share.host, "shares --json")?
+                        .stdout
+                        .contains(address)
+                {
+                    return Err(format!(
+                        "ended before its successor was acknowledged: {share:?}"
+                    ));
+                }
             }
             Step::Start(host) => self.start(host),
             Step::Stop(host) => {
@@ -158,15 +177,15 @@ impl<'a> Player<'a> {
             fs::write(path, bytes).unwrap();
         }
         let Share { path, replicas, .. } = share;
-        let mut line = vec![format!(
-            "share in-{path} --replicas {replicas} --wait --json"
-        )];
+        let mut line = vec![format!("share in-{path} --replicas {replicas} --json")];
         line.extend(share.name().map(|name| format!("--name {name}")));
+        line.extend(share.keep.map(|count| format!("--keep {count}")));
+        line.extend(share.is_awaited.then(|| "--wait".to_owned()));
         line.extend(share.is_copied.then(|| "--copy".to_owned()));
         line.extend(share.is_brief.then(|| "--ttl 3s".to_owned()));
         self.ledger.attempt(share);
         let done = self.world.run(share.host, &line.join(" "))?;
-        if done.code != Some(0) || share.is_brief {
+        if done.code != Some(0) || share.is_brief || !share.is_awaited {
             return Ok(());
         }
         let reply: Value = serde_json::from_str(&done.stdout).unwrap();

@@ -3,7 +3,7 @@
 use dfnode_tracker::Rng;
 
 /// The seeds from 1 to this one each begin with another kind of trouble, and never wait for a host to be replaced.
-pub(super) const QUICK_SEEDS: u64 = 10;
+pub(super) const QUICK_SEEDS: u64 = 12;
 const DAY: i64 = 24 * 3600;
 
 /// What a user shares, and how.
@@ -16,6 +16,10 @@ pub(super) struct Share {
     pub(super) content: u64,
     pub(super) name: Option<u64>,
     pub(super) replicas: usize,
+    /// The value of `--keep`.
+    pub(super) keep: Option<usize>,
+    /// Whether the command waits for the replicas. Otherwise it promises nothing.
+    pub(super) is_awaited: bool,
     pub(super) is_copied: bool,
     /// Whether it expires within the history.
     pub(super) is_brief: bool,
@@ -56,6 +60,10 @@ pub(super) enum Step {
     RefusedGet(Pin),
     RemoveAll(usize),
     CacheSize(usize, &'static str),
+    /// Gives one host this `share-space`.
+    ShareSpace(usize, &'static str),
+    /// If this version was acknowledged, its host must still list it, because no later one can have been.
+    ExpectListed(Share),
     Start(usize),
     Stop(usize),
     Kill(usize),
@@ -129,10 +137,12 @@ impl Story {
             name: (self.rng.below(4) > 0).then_some(path),
             replicas: self.rng.index(3),
             is_copied: self.rng.below(3) == 0,
+            keep: None,
+            is_awaited: true,
             is_brief: false,
         };
         adjust(&mut share);
-        if !self.may_ask_others() {
+        if share.is_awaited && !self.may_ask_others() {
             share.replicas = 0;
         }
         self.shares.push(share);
@@ -243,6 +253,8 @@ impl Story {
                 self.add([Step::Restore(host)]);
                 self.add((0..self.hosts).map(Step::Start));
             }
+            9 => self.crowded_checkpoints(),
+            10 => self.unacknowledged_checkpoints(),
             _ if self.rng.below(2) == 0 => self.partition(host, &[]),
             _ => {
                 self.add([Step::Kill(host)]);
@@ -250,6 +262,60 @@ impl Story {
                 self.add([Step::Start(host)]);
             }
         }
+    }
+
+    /// Adds the first version of a name that all hosts hold.
+    fn first_checkpoint(&mut self) -> Share {
+        let keep = *self.rng.pick(&[None, None, Some(1), Some(2)]);
+        let replicas = self.hosts - 1;
+        self.share(|it| {
+            it.name = Some(it.path);
+            it.keep = keep;
+            it.replicas = replicas;
+            it.is_copied = true;
+        })
+    }
+
+    fn next_checkpoint(&mut self, first: Share, is_awaited: bool) {
+        self.share(|it| {
+            *it = Share {
+                path: it.path,
+                content: it.content,
+                is_awaited,
+                ..first
+            }
+        });
+    }
+
+    /// Adds versions for which the publisher or a replica has too little room.
+    fn crowded_checkpoints(&mut self) {
+        let small = self.host();
+        let space = *self.rng.pick(&["150K", "220K"]);
+        self.add([Step::ShareSpace(small, space)]);
+        let first = self.first_checkpoint();
+        for _ in 0..3 {
+            self.next_checkpoint(first, true);
+            if self.rng.below(4) == 0 {
+                let host = self.host();
+                self.add([Step::Kill(host), Step::Start(host)]);
+            }
+        }
+        self.add([Step::ShareSpace(small, "50%")]);
+    }
+
+    /// Adds more versions than a name keeps, while one of its replicas is away.
+    fn unacknowledged_checkpoints(&mut self) {
+        self.add([Step::Heal]);
+        let first = self.first_checkpoint();
+        let away = (first.host + 1) % self.hosts;
+        self.add([Step::Stop(away)]);
+        if self.rng.below(2) == 0 {
+            self.add([Step::Kill(first.host), Step::Start(first.host)]);
+        }
+        for _ in 0..3 {
+            self.next_checkpoint(first, false);
+        }
+        self.add([Step::ExpectListed(first), Step::Start(away)]);
     }
 
     fn partition(&mut self, host: usize, meanwhile: &[Step]) {

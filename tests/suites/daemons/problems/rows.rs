@@ -367,8 +367,8 @@ fn shrunk_cache(views: Views) {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
     pin(&cluster, &[]);
-    reload(node, "cache-size = '1500K'");
-    views.see(node, Warning, "more than half of the cache", || {
+    reload(node, "cache-size = '900K'");
+    views.see(node, Warning, "more than the cache-size", || {
         reload(node, "");
     });
 }

@@ -399,7 +399,7 @@ fn a_rolling_upgrade_protects_shares_and_pins() {
     );
     for place in 0..2 {
         let node = cluster.node_mut(place);
-        node.wait_until_printed(&["status", "--json"], "more than half of the cache");
+        node.wait_until_printed(&["status", "--json"], "more than the cache-size");
         Job::new(node.command(&["rm", "--all"])).run();
         ok(node, &["has", &entries.pinned]);
         ok(node, &["has", "dfnode://kept"]);

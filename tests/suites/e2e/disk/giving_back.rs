@@ -93,3 +93,48 @@ fn one_command_empties_the_cache() {
     assert!(cached(&node).is_empty());
     assert!(rm(&["rm", "--all"]).stdout.contains("the cache is empty"));
 }
+
+#[test]
+fn a_download_in_use_has_the_lower_floor() {
+    let Some(_turn) = share_turn(&["nginx", "mount", "umount"]) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let origin = Origin::start(lab.source());
+    let mut node = Node::new(&lab.hosts()[0], Options::default());
+    let data = node.data().to_owned();
+    let _disk = Disk::small(&data, 100);
+    // These are the chart's defaults.
+    node.restart_with(&[
+        "--keep-free=20%",
+        "--keep-free-in-use=16%",
+        "--overridable=keep-free",
+    ]);
+    let leave_free = |permille: usize| {
+        fs::write(data.join("theirs"), "").unwrap();
+        let disk = rustix::fs::statvfs(&data).unwrap();
+        let free = usize::try_from(disk.f_bavail * disk.f_frsize).unwrap();
+        fs::write(data.join("theirs"), vec![1; free - permille * MIB / 10]).unwrap();
+    };
+    let run = |args: &[&str]| Job::new(node.command(args)).run();
+    let is_full = || run(&["status", "--json"]).stdout.contains("disk-full");
+    leave_free(180);
+    download(&node, &origin, "layer", MIB);
+    assert_eq!(cached(&node), ["layer"]);
+    wait_until("the idle file's eviction", || cached(&node).is_empty());
+
+    leave_free(140);
+    wait_until("the error", is_full);
+    leave_free(155);
+    wait_until("the error's end", || !is_full());
+    let page = run(&["doctor"]).stdout;
+    assert!(
+        page.lines()
+            .any(|it| it.split_whitespace().take(2).eq(["note", "disk"])),
+        "{page}"
+    );
+
+    leave_free(180);
+    run(&["config", "set", "--cluster", "keep-free=20%"]).expect_success("config set");
+    wait_until("the operator's floor", is_full);
+}

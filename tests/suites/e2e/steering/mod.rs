@@ -2,6 +2,7 @@
 
 mod api;
 mod blocks;
+mod checkpoints;
 mod full_tables;
 mod many_files;
 mod preheat;

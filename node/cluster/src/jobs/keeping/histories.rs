@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Member, PeerId};
+use dfnode_node::store::Space;
 use tokio::time::Instant;
 
 use super::plan::{Duty, Past, Plan, Situation};
@@ -265,7 +266,7 @@ impl World {
             inherited: &memory.inherited,
             has_unclaimed: false,
             cache: Cache {
-                bytes: host.cache_bytes,
+                space: Space::fixed(host.cache_bytes),
                 references: &[],
                 holds: &disk.holds,
             },

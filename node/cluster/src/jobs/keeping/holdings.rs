@@ -7,8 +7,8 @@ use std::time::Duration;
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::hooks::UNCLAIMED;
 use dfnode_node::metrics::Metric;
-use dfnode_node::store::{Shields, Store};
-use tokio::sync::{oneshot, watch};
+use dfnode_node::store::{Shields, Space, Store};
+use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -56,6 +56,8 @@ struct Holdings {
     blocked: BTreeMap<u32, (Option<Arc<Job>>, Option<String>)>,
     /// The running question to the members.
     hearing: Option<oneshot::Receiver<Testimony>>,
+    /// Locked while a plan ends holds. New copies wait for that, because they may need the room.
+    ending: Arc<Mutex<()>>,
 }
 
 /// This host's work on a job.
@@ -97,6 +99,7 @@ pub(crate) async fn start(jobs: &Arc<Jobs>) {
         duties: BTreeMap::new(),
         blocked: BTreeMap::new(),
         hearing: None,
+        ending: Arc::default(),
     };
     let (mut changes, mut rosters) = (jobs.subscribe(), jobs.members.subscribe());
     let own = Arc::clone(jobs);
@@ -126,6 +129,10 @@ impl Holdings {
 
     async fn update(&mut self) {
         let jobs = Arc::clone(&self.jobs);
+        let Some(store) = jobs.cx.node.hooks().store() else {
+            return;
+        };
+        let space = store.space().await;
         let heard = self.hearing.as_mut().and_then(|it| it.try_recv().ok());
         // An end and the entry that replaces it come together, so the jobs must be no older than the standings.
         let mut standings = self.holds.standings(&jobs.all());
@@ -134,11 +141,13 @@ impl Holdings {
         }
         let (all, members) = (jobs.all(), heard.unwrap_or_default());
         standings.retain(|id, _| !all.contains_key(id));
-        let Some(store) = jobs.cx.node.hooks().store() else {
-            return;
-        };
         self.check_blocks(&all, &store);
-        let plan = self.plan(&all, &store, &standings, members);
+        let plan = self.plan(&all, &store, space, &standings, members);
+        let ending = if plan.ends.is_empty() {
+            None
+        } else {
+            Some(Arc::clone(&self.ending).lock_owned().await)
+        };
         self.assign(&all, &plan, &store);
         drop(store);
         self.write_holds().await;
@@ -147,10 +156,11 @@ impl Holdings {
                 self.expired.insert(id);
             }
         }
+        drop(ending);
         self.expired.retain(|id| all.contains_key(id));
         self.end_unclaimed(&all, members).await;
         self.holds.save_time().await;
-        self.holds.report(&all);
+        self.holds.report(&all, space);
         self.decline(&all);
         if heard.is_some() {
             self.hearing = None;
@@ -192,6 +202,7 @@ impl Holdings {
         &self,
         all: &AllJobs,
         store: &Store,
+        space: Space,
         standings: &BTreeMap<u32, Standing>,
         members: Testimony,
     ) -> Plan {
@@ -205,7 +216,7 @@ impl Holdings {
             inherited: &self.inherited,
             has_unclaimed: self.has_unclaimed,
             cache: Cache {
-                bytes: store.stats().cache_bytes,
+                space,
                 references: &store.references(),
                 holds: &self.holds.kept,
             },
@@ -286,8 +297,12 @@ impl Holdings {
             (None, duty == Duty::HandOver, false);
         drop(all);
         let is_new = !self.holds.kept.contains_key(&id);
+        let ending = Arc::clone(&self.ending);
         let task = match duty {
-            Duty::Copy => self.jobs.cx.spawn(copy::run(jobs, id, is_new, outcome)),
+            Duty::Copy => self.jobs.cx.spawn(async move {
+                drop(ending.lock().await);
+                Box::pin(copy::run(jobs, id, is_new, outcome)).await;
+            }),
             Duty::HandOver => self.jobs.cx.spawn(async move {
                 witnesses::wait_for_successors(&jobs, id, earliest).await;
                 jobs.local.lock().entry(id).or_default().is_taken_over = true;

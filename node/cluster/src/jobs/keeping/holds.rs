@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_node::metrics::Metric;
+use dfnode_node::store::Space;
 use dfnode_node::{Warning, WarningKind};
 use dfnode_record::Record;
 use indicatif::BinaryBytes;
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::receipt::{Receipt, hold_id, stored};
-use super::room::{Budget, Cache};
+use super::room::Cache;
 use super::rule::{Kept, Reason, Standing};
 use crate::entries::job::{self, AllJobs, Job};
 use crate::jobs::Jobs;
@@ -136,30 +137,30 @@ impl Holds {
     }
 
     /// Updates the metric and the warnings.
-    pub(super) fn report(&mut self, all: &AllJobs) {
+    pub(super) fn report(&mut self, all: &AllJobs, space: Space) {
         let Some(store) = self.jobs.cx.node.hooks().store() else {
             return;
         };
         let cache = Cache {
-            bytes: store.stats().cache_bytes,
+            space,
             references: &store.references(),
             holds: &self.kept,
         };
-        let state = (cache.bytes, cache.references.len(), all.len());
+        let state = (space.cache_bytes, cache.references.len(), all.len());
         if self.reported.replace(state) == Some(state) {
             return;
         }
-        let (mut found, mut used) = (Vec::new(), 0_u64);
-        for budget in [Budget::Pins, Budget::Shares] {
-            let (room, what) = (cache.room(budget, all, &[]), budget.name());
-            used = used.saturating_add(room.used);
-            if room.used > room.limit {
-                let (used, size) = (BinaryBytes(room.used), BinaryBytes(cache.bytes));
-                found.push((
-                    format!("{what} take {used}, more than half of the cache of {size}; this host keeps them, but declines further ones"),
-                    format!("raise cache-size, or end some {what}"),
-                ));
-            }
+        let mut found = Vec::new();
+        let used = cache.room(all, &[]).used();
+        if space.is_fixed && used > space.cache_bytes {
+            found.push((
+                format!(
+                    "pins and shares take {}, more than the cache-size of {}; this host keeps them all the same",
+                    BinaryBytes(used),
+                    BinaryBytes(space.cache_bytes)
+                ),
+                "raise cache-size, or end some of them".to_owned(),
+            ));
         }
         for (id, standing) in self.standings(all) {
             let kind = if self.kept[&id].share.is_some() {

@@ -18,6 +18,8 @@ mod witnesses;
 
 pub(crate) use self::holdings::start;
 pub(super) use self::receipt::{has_expired, restore_entries};
-pub(super) use self::requests::is_orphan;
-pub(crate) use self::requests::{Preliminary, check_share, own_problem, wait_for_release};
+pub(crate) use self::requests::{
+    Preliminary, check_clock, check_room, own_problem, wait_for_release,
+};
+pub(super) use self::requests::{is_orphan, source_error};
 pub(crate) use self::witnesses::{ReadClock, read_clock};

@@ -7,10 +7,9 @@ use dfnode_gossip::PeerId;
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
-use super::room::{self, Budget, Cache, Room};
+use super::room::{Budget, Cache, Room};
 use super::rule::{Evidence, Kept, Reason, Standing, Testimony};
 use crate::entries::job::{AllJobs, Job};
-use crate::jobs::ending::replaced_by;
 use crate::jobs::placement::{GRACE, is_abandoned, place};
 use crate::jobs::progress::Problem;
 use crate::members::roster::Roster;
@@ -91,7 +90,8 @@ impl Situation<'_> {
             )
         });
         // Counting takes time, and most plans have no new job.
-        let mut rooms = [None, None];
+        let mut room = None;
+        let leaving: Vec<_> = plan.ends.keys().copied().collect();
         for job in active {
             let Some(duty) = self.duty(job) else {
                 continue;
@@ -99,9 +99,10 @@ impl Situation<'_> {
             let admitted = match (self.block_of)(job.id) {
                 Some(block) => Err(Problem::Blocked(format!("refuses it, because {block}"))),
                 None if self.cache.holds.contains_key(&job.id) => Ok(()),
-                None => self
-                    .admit(job, all, &plan, &mut rooms)
-                    .map_err(Problem::NoRoom),
+                None => {
+                    let room = room.get_or_insert_with(|| self.cache.room(all, &leaving));
+                    self.admit(job, room).map_err(Problem::NoRoom)
+                }
             };
             if admitted.is_ok() || duty == Duty::Copy {
                 plan.decisions
@@ -166,62 +167,21 @@ impl Situation<'_> {
     }
 
     /// Takes room for a job that has no hold, or says why it does not fit.
-    fn admit(
-        &self,
-        job: &Job,
-        all: &AllJobs,
-        plan: &Plan,
-        [pins, shares]: &mut [Option<Room>; 2],
-    ) -> Result<(), String> {
-        let (files, bytes) = (&job.files, job.bytes);
-        let count = |budget| self.room(budget, all, plan, Vec::new());
+    fn admit(&self, job: &Job, room: &mut Room) -> Result<(), String> {
         if !job.spec.is_pin {
-            let pins = pins.get_or_insert_with(|| count(Budget::Pins));
-            let shares = shares.get_or_insert_with(|| count(Budget::Shares));
-            let used = pins.used.saturating_add(shares.used.min(shares.limit));
-            let needed = pins.needed(files, bytes).min(shares.needed(files, bytes));
-            return room::check(
-                needed,
-                self.cache.bytes.saturating_sub(used),
-                "its cache is too small",
-            );
+            return room.check_preheat(&job.files, job.bytes);
         }
         let is_share = job.spec.share.is_some();
-        let (budget, room) = (Budget::of(is_share), if is_share { shares } else { pins });
-        let (room, replaced) = (
-            room.get_or_insert_with(|| count(budget)),
-            replaced_by(&job.spec),
-        );
+        let budget = Budget::of(is_share);
         // The command has checked the room for this host's own share, which may have no other copy.
         let is_due = (self.has_unclaimed || is_share && job.asking_host == self.me)
             && self.has_files(job)
-            || job.is_listed && self.cache.has_holds_on(budget, files);
-        match room.check(files, bytes) {
-            Err(_) if is_due => {}
-            Err(_) if !replaced.is_empty() => {
-                self.room(budget, all, plan, replaced).check(files, bytes)?;
-            }
-            outcome => outcome?,
+            || job.is_listed && self.cache.has_holds_on(budget, &job.files);
+        if !is_due {
+            room.check(budget, &job.files, job.bytes)?;
         }
-        room.take(files, bytes);
+        room.take(budget, &job.files, job.bytes);
         Ok(())
-    }
-
-    /// The use of a budget under the plan so far, without the jobs that are `leaving`.
-    fn room(&self, budget: Budget, all: &AllJobs, plan: &Plan, mut leaving: Vec<u32>) -> Room {
-        leaving.extend(plan.ends.keys());
-        let mut room = self.cache.room(budget, all, &leaving);
-        for (job, decision) in &plan.decisions {
-            let is_new = !self.cache.holds.contains_key(&job.id) && !leaving.contains(&job.id);
-            if is_new
-                && decision.is_ok()
-                && job.spec.is_pin
-                && Budget::of(job.spec.share.is_some()) == budget
-            {
-                room.take(&job.files, job.bytes);
-            }
-        }
-        room
     }
 }
 
@@ -229,10 +189,9 @@ impl Situation<'_> {
 mod tests {
     use std::time::Duration;
 
-    use dfnode_record::{Draft, SecretKey};
+    use dfnode_node::store::Space;
 
     use super::*;
-    use crate::entries::job::key_of;
     use crate::members::roster::example;
 
     /// The plan of host 1 among three, whose cache takes 100 bytes and has file 9. Job 7 has ended, and 8 is blocked.
@@ -253,7 +212,7 @@ mod tests {
                 .unwrap_or_default(),
             has_unclaimed: false,
             cache: Cache {
-                bytes: 100,
+                space: Space::fixed(100),
                 references: &[],
                 holds: &holds,
             },
@@ -306,31 +265,17 @@ mod tests {
         let pin = |id, file, bytes| Job::example(id, true, file, bytes);
         let preheat = |id, bytes| Job::example(id, false, 0, bytes);
         let share = |id, file, bytes| pin(id, file, bytes).shared();
-        let successor = |bytes| {
-            let (mut job, end) = (
-                pin(2, 2, bytes),
-                Draft {
-                    key: key_of(1),
-                    ..Draft::default()
-                },
-            );
-            job.spec
-                .ends
-                .push(end.sign(&SecretKey::from_bytes([1; 32])));
-            job
-        };
         for (jobs, held, expected) in vec![
-            ([pin(1, 1, 30), pin(2, 2, 20)], 0, "copy 1, copy 2"),
-            ([pin(1, 1, 30), pin(2, 2, 21)], 0, "copy 1, decline 2"),
-            ([pin(1, 1, 30), pin(2, 2, 21)], 2, "decline 1, copy 2"),
-            ([pin(1, 1, 50), pin(2, 1, 50)], 0, "copy 1, copy 2"),
+            ([pin(1, 1, 30), pin(2, 2, 70)], 0, "copy 1, copy 2"),
+            ([pin(1, 1, 30), pin(2, 2, 71)], 0, "copy 1, decline 2"),
+            ([pin(1, 1, 30), pin(2, 2, 71)], 2, "decline 1, copy 2"),
+            ([pin(1, 1, 90), pin(2, 1, 90)], 0, "copy 1, copy 2"),
             ([pin(1, 1, 500), pin(2, 2, 1)], 1, "copy 1, decline 2"),
-            ([pin(1, 1, 50), successor(50)], 1, "copy 1, copy 2"),
-            ([pin(1, 1, 50), successor(51)], 1, "copy 1, decline 2"),
+            ([pin(1, 1, 90), share(2, 2, 11)], 1, "copy 1, decline 2"),
             ([preheat(1, 70), pin(2, 2, 30)], 0, "copy 2, copy 1"),
             ([preheat(1, 71), pin(2, 2, 30)], 0, "copy 2, decline 1"),
-            ([pin(8, 1, 50), pin(9, 2, 50)], 8, "refuse 8, copy 9, end 8"),
-            ([pin(7, 1, 50), pin(9, 2, 50)], 7, "copy 9, end 7"),
+            ([pin(8, 1, 90), pin(9, 2, 50)], 8, "refuse 8, copy 9, end 8"),
+            ([pin(7, 1, 90), pin(9, 2, 50)], 7, "copy 9, end 7"),
             ([share(1, 1, 30), share(2, 2, 30)], 1, "copy 1, decline 2"),
             ([share(1, 1, 90), pin(2, 2, 50)], 1, "copy 1, copy 2"),
             ([share(7, 1, 90), share(9, 1, 90)], 7, "copy 9"),

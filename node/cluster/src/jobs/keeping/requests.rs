@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::{seed, unix_millis};
+use dfnode_node::get::GetError;
 use dfnode_node::hooks::{Hold, HoldError, HoldKind, Keeping};
 use dfnode_node::ops::OpError;
 use tokio::sync::oneshot;
@@ -29,15 +30,8 @@ const PRELIMINARY_PREFIX: &str = "offer-";
 const HOLD_TIMEOUT: Duration = Duration::from_mins(10);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Refuses a share that this host could not keep, or whose end its clock would get wrong. It may use the
-/// room of the `ended` ones.
-pub(crate) async fn check_share(
-    jobs: &Jobs,
-    share: &Share,
-    files: &[File],
-    ended: &[u32],
-) -> Result<(), Error> {
-    check_room(jobs, files, ended)?;
+/// Refuses a share whose end this host's clock would get wrong.
+pub(crate) async fn check_clock(jobs: &Jobs, share: &Share) -> Result<(), Error> {
     let live = jobs.members.roster().others().len();
     let (clocks, now) = (witnesses::clocks(jobs, CLOCK_TIMEOUT).await, unix_millis());
     let late = clocks
@@ -134,30 +128,62 @@ pub(super) async fn end_preliminary(jobs: &Jobs) {
     }
 }
 
-fn check_room(jobs: &Jobs, files: &[File], ended: &[u32]) -> Result<(), Error> {
+/// The error of a job whose source this host cannot read. For a lack of room it has the remedy. The listings of the job's
+/// files name `bytes`, if they have lengths.
+pub(in crate::jobs) async fn source_error(
+    jobs: &Jobs,
+    mut name: String,
+    bytes: u64,
+    error: GetError,
+) -> Error {
+    if error == GetError::NoSpace
+        && let Some(store) = jobs.cx.node.hooks().store()
+    {
+        let cache = Cache {
+            space: store.space().await,
+            references: &store.references(),
+            holds: &stored(jobs).map(|(id, _, kept)| (id, kept)).collect(),
+        };
+        let room = cache.room(&jobs.all(), &[]);
+        let bytes = bytes.max(store.refused_bytes().saturating_sub(room.used()));
+        if let Err(why) = room.check(Budget::Pins, &[], bytes) {
+            name = format!("{name} (the host that reads it {why})");
+        }
+    }
+    Error::Source(name, error)
+}
+
+/// Refuses a share of `bytes` that this host could not keep, of which these `files` are known. It may use the room of the
+/// `ended` ones.
+pub(crate) async fn check_room(
+    jobs: &Jobs,
+    files: &[File],
+    bytes: u64,
+    ended: &[u32],
+) -> Result<(), Error> {
     let store = jobs.cx.node.hooks().store().ok_or_else(OpError::stopping)?;
     let cache = Cache {
-        bytes: store.stats().cache_bytes,
+        space: store.space().await,
         references: &store.references(),
         holds: &stored(jobs).map(|(id, _, kept)| (id, kept)).collect(),
     };
-    if cache.has_holds_on(Budget::Shares, files) {
+    if !files.is_empty() && cache.has_holds_on(Budget::Shares, files) {
         return Ok(());
     }
     let all = jobs.all();
-    let mut room = cache.room(Budget::Shares, &all, ended);
+    let mut room = cache.room(&all, ended);
     // The shares of commands that run at the same time may not have their holds yet.
     for job in all
         .values()
         .filter(|job| job.spec.share.is_some() && job.asking_host == jobs.cx.node.peer())
     {
         if !ended.contains(&job.id) && job.files.iter().any(|it| store.has_all(it.task)) {
-            room.take(&job.files, job.bytes);
+            room.take(Budget::Shares, &job.files, job.bytes);
         }
     }
-    room.check(files, files.iter().map(|it| it.length).sum()).map_err(|why| {
+    room.check(Budget::Shares, files, bytes).map_err(|why| {
         Error::Failed(format!(
-            "this host {why}; end shares or earlier versions with `dfnode unshare`, or raise cache-size"
+            "this host {why}; `dfnode unshare` frees the room of a share"
         ))
     })
 }

@@ -1,12 +1,14 @@
-//! Decides whether a further job fits. Pins have one half of the cache and shares the other. This file is pure.
+//! Decides whether a further job fits. This file is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dfnode_node::store::Space;
 use dfnode_tracker::TaskId;
 use indicatif::BinaryBytes;
 
 use super::rule::Kept;
 use crate::entries::job::{AllJobs, File};
+use crate::jobs::progress::NO_ROOM;
 
 /// Whose room a job takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,42 +21,44 @@ impl Budget {
     pub(super) const fn of(is_share: bool) -> Self {
         if is_share { Self::Shares } else { Self::Pins }
     }
-
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Pins => "pins",
-            Self::Shares => "shares",
-        }
-    }
 }
 
 /// A host's cache with its holds.
 #[derive(Clone, Copy)]
 pub(super) struct Cache<'a> {
-    pub(super) bytes: u64,
+    pub(super) space: Space,
     /// The tasks that lie in files outside the cache.
     pub(super) references: &'a [TaskId],
     pub(super) holds: &'a BTreeMap<u32, Kept>,
 }
 
-/// The use of one budget.
+/// What a host keeps, and may keep.
 pub(super) struct Room {
-    budget: Budget,
-    pub(super) limit: u64,
-    pub(super) used: u64,
+    space: Space,
+    pins: Usage,
+    shares: Usage,
+}
+
+/// The use of one budget.
+#[derive(Default)]
+struct Usage {
+    used: u64,
     /// The tasks that need no further room.
     counted: BTreeSet<TaskId>,
 }
 
 impl Cache<'_> {
-    /// What the holds take of a budget, which may be more than it has. Those that are `leaving` do not count.
-    pub(super) fn room(&self, budget: Budget, all: &AllJobs, leaving: &[u32]) -> Room {
-        let mut room = Room {
-            budget,
-            limit: self.bytes / 2,
-            used: 0,
-            counted: BTreeSet::new(),
-        };
+    /// What the holds take, which may be more than the limits. Those that are `leaving` do not count.
+    pub(super) fn room(&self, all: &AllJobs, leaving: &[u32]) -> Room {
+        Room {
+            space: self.space,
+            pins: self.usage(Budget::Pins, all, leaving),
+            shares: self.usage(Budget::Shares, all, leaving),
+        }
+    }
+
+    fn usage(&self, budget: Budget, all: &AllJobs, leaving: &[u32]) -> Usage {
+        let mut room = Usage::default();
         // A pin takes a copy of such a file.
         if budget == Budget::Shares {
             room.counted.extend(self.references);
@@ -94,35 +98,75 @@ impl Cache<'_> {
     }
 }
 
-impl Room {
+impl Usage {
     /// What a job of `bytes` adds, of which these `files` are known.
-    pub(super) fn needed(&self, files: &[File], bytes: u64) -> u64 {
+    fn needed(&self, files: &[File], bytes: u64) -> u64 {
         let counted = files.iter().filter(|it| self.counted.contains(&it.task));
         counted.fold(bytes, |bytes, file| bytes.saturating_sub(file.length))
     }
+}
 
-    /// Fails with the end of a sentence about the host if the job does not fit.
-    pub(super) fn check(&self, files: &[File], bytes: u64) -> Result<(), String> {
-        let why = format!("{} may take half of its cache", self.budget.name());
-        check(
-            self.needed(files, bytes),
-            self.limit.saturating_sub(self.used),
-            &why,
-        )
+impl Room {
+    pub(super) const fn used(&self) -> u64 {
+        self.pins.used.saturating_add(self.shares.used)
     }
 
-    pub(super) fn take(&mut self, files: &[File], bytes: u64) {
-        self.used = self.used.saturating_add(self.needed(files, bytes));
-        self.counted.extend(files.iter().map(|it| it.task));
+    /// What counts against an operator's job. Shares can exceed their budget, but that takes no room from a pin.
+    fn used_before_pin(&self) -> u64 {
+        self.pins
+            .used
+            .saturating_add(self.shares.used.min(self.space.share_bytes()))
+    }
+
+    /// Fails with the end of a sentence about the host if the pin or share does not fit.
+    pub(super) fn check(&self, budget: Budget, files: &[File], bytes: u64) -> Result<(), String> {
+        match budget {
+            Budget::Pins => check(
+                self.space,
+                self.pins.needed(files, bytes),
+                self.used_before_pin(),
+                0,
+            ),
+            Budget::Shares => {
+                let needed = self.shares.needed(files, bytes);
+                check(
+                    self.space,
+                    needed,
+                    self.used(),
+                    self.shares.used.saturating_add(needed),
+                )
+            }
+        }
+    }
+
+    /// The same for a preheat. Its files are idle afterwards, so the default quota limits them too.
+    pub(super) fn check_preheat(&self, files: &[File], bytes: u64) -> Result<(), String> {
+        let needed = self
+            .pins
+            .needed(files, bytes)
+            .min(self.shares.needed(files, bytes));
+        let used = self.used_before_pin();
+        let mut space = Space::fixed(self.space.cache_bytes);
+        if !self.space.is_fixed {
+            space.cache_bytes = space.cache_bytes.saturating_add(used);
+        }
+        check(space, needed, used, 0)
+    }
+
+    pub(super) fn take(&mut self, budget: Budget, files: &[File], bytes: u64) {
+        let usage = match budget {
+            Budget::Pins => &mut self.pins,
+            Budget::Shares => &mut self.shares,
+        };
+        usage.used = usage.used.saturating_add(usage.needed(files, bytes));
+        usage.counted.extend(files.iter().map(|it| it.task));
     }
 }
 
-pub(super) fn check(needed: u64, left: u64, why: &str) -> Result<(), String> {
-    if needed <= left {
+fn check(space: Space, needed: u64, used: u64, shares: u64) -> Result<(), String> {
+    if needed == 0 {
         return Ok(());
     }
-    let (needed, left) = (BinaryBytes(needed), BinaryBytes(left));
-    Err(format!(
-        "has no room for {needed}: {why}, and {left} are left"
-    ))
+    let outcome = space.check(used.saturating_add(needed), shares);
+    outcome.map_err(|remedy| format!("{NO_ROOM} for {}: {remedy}", BinaryBytes(needed)))
 }

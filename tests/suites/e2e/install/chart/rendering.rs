@@ -142,6 +142,8 @@ fn only_the_charts_defaults_yield_to_the_cluster() {
         values["existingSecret"] = json!("key");
         let release = helm.render(&values).unwrap();
         assert_eq!(release.variable("DFNODE_OVERRIDABLE"), keys, "{values}");
+        let has_two_floors = release.variable("DFNODE_KEEP_FREE_IN_USE") == "16%";
+        assert_eq!(has_two_floors, keys.contains("keep-free"), "{values}");
     }
 }
 

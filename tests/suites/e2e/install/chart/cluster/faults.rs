@@ -10,7 +10,7 @@ use super::site::{Site, metric, public_digests};
 use super::uses::POD_PROXY;
 
 /// Returns the size of the host's disk and its free space, in bytes.
-fn disk(site: &Site<'_>, host: &Host) -> (u64, u64) {
+pub(super) fn disk(site: &Site<'_>, host: &Host) -> (u64, u64) {
     let figures = site.cluster.on(host, "stat -f -c '%S %b %a' /var/lib");
     let mut figures = figures.split_whitespace();
     let [unit, all, free] = [(); 3].map(|()| figures.next().unwrap().parse::<u64>().unwrap());

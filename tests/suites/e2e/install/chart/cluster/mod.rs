@@ -1,6 +1,7 @@
 //! The chart in a real Kubernetes of three hosts. All steps share one cluster, because its start is slow.
 
 mod faults;
+mod full_disks;
 mod models;
 mod releases;
 mod site;

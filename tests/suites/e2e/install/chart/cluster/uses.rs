@@ -38,7 +38,7 @@ pub(super) fn nodes_take_their_hosts_zones(site: &mut Site<'_>) {
 pub(super) fn three_pulls_cost_one_copy(site: &mut Site<'_>) {
     // A node that stalls for seconds on a busy machine is rightly bypassed. Without sharing, every attempt costs three.
     for attempt in 1..=3 {
-        if cost_of_three_pods(site, &format!("test/app-{attempt}")) < 120 {
+        if cost_of_three_pods(site, &format!("test/app-{attempt}"), 5_000_000) < 120 {
             return;
         }
         site.cluster.run("kubectl delete pod peer-a peer-b peer-c");
@@ -48,8 +48,8 @@ pub(super) fn three_pulls_cost_one_copy(site: &mut Site<'_>) {
 }
 
 /// Returns how much of the new layer the registry sent, in percent.
-fn cost_of_three_pods(site: &Site<'_>, repository: &str) -> u64 {
-    let image = site.image(repository, 5_000_000);
+pub(super) fn cost_of_three_pods(site: &Site<'_>, repository: &str, bytes: usize) -> u64 {
+    let image = site.image(repository, bytes);
     let (layer, name) = (&image.layers[1].blob, format!("token.test/{repository}"));
     for host in site.hosts {
         site.cluster.create_pod(host.name(), host, &name);

@@ -1,31 +1,34 @@
-//! The value of `--keep-free`.
+//! The values of `keep-free` and `share-space`.
 
 use std::fmt;
 use std::str::FromStr;
 
-use dfnode_node::limits::ByteSize;
+use dfnode_base::limits::ByteSize;
 use serde::{Serialize, Serializer};
 
-/// The part of a disk that the cache leaves free.
+/// The default of `share-space`.
+pub const DEFAULT_SHARE_SPACE: Portion = Portion::Percent(50);
+
+/// A part of some space, such as a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeepFree {
-    /// A share of the disk.
+pub enum Portion {
+    /// A share of it.
     Percent(u8),
     /// A fixed size.
     Size(ByteSize),
 }
 
-impl KeepFree {
-    /// The bytes that this means on a disk of `total` bytes.
+impl Portion {
+    /// The bytes that this means in a space of `total` bytes.
     pub fn of(self, total: u64) -> u64 {
         match self {
-            Self::Percent(percent) => total / 100 * u64::from(percent),
+            Self::Percent(percent) => total.saturating_mul(u64::from(percent)) / 100,
             Self::Size(size) => size.0,
         }
     }
 }
 
-impl FromStr for KeepFree {
+impl FromStr for Portion {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -49,7 +52,7 @@ impl FromStr for KeepFree {
     }
 }
 
-impl fmt::Display for KeepFree {
+impl fmt::Display for Portion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Percent(percent) => write!(f, "{percent}%"),
@@ -58,7 +61,7 @@ impl fmt::Display for KeepFree {
     }
 }
 
-impl Serialize for KeepFree {
+impl Serialize for Portion {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
@@ -77,7 +80,7 @@ mod tests {
             ("50B", 50),
             ("0", 0),
         ] {
-            let value: KeepFree = text.parse().unwrap();
+            let value: Portion = text.parse().unwrap();
             assert_eq!(value.of(10_000), bytes, "{text}");
             assert_eq!(value.to_string().parse(), Ok(value));
         }
@@ -86,10 +89,7 @@ mod tests {
     #[test]
     fn ambiguous_and_impossible_shares_are_refused() {
         for text in ["20", "0.2", "100%", "-5%", "%", "much", ""] {
-            assert!(
-                text.parse::<KeepFree>().unwrap_err().contains('%'),
-                "{text}"
-            );
+            assert!(text.parse::<Portion>().unwrap_err().contains('%'), "{text}");
         }
     }
 }

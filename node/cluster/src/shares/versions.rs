@@ -1,0 +1,229 @@
+//! Ends a name's earlier versions: those beyond `--keep`, and the oldest when a host lacks room for the newest.
+//!
+//! A version is *acknowledged* once this host has seen it ready on all its hosts. It may give way if a later one is
+//! acknowledged, or if it has never been acknowledged itself. After a restart the daemon knows neither, and asks again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_source::share::Name;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info};
+
+use super::Shares;
+use crate::entries::job::Job;
+use crate::entries::share::{KEPT_VERSIONS, Share};
+use crate::error::Error;
+use crate::jobs::keeping::wait_for_release;
+use crate::jobs::shares::{all, versions_of};
+use crate::jobs::{self, JobState, JobView, is_lack_of_room};
+
+/// How often the names are looked at for which no command waits.
+const PERIOD: Duration = Duration::from_secs(2);
+/// How long a replica has to use the room of an ended version, before it counts as short again.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
+
+type Version = (Arc<Job>, Share);
+
+/// What this run of the daemon knows of the shares in effect, by id.
+#[derive(Debug, Default)]
+pub(super) struct Versions(Mutex<BTreeMap<u32, Known>>);
+
+#[derive(Debug, Default, Clone)]
+struct Known {
+    /// `None` for a version of another host or an earlier run, until it is found ready.
+    is_acknowledged: Option<bool>,
+    /// A sentence for each version that has made room for this one.
+    notes: Vec<String>,
+    /// When a version last made room for it on a replica.
+    made_room: Option<Instant>,
+}
+
+/// A version that may give way.
+pub(super) struct Spare {
+    job: Arc<Job>,
+    pub(super) share: Share,
+    view: JobView,
+}
+
+impl Versions {
+    fn of(&self, id: u32) -> Known {
+        self.0.lock().get(&id).cloned().unwrap_or_default()
+    }
+
+    /// Notes a `new` share. If it has the content of one that it has `ended`, it stands in for that one's promise.
+    pub(super) fn add(&self, new: &Share, ended: &[Version], notes: Vec<String>) {
+        let is_promised = ended.iter().any(|(_, old)| {
+            old.address == new.address && self.of(old.id).is_acknowledged != Some(false)
+        });
+        let mut all = self.0.lock();
+        let known = all.entry(new.id).or_default();
+        if !is_promised {
+            known.is_acknowledged.get_or_insert(false);
+        }
+        known.notes = notes;
+    }
+
+    /// Says which versions have made room for this one.
+    pub(super) fn notes(&self, id: u32) -> Vec<String> {
+        self.of(id).notes
+    }
+}
+
+/// Describes shares, and notes those that are ready before anybody is told.
+pub(super) async fn views(shares: &Shares, found: &[Version]) -> Vec<JobView> {
+    let asked = found.iter().map(|(job, _)| Arc::clone(job)).collect();
+    let views = Box::pin(jobs::views(&shares.jobs, asked)).await;
+    let mut known = shares.versions.0.lock();
+    known.retain(|id, _| shares.jobs.get(*id).is_some());
+    for view in views.iter().filter(|it| it.state == JobState::Ready) {
+        known.entry(view.id).or_default().is_acknowledged = Some(true);
+    }
+    views
+}
+
+/// Those of a name's `versions` that this host may end for a later one, the oldest first.
+pub(super) async fn spare(shares: &Shares, versions: &[Version]) -> Vec<Spare> {
+    let views = views(shares, versions).await;
+    let mut found = Vec::new();
+    let mut has_successor = false;
+    for ((job, share), view) in versions.iter().cloned().zip(views) {
+        let is_acknowledged = shares.versions.of(share.id).is_acknowledged;
+        let may_end = has_successor || is_acknowledged == Some(false);
+        has_successor |= is_acknowledged == Some(true) && view.state != JobState::Lost;
+        if may_end && job.asking_host == shares.jobs.cx.node.peer() {
+            found.push(Spare { job, share, view });
+        }
+    }
+    found.reverse();
+    found
+}
+
+/// Logs that a version has ended for room on `host`, and returns the sentence for its user.
+pub(super) fn tell(old: &Share, host: &str) -> String {
+    let name = old.name.as_ref().map(Name::to_string).unwrap_or_default();
+    let note = format!(
+        "ended the earlier version {} of {name} to make room on {host}",
+        old.address
+    );
+    info!("{note}");
+    note
+}
+
+/// Signs the end of a version. The caller has the turn to publish.
+pub(super) async fn end(shares: &Shares, old: &Spare) -> Result<(), Error> {
+    let record = &shares.jobs.record;
+    let end = record.sign(
+        &record.identity,
+        "",
+        vec![old.share.end(&old.job.entries[0])],
+    );
+    let outcome = record.commit(|| Ok(end)).await;
+    shares.jobs.refresh();
+    // On a full disk an end takes effect although it cannot be saved.
+    if shares.jobs.get(old.share.id).is_none() {
+        return Ok(());
+    }
+    outcome.map(drop)
+}
+
+/// Ends the versions that must give way to `newest`. Its `view` becomes running again if a replica gets room by that.
+pub(super) async fn settle(shares: &Shares, newest: &Share, view: &mut JobView) {
+    let is_waiting = || {
+        shares
+            .versions
+            .of(newest.id)
+            .made_room
+            .is_some_and(|at| at.elapsed() < ROOM_TIMEOUT)
+    };
+    let is_short = view.state == JobState::Short;
+    let is_due = is_short || view.state == JobState::Ready && newest.keep.is_some();
+    if is_due && let Some(name) = &newest.name {
+        let versions = versions_of(&shares.jobs, name);
+        let spare = spare(shares, &versions).await;
+        let _turn = shares.publishing.lock().await;
+        let versions = versions_of(&shares.jobs, name);
+        let keep = newest.keep.unwrap_or(KEPT_VERSIONS);
+        let is_newest = versions.first().is_some_and(|(_, it)| it.id == newest.id);
+        for old in spare {
+            let place = versions.iter().position(|(_, it)| it.id == old.share.id);
+            let (true, Some(place @ 1..)) = (is_newest, place) else {
+                continue;
+            };
+            let crowded = if is_waiting() {
+                None
+            } else {
+                crowded_host(view, &old.view)
+            };
+            // A version that falls short replaces none that has more copies.
+            let is_surplus = place >= keep && (!is_short || view.ready >= old.view.ready);
+            if view.ready == 0 || crowded.is_none() && !is_surplus {
+                continue;
+            }
+            if let Err(error) = end(shares, &old).await {
+                debug!(%error, "cannot end an earlier version of {name}");
+                break;
+            }
+            if let Some(host) = crowded {
+                let mut all = shares.versions.0.lock();
+                let known = all.entry(newest.id).or_default();
+                known.notes.push(tell(&old.share, &host));
+                known.made_room = Some(Instant::now());
+            }
+            wait_for_release(&shares.jobs, old.share.id).await;
+        }
+    }
+    if is_short && is_waiting() {
+        view.state = JobState::Running;
+        view.error = None;
+    }
+}
+
+/// The name of a host that lacks room for the `new` version and has some of the `old` one.
+fn crowded_host(new: &JobView, old: &JobView) -> Option<String> {
+    let crowded = new.hosts.iter().find(|host| {
+        host.problem.as_deref().is_some_and(is_lack_of_room)
+            && old
+                .hosts
+                .iter()
+                .any(|it| it.address == host.address && it.bytes > 0)
+    });
+    crowded.map(|host| host.name.clone())
+}
+
+/// Settles the names of which this host has an earlier version.
+pub(super) async fn follow(shares: Arc<Shares>) {
+    let jobs = &shares.jobs;
+    let mut changes = jobs.subscribe();
+    let is_own = |job: &Job| job.spec.share.is_some() && job.asking_host == jobs.cx.node.peer();
+    while changes
+        .wait_for(|all| all.values().any(|it| is_own(it)))
+        .await
+        .is_ok()
+    {
+        sleep(PERIOD).await;
+        let mut names = BTreeMap::<Name, Vec<Version>>::new();
+        for (job, share) in all(jobs) {
+            if let Some(name) = share.name.clone() {
+                names.entry(name).or_default().push((job, share));
+            }
+        }
+        let roster = jobs.members.roster();
+        let mut due = Vec::new();
+        for mut versions in names.into_values() {
+            let (job, newest) = versions.remove(0);
+            let has_surplus = versions.len() >= newest.keep.unwrap_or(KEPT_VERSIONS);
+            let is_declined = shares.versions.of(job.id).is_acknowledged != Some(true)
+                && roster.live().any(|host| roster.declines(host, job.id));
+            if (has_surplus || is_declined) && versions.iter().any(|(job, _)| is_own(job)) {
+                due.push((job, newest));
+            }
+        }
+        let views = views(&shares, &due).await;
+        for ((_, newest), mut view) in due.into_iter().zip(views) {
+            Box::pin(settle(&shares, &newest, &mut view)).await;
+        }
+    }
+}
