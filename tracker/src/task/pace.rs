@@ -19,7 +19,7 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 const TOLERATED_WAIT: Duration = Duration::from_secs(10);
 /// So does a download that will end within this time, unless the source has just proven faster.
 const LEAST_REST: Duration = Duration::from_secs(3);
-/// While another host reads a file with fewer blocks, the source is the likely cause, and a race would cost over 2 %.
+/// A race without ranges repeats the reader's bytes. With fewer blocks than this, that would cost over 2 %.
 const LEAST_BLOCKS_BESIDE_READER: u32 = 50;
 
 impl Task {
@@ -109,7 +109,8 @@ impl Task {
         let (now, session) = (cx.now, &self.session);
         let (pace, meta) = (self.pace.as_ref()?, session.meta.as_ref()?);
         let blocks = meta.layout.blocks()?;
-        let is_too_short = session.readers > 0 && blocks < LEAST_BLOCKS_BESIDE_READER;
+        let is_too_short =
+            session.readers > 0 && !meta.is_resumable() && blocks < LEAST_BLOCKS_BESIDE_READER;
         if !self.can_race(cx) || now < pace.not_before || is_too_short || meta.has_no_source() {
             return None;
         }
