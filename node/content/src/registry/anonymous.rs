@@ -46,16 +46,27 @@ where
         url.query_pairs_mut()
             .append_pair("scope", &pull_scope(path.repository));
     }
-    let turn = client.tokens.fetching.enter(key.clone());
-    let guard = timeout(client.config.turn_timeout, turn).await;
-    let known = client.tokens.anonymous.get(&key);
-    let token = if let Some(token) = known.filter(|known| Some(known) != used.as_ref()) {
-        token
-    } else if let Some(token) = fetch_token_for(client, request, &url).await? {
-        client.tokens.anonymous.insert(key, token.clone());
-        token
-    } else {
-        return Ok(answer);
+    let newer = || {
+        let known = client.tokens.anonymous.get(&key);
+        known.filter(|known| Some(known) != used.as_ref())
+    };
+    let mut turn = Box::pin(client.tokens.fetching.enter(key.clone()));
+    let guard = timeout(client.config.turn_timeout, &mut turn).await;
+    // A request that has stopped waiting for its turn still takes the other's token, if that comes first.
+    let fetched_by_other = async {
+        if guard.is_err() {
+            drop(turn.await);
+        }
+        newer()
+    };
+    let token = select! {
+        biased;
+        Some(token) = fetched_by_other => token,
+        fetched = fetch_token_for(client, request, &url) => {
+            let Some(token) = fetched? else { return Ok(answer) };
+            client.tokens.anonymous.insert(key.clone(), token.clone());
+            token
+        }
     };
     drop((guard, answer));
     send(with(Some(token))).await
