@@ -11,7 +11,7 @@ use dfnode_node::outbound::{HttpError, Stream, Via};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::select;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use crate::accept::blocks;
@@ -111,7 +111,7 @@ pub(crate) fn target<B>(request: &Request<B>) -> Option<Authority> {
 }
 
 async fn choose(
-    shared: &ProxyContext,
+    shared: &Arc<ProxyContext>,
     target: &Authority,
     headers: &HeaderMap,
 ) -> Result<Route, UpstreamError> {
@@ -144,7 +144,7 @@ async fn choose(
 /// Why connections to `target` are not intercepted, if so. It must serve TLS with a trusted certificate. Otherwise
 /// clients would see the proxy's errors instead of the target's, and would not fall back to plain HTTP.
 async fn obstacle(
-    shared: &ProxyContext,
+    shared: &Arc<ProxyContext>,
     target: &Authority,
 ) -> Result<Option<Bypass>, UpstreamError> {
     let hosts = &shared.client.hosts;
@@ -204,18 +204,41 @@ async fn obstacle(
     if verdict.is_some() {
         return Ok(None);
     }
+    Ok(unless_registry(classify(shared, &origin).await))
+}
+
+/// Finds out whether `origin` is a registry, once for all clients.
+async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> Verdict {
+    let (hosts, target) = (&shared.client.hosts, origin.authority.clone());
     let _guard = shared.probing.enter(target.clone()).await;
-    if let Some(verdict) = hosts.verdict(target) {
-        return Ok(unless_registry(verdict));
+    if let Some(verdict) = hosts.verdict(&target) {
+        return verdict;
     }
-    let mut verdict = probe::classify(&shared.client.connections, &origin).await;
-    if verdict == Verdict::Unclear && Box::pin(outage::has_notes(&shared.registries, &origin)).await
+    let connections = shared.client.connections.clone();
+    let mut probing = Box::pin(probe::classify(connections, origin.clone()));
+    let in_time = timeout(probe::CLIENT_WAIT, &mut probing).await.ok();
+    let mut verdict = in_time.unwrap_or(Verdict::Unclear);
+    if verdict == Verdict::Unclear && Box::pin(outage::has_notes(&shared.registries, origin)).await
     {
         verdict = Verdict::Registry;
     }
     debug!(host = %target, ?verdict, "asked whether it is a registry");
     hosts.set_verdict(target.clone(), verdict);
-    Ok(unless_registry(verdict))
+    if in_time.is_none()
+        && verdict == Verdict::Unclear
+        && let Some(permit) = shared.try_permit()
+    {
+        let context = Arc::clone(shared);
+        shared.spawn(async move {
+            let late = probing.await;
+            let hosts = &context.client.hosts;
+            if late != Verdict::Unclear && hosts.verdict(&target) != Some(Verdict::Registry) {
+                hosts.set_verdict(target, late);
+            }
+            drop(permit);
+        });
+    }
+    verdict
 }
 
 /// Whether the cluster may be able to stand in for `origin`. For a hub that depends on the model.

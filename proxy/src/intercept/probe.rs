@@ -12,15 +12,17 @@ use tokio::time::timeout;
 
 use crate::origin::Origin;
 
-/// Timeout for the response. A client waits meanwhile.
-const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a client waits for the verdict. It then gets a tunnel, and the probe goes on for later clients.
+pub(crate) const CLIENT_WAIT: Duration = Duration::from_secs(3);
+/// The limit on the head of the response, and on its body.
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum body size inspected. A registry sends a few dozen bytes.
 const MAX_BODY_BYTES: usize = 4096;
 /// A header that most registries send.
 const API_VERSION: &str = "docker-distribution-api-version";
 
 /// Classifies `origin` by its response to `GET /v2/`.
-pub(crate) async fn classify(upstream: &Connections, origin: &Origin) -> Verdict {
+pub(crate) async fn classify(upstream: Connections, origin: Origin) -> Verdict {
     let Some(uri) = origin.uri("/v2/") else {
         return Verdict::Other;
     };

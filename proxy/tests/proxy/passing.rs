@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::registry::{Kind, content};
-use crate::world::{World, collect};
+use crate::world::{World, collect, eventually};
 
 /// The HTTP/2 client preface and an empty SETTINGS frame.
 const H2_HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -89,6 +89,22 @@ async fn registries_without_the_version_header_are_intercepted() {
     }
     let sent = registry.counts().blob_bytes.load(SeqCst);
     assert!(sent <= 300_001, "{sent} bytes left the registry");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_registry_is_intercepted_once_it_has_answered() {
+    let world = World::start(1).await;
+    let kind = Kind {
+        ping_delay: Duration::from_secs(4),
+        ..Kind::default()
+    };
+    let registry = world.registry(kind).await;
+    let url = registry.blob_url("a", &registry.put("a", &content(31, 1000)));
+    // This client trusts only the proxy's certificates, so it fails in a tunnel.
+    eventually("the proxy intercepts", async || {
+        collect(world.host(0).client().get(&url)).await.is_ok()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

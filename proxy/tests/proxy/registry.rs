@@ -132,6 +132,8 @@ pub(crate) struct Kind {
     pub(crate) is_silent: bool,
     /// How long it needs for each request for a manifest or blob.
     pub(crate) delay: Duration,
+    /// How long it needs for `/v2/`.
+    pub(crate) ping_delay: Duration,
     /// How it treats nodes, recognized by their `User-Agent`. Test clients send none.
     pub(crate) to_nodes: ToNodes,
     /// Offset at which bodies stall until resumed.
@@ -355,8 +357,13 @@ where
 
 /// Waits as a slow or silent registry does.
 async fn hesitate(kind: &Kind, path: &str) {
-    if !kind.delay.is_zero() && path != "/v2/" {
-        sleep(kind.delay).await;
+    let delay = if path == "/v2/" {
+        kind.ping_delay
+    } else {
+        kind.delay
+    };
+    if !delay.is_zero() {
+        sleep(delay).await;
     }
     if kind.is_silent {
         std::future::pending::<()>().await;
