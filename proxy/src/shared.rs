@@ -6,11 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::catalogue::notes::Notes;
+use dfnode_content::registry::authorization_cache::Key;
 use dfnode_content::registry::{Base, Registries};
+use dfnode_content::upstream::credential::Credential;
 use dfnode_content::upstream::{Client, Event, KeyedLocks, Recent};
 use dfnode_node::Handle;
 use dfnode_node::outbound::{Allowlist, TrustError};
 use dfnode_tracker::{TaskId, VersionId};
+use hyper::Request;
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -23,7 +26,7 @@ use crate::hub::Hubs;
 use crate::intercept::ca::Ca;
 use crate::intercept::distrust::Distrust;
 use crate::intercept::leaf::LeafCache;
-use crate::origin::{Authority, Scheme};
+use crate::origin::{Authority, Origin, Scheme};
 use crate::pulls::Pulls;
 use crate::s3::{Grants, Readers};
 use crate::serve::sha512::CorruptBlobs;
@@ -182,6 +185,14 @@ impl ProxyContext {
     /// Spawns a task that is cancelled when the proxy stops.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.client.spawn(Box::pin(work));
+    }
+
+    /// The key under which a registry's authorization of `request` is remembered.
+    pub(crate) fn authorization_of(&self, origin: &Origin, request: &Request<()>) -> Key {
+        let authorizations = &self.registries.authorizations;
+        let credential = Credential::of(request.headers(), authorizations.hash_key());
+        let target = request.uri().path_and_query();
+        authorizations.key(credential, origin, target.map_or("", |it| it.as_str()))
     }
 
     /// Returns the cache of host certificates, if a certificate authority exists.

@@ -8,7 +8,7 @@ use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::authorization_cache::Key;
 use dfnode_content::registry::authorize::{self, Verdict};
 use dfnode_content::registry::question::DIGEST;
-use dfnode_content::upstream::credential::{Credential, for_source, may_identify, route_of};
+use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
 use dfnode_content::upstream::{head, redirect, set, url_of};
 use dfnode_http::{Body, Wait, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy};
@@ -63,13 +63,9 @@ pub(crate) async fn serve(
     if wants_location && headers.keys().any(may_identify) {
         return Err(Bypass::WantsRedirect);
     }
-    let credential = Credential::of(headers, shared.registries.authorizations.hash_key());
     let target = request.uri().path_and_query();
     let target = target.map_or("", |target| target.as_str());
-    let authorization = shared
-        .registries
-        .authorizations
-        .key(credential, origin, target);
+    let authorization = shared.authorization_of(origin, request);
     let asked = Instant::now();
     let verdict = authorize::check(&shared.registries, origin, request, path, authorization);
     let (length, source) = match Box::pin(verdict).await {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
-use dfnode_content::upstream::UpstreamError;
 use dfnode_content::upstream::redirect;
 use dfnode_http::{Body, Resume, RetryPolicy, copy};
 use dfnode_node::source::{Held, held};
@@ -36,6 +35,8 @@ pub(super) struct Upstream {
     end: u64,
     /// The pause before the next request; `None` if none follows.
     pause: Option<Duration>,
+    /// Whether the client's token has expired. Only the client can get another, so the pauses just give the node time.
+    is_refused: bool,
 }
 
 /// An upstream response being read.
@@ -61,6 +62,7 @@ impl Upstream {
             resume: Resume::new(RETRIES, range),
             end,
             pause: Some(Duration::ZERO),
+            is_refused: false,
         }
     }
 
@@ -128,13 +130,19 @@ impl Upstream {
             sleep(pause).await;
         }
         let wanted = self.resume.wanted();
-        let answered = source.request_range(wanted.start, wanted.end).await?;
-        let is_gap = answered.as_ref().is_err_and(UpstreamError::is_gap);
-        self.part = answered.ok().flatten();
-        match &self.part {
-            Some(part) => self.resume.begin(part.first),
-            None if is_gap => self.pause = self.resume.retry_in_gap(),
-            None => self.pause = self.resume.retry(false),
+        let answered = if self.is_refused {
+            Answered::Refused
+        } else {
+            source.request_range(wanted.start, wanted.end).await?
+        };
+        self.is_refused = matches!(answered, Answered::Refused);
+        match answered {
+            Answered::Part(part) => {
+                self.resume.begin(part.first);
+                self.part = Some(part);
+            }
+            Answered::Gap => self.pause = self.resume.retry_in_gap(),
+            Answered::Refused | Answered::Unusable => self.pause = self.resume.retry(false),
         }
         if self.sends_whole() {
             // Without range support, every further request would transfer all earlier bytes again.
@@ -144,8 +152,15 @@ impl Upstream {
     }
 }
 
-/// The outcome of a request for a range. `None` stands for a response that is not usable.
-type Answered = Result<Option<Part>, UpstreamError>;
+/// The outcome of a request for a range.
+enum Answered {
+    Part(Part),
+    /// The upstream cannot be reached at the moment.
+    Gap,
+    /// The upstream wants another login.
+    Refused,
+    Unusable,
+}
 
 impl Source {
     /// Requests `at..end` from the upstream.
@@ -157,7 +172,7 @@ impl Source {
             }
         };
         let Ok(range) = HeaderValue::try_from(format!("bytes={at}-{}", end - 1)) else {
-            return Ok(Ok(None));
+            return Ok(Answered::Unusable);
         };
         set(RANGE, range);
         set(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
@@ -172,14 +187,23 @@ impl Source {
             Ok(last) if last.was_redirected && self.validator != Validator::Digest => {
                 Err(HasChanged)
             }
+            Ok(last)
+                if !last.was_redirected && last.answer.status() == StatusCode::UNAUTHORIZED =>
+            {
+                // The client's next attempt must see the challenge.
+                let key = self.shared.authorization_of(&self.origin, &self.request);
+                self.shared.registries.authorizations.remove(key);
+                Ok(Answered::Refused)
+            }
             Ok(last) => {
                 let mut part = interpret(last.answer, at, self.length, &self.validator)?;
                 if let Some(part) = part.as_mut().filter(|_| is_signed(&self.request, &RANGE)) {
                     part.is_whole = true;
                 }
-                Ok(Ok(part))
+                Ok(part.map_or(Answered::Unusable, Answered::Part))
             }
-            Err(error) => Ok(Err(error)),
+            Err(error) if error.is_gap() => Ok(Answered::Gap),
+            Err(_) => Ok(Answered::Unusable),
         }
     }
 }
