@@ -102,10 +102,10 @@ fn a_harmful_value_comes_with_the_way_back() {
     let before = node.json(&["config", "list"]);
     for (harmful, harm) in [
         ("total-limit=100", "1 GB takes 115 days"),
-        ("total-limit=100 --zone z", "stall"),
+        ("total-limit=100 --zone z", "1 GB takes"),
         ("total-limit=100Mb", "bit"),
-        ("local-limit=10K", "stall"),
-        ("child-limit=1", "stall"),
+        ("local-limit=10K", "1 GB takes"),
+        ("child-limit=1", "1 GB takes"),
         ("cache-size=50", "no room"),
         ("cache-ttl=7s", "nearly empty"),
         ("keep-free=99%", "empti"),

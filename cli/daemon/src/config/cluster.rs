@@ -44,15 +44,17 @@ fn risk(values: NodeArgs) -> Option<String> {
         .or(values.child_limit)
     {
         let bytes = rate.bytes.get();
-        let stall = (bytes < LOW_RATE).then(|| {
+        let slowness = (bytes < LOW_RATE).then(|| {
             let time = match 1_000_000_000 / bytes / 60 {
                 minutes @ ..120 => format!("{minutes} minutes"),
                 minutes @ 120..2880 => format!("{} hours", minutes / 60),
                 minutes => format!("{} days", minutes / 1440),
             };
-            format!("at {bytes} bytes a second, 1 GB takes {time}, so downloads stall (100 MB a second is written 100M)")
+            format!(
+                "at {bytes} bytes a second, 1 GB takes {time} (100 MB a second is written 100M)"
+            )
         });
-        return stall.or(rate.warning);
+        return slowness.or(rate.warning);
     }
     if let Some(size) = values.cache_size.filter(|it| it.0 < SMALL_CACHE) {
         return Some(format!(
