@@ -393,6 +393,7 @@ impl Resources {
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         DriverContext {
             me,
+            windows: Arc::default(),
             parents: parents.map(|it| Arc::new(self.source.parents(it, me, metrics.clone()))),
             identity: self.identity.clone(),
             data: config.data.clone(),

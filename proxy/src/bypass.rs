@@ -163,7 +163,11 @@ impl Bypass {
                 "mirror-login",
                 "the mirror wants a login, which the engine does not give to the node",
             ),
-            Self::NoSpace => ("node-failed", "the node's cache has no room for the file"),
+            Self::NoSpace => (
+                "node-failed",
+                "the node's cache has no room for the file, and no other host could supply it, so each host may read its own copy; \
+                 raise cache-size or free disk space, or use `dfnode get`, whose output needs no room in the cache",
+            ),
             Self::NodeFailed => ("node-failed", "the node could not serve the content"),
         };
         (label, Some(why))

@@ -41,6 +41,7 @@ mod tracker;
 mod version_rule;
 mod view;
 mod wait_reason;
+mod window;
 pub mod wire;
 
 pub use blocks::BlockSet;
@@ -79,6 +80,8 @@ pub use tracker::{PieceReport, Tracker};
 pub use version_rule::{Need, Ruling};
 pub use view::best_coordinators;
 pub use wait_reason::WaitReason;
+#[doc(hidden)]
+pub use window::Availability;
 
 // The names of the first release.
 pub use self::{

@@ -180,7 +180,8 @@ impl Meta {
     }
 
     /// Whether a read can begin at any block.
-    pub(crate) const fn is_resumable(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_resumable(&self) -> bool {
         self.ranges && !self.single
     }
 

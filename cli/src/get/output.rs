@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use basics::{QUICK_BYTES, folder_of};
 use draft::Draft;
+pub(super) use pipe_reader::PipeReader;
 use stream::{Stream, StreamError};
 
 use crate::exit::Failure;
@@ -67,7 +68,7 @@ enum Sink {
     File(Option<Draft>),
     Stream(Box<Stream>),
     /// The small files of a shared folder.
-    Pack(Box<Unpacker>),
+    Pack(Box<Unpacker>, Option<PipeReader>),
 }
 
 impl Output {
@@ -162,7 +163,7 @@ impl Output {
             path: "the folder".into(),
             stop: CancellationToken::new(),
             part: (0, u64::MAX),
-            sink: Sink::Pack(Box::new(unpacker)),
+            sink: Sink::Pack(Box::new(unpacker), None),
             _held: None,
         }
     }
@@ -179,7 +180,8 @@ impl Output {
                 }
                 Ok(())
             }
-            Sink::Pack(unpacker) => {
+            Sink::Pack(unpacker, pipe) => {
+                *pipe = PipeReader::of(&started.file, 0);
                 unpacker.start(Arc::clone(&started.file.0));
                 Ok(())
             }
@@ -191,7 +193,7 @@ impl Output {
     pub(super) const fn draft(&mut self) -> Option<&mut Draft> {
         match &mut self.sink {
             Sink::File(draft) => draft.as_mut(),
-            Sink::Stream(_) | Sink::Pack(_) => None,
+            Sink::Stream(_) | Sink::Pack(..) => None,
         }
     }
 
@@ -201,7 +203,7 @@ impl Output {
             Sink::File(draft) => draft
                 .as_ref()
                 .is_some_and(|draft| draft.lacks(end) > QUICK_BYTES),
-            Sink::Stream(_) | Sink::Pack(_) => true,
+            Sink::Stream(_) | Sink::Pack(..) => true,
         }
     }
 
@@ -215,7 +217,12 @@ impl Output {
                 })
                 .map_err(StreamError::Io),
             Sink::Stream(stream) => stream.write_to(progress.contiguous, &self.stop),
-            Sink::Pack(unpacker) => unpacker.advance(&progress.runs).map_err(StreamError::Io),
+            Sink::Pack(unpacker, Some(pipe)) => pipe
+                .read_to(progress.contiguous, &self.stop, |_, bytes| {
+                    unpacker.feed(bytes)
+                })
+                .map_err(StreamError::Io),
+            Sink::Pack(unpacker, None) => unpacker.advance(&progress.runs).map_err(StreamError::Io),
         };
         outcome.map_err(|error| self.ended(error))
     }
@@ -225,7 +232,7 @@ impl Output {
         match &mut self.sink {
             Sink::File(draft) => *draft = None,
             // A stream continues if the new data matches what it has already written. A pack starts anew.
-            Sink::Stream(_) | Sink::Pack(_) => {}
+            Sink::Stream(_) | Sink::Pack(..) => {}
         }
     }
 
@@ -239,7 +246,7 @@ impl Output {
             Sink::Stream(stream) => stream
                 .finish(self.part.0.saturating_add(summary.bytes), &self.stop)
                 .map(|()| None),
-            Sink::Pack(unpacker) => {
+            Sink::Pack(unpacker, _) => {
                 let finished = unpacker.finish(summary.bytes);
                 finished.map(|()| None).map_err(StreamError::Io)
             }

@@ -320,8 +320,10 @@ impl<'a> Session<'a> {
                 }
                 Ok(GetEvent::Restarted) => {
                     self.progress.show(&GetProgress::default());
-                    self.progress
-                        .note("the data received so far is no longer valid; starting over");
+                    if self.reached > 0 {
+                        self.progress
+                            .note("the data received so far is no longer valid; starting over");
+                    }
                     self.write(0, |output| {
                         output.restart();
                         Ok(())

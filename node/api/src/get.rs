@@ -10,6 +10,7 @@ mod ending;
 mod error;
 mod fetch;
 mod output;
+mod piped;
 mod stream;
 mod trace_parent;
 mod view;

@@ -14,6 +14,19 @@ pub fn part_of(request: &Fetch) -> Option<Part> {
         .filter(|_| request.digest.is_none() && !checks_git_digest(request))
 }
 
+/// Whether the caller can take its bytes in order, without a cache file. A range cannot be checked on its way.
+pub fn takes_stream(request: &Fetch) -> bool {
+    let is_checked = request.digest.is_some() || checks_git_digest(request);
+    (request.pipe || request.streamed_range().is_some())
+        && !request.is_background()
+        && (!is_checked || wants_all(request.read_range()))
+}
+
+/// Whether `range` covers a file of any length.
+pub const fn wants_all(range: Option<Part>) -> bool {
+    matches!(range, None | Some((0, None)))
+}
+
 /// Whether a cached file is compared with its git digest for this request.
 pub fn checks_git_digest(request: &Fetch) -> bool {
     let expected = request.expected().filter(|it| it.is_in_git());

@@ -313,6 +313,7 @@ impl Connection {
             let helper = request.helper().map(Into::into);
             request = request.with_descriptor(descriptor, helper);
         }
+        request.set_may_offer_draft(true);
         let mut begin = Box::pin(service.fetch(self.caller, request));
         let outcome = loop {
             tokio::select! {

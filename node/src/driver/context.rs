@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 
 use super::activity::Activity;
 use super::stats::{Bypass, Stats};
+use super::windows::Windows;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
 use crate::here::HostLocal;
@@ -41,6 +42,7 @@ pub(crate) struct DriverContext {
     pub(crate) data: PathBuf,
     pub(crate) transport: Transport,
     pub(crate) store: Store,
+    pub(crate) windows: Arc<Windows>,
     pub(crate) compression: Arc<Compression>,
     pub(crate) source: Source,
     pub(crate) parents: Option<Arc<Parents>>,
@@ -115,6 +117,12 @@ impl DriverContext {
     /// The name of a member, for the log.
     pub(crate) fn host(&self, peer: &PeerId) -> String {
         self.news.names.host(peer)
+    }
+
+    /// Whether the node writes its callers' outputs. An embedded node ends with its download, and its next process could
+    /// not resume from a nameless draft.
+    pub(super) fn writes_outputs(&self) -> bool {
+        self.about.role == Role::Daemon && self.settings.borrow().writes_outputs()
     }
 
     /// Counts a download that goes past the cluster.

@@ -26,6 +26,7 @@ mod reads;
 mod stats;
 mod tasks;
 mod views;
+mod windows;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -36,6 +36,7 @@ crate::counters! {
         background_waits: "background_read_waits" => "Times that a background read of a source was found waiting for its share of the link",
         downloads: "downloads" => "Downloads that local callers asked for",
         unconfirmed: "unconfirmed_downloads" => "Downloads that got a version without the source's confirmation",
+        streamed: "streamed_downloads" => "Downloads that got blocks in order, because the cache had no room for the file",
         unshared: "unshared_downloads" => "Downloads that could not share the response of other hosts",
     }
 }

@@ -27,7 +27,7 @@ use super::outside::{Registry, record};
 use super::progress::WriteFailure;
 use super::room::SpaceDecision;
 use super::writer::{Job, Part, WriteQueue};
-use super::{DEFAULT_SHARE_SPACE, Portion, StoreConfig, StoreEvent};
+use super::{DEFAULT_SHARE_SPACE, Portion, StoreConfig, StoreEvent, Wanted};
 
 /// A task counts as in use for this long after its last caller, because other hosts pull the same image a little later.
 const IDLE_AFTER_MS: u64 = 15_000;
@@ -142,8 +142,8 @@ impl Inner {
     }
 
     /// Reserves space for a new entry and creates its file. Blocking.
-    pub(super) fn open(&self, entry: &Arc<Entry>, part: Option<u64>) {
-        let made = self.admit(entry, part).and_then(|()| {
+    pub(super) fn open(self: &Arc<Self>, entry: &Arc<Entry>, wanted: Wanted) {
+        let made = self.admit_for(entry, wanted).and_then(|()| {
             entry.create_file().map_err(|error| ReserveError::Io {
                 why: error.to_string(),
             })

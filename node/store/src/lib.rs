@@ -49,6 +49,7 @@ mod span;
 mod tests;
 mod url_filter;
 mod view;
+mod wanted;
 pub mod whole_digest;
 mod writer;
 
@@ -83,6 +84,8 @@ pub use self::reserve::Pin;
 pub use self::shields::Shields;
 pub use self::space_watch::{Returns, SpaceWatch, SpaceWatches, WORTH_BYTES};
 pub use self::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
+#[doc(hidden)]
+pub use self::wanted::Wanted;
 
 /// A cheaply cloneable handle to the store.
 ///

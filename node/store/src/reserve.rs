@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use super::catalog::Against;
 use super::entry::Opening;
 use super::inner::Inner;
-use super::{About, Portion, ReserveError, SpaceWatches, Store, disk_bytes};
+use super::{About, Portion, ReserveError, SpaceWatches, Store, Wanted, disk_bytes};
 
 impl Store {
     /// Reserves space and creates the file for a version of a task.
@@ -29,27 +29,27 @@ impl Store {
         meta: &Meta,
         about: About,
     ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
-        self.reserve_part(task, meta, about, None)
+        self.reserve_for(task, meta, about, Wanted::Whole)
     }
 
-    /// Like [`Self::reserve`], but settles for `part` more bytes if the whole version does not fit. Stored blocks are
+    /// Like [`Self::reserve`], but settles for what is `wanted` if the whole version does not fit. Stored blocks are
     /// kept even if that fails too.
     #[doc(hidden)]
-    pub fn reserve_part(
+    pub fn reserve_for(
         &self,
         task: TaskId,
         meta: &Meta,
         about: About,
-        part: Option<u64>,
+        wanted: Wanted,
     ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
         let (entry, is_new) = self.inner().enter(task, meta, about);
         let mut opened = entry.opened.subscribe();
         let inner = Arc::clone(self.inner());
         let mut more = None;
         if is_new {
-            drop(spawn_blocking(move || inner.open(&entry, part)));
+            drop(spawn_blocking(move || inner.open(&entry, wanted)));
         } else if entry.is_part() {
-            more = Some(spawn_blocking(move || inner.admit(&entry, part)));
+            more = Some(spawn_blocking(move || inner.admit_for(&entry, wanted)));
         }
         async move {
             if let Some(more) = more {

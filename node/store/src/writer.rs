@@ -211,10 +211,14 @@ pub(super) fn run(inner: &Inner) {
 }
 
 fn write(inner: &Inner, job: &Job) {
+    if job.entry.awaits_draft() {
+        return;
+    }
     job.entry.hash_subtrees(job.block);
     if let Some(count) = job.entry.write_outside(job.block) {
         return inner.written(&job.entry, count);
     }
+    inner.reserve_late(&job.entry, job.block);
     while let Some((bytes, offset)) = job.entry.begin_write(job.block) {
         let outcome = job.entry.file().and_then(|file| {
             simulated::check_write(bytes.len())?;

@@ -25,6 +25,7 @@ mod many;
 mod memory;
 mod model;
 mod network;
+mod no_room;
 mod pair;
 mod proxy;
 mod pull;
@@ -71,6 +72,8 @@ enum Benchmark {
     Pair(pair::Plan),
     /// All hosts pull an image with docker at once: through the nodes, and directly.
     Pull(pull::Plan),
+    /// Hosts without room, and hosts with room, pull the layers of an image that another host has.
+    NoRoom(no_room::Plan),
     /// Measures the latency that the proxy adds, and its throughput for cached blobs.
     Proxy(proxy::Plan),
     /// Measures an idle cluster: traffic, memory, and the time to detect a failure.
@@ -120,6 +123,7 @@ fn main() {
         Benchmark::Pull(_) | Benchmark::Proxy(_) => {
             [&engines::PROGRAMS[..], &registries::PROGRAMS].concat()
         }
+        Benchmark::NoRoom(_) => registries::PROGRAMS.to_vec(),
         Benchmark::FlashCrowd(plan) => plan.programs(),
         Benchmark::Store(_) => vec!["python3"],
         Benchmark::Model(_) => vec!["python3", "nginx"],
@@ -148,6 +152,7 @@ fn main() {
         Benchmark::Folder(plan) => folder::measure(&plan),
         Benchmark::Share(plan) => share::measure(&plan),
         Benchmark::Pair(plan) => pair::measure(&plan),
+        Benchmark::NoRoom(plan) => no_room::measure(&plan),
         Benchmark::Pull(plan) => pull::measure(&plan),
         Benchmark::Proxy(plan) => proxy::measure(&plan),
         Benchmark::Idle(plan) => idle::measure(&plan),

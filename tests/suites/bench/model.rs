@@ -53,6 +53,9 @@ pub(crate) struct Plan {
     /// The number of runs through the nodes. The direct download, which only the source's link limits, runs once.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
+    /// The nodes' `cache-size`.
+    #[arg(long)]
+    cache_size: Option<ByteSize>,
     #[command(flatten)]
     network: Network,
 }
@@ -61,6 +64,8 @@ pub(crate) struct Plan {
 enum Client {
     /// `hf download` from the hub's stand-in, with the node in `HF_ENDPOINT`.
     Hf,
+    /// `dfnode get` from the same hub. The direct download uses `hf`.
+    Get,
     /// boto3's `download_file` from MinIO, under `dfnode exec`. The nodes have a key.
     Boto3,
 }
@@ -80,14 +85,14 @@ struct Shard {
 impl Client {
     fn start_source(self, site: &Site) -> Store<'_> {
         match self {
-            Self::Hf => Store::start(site.lab(), Kind::StandIn("hf")),
+            Self::Hf | Self::Get => Store::start(site.lab(), Kind::StandIn("hf")),
             Self::Boto3 => site.minio(Kind::Minio),
         }
     }
 
     fn node_options(self, site: &Site) -> Options {
         let run = match self {
-            Self::Hf => vec![format!("--hub-upstream={HUB}")],
+            Self::Hf | Self::Get => vec![format!("--hub-upstream={HUB}")],
             Self::Boto3 => [
                 vec![format!("--store={S3}")],
                 site.node_key("s3://bucket", S3),
@@ -105,7 +110,7 @@ impl Client {
         let names: Vec<_> = shards.iter().map(|shard| &*shard.name).collect();
         let names = names.join(" ");
         let command = match self {
-            Self::Hf => "hf download owner/model --local-dir out".to_owned(),
+            Self::Hf | Self::Get => "hf download owner/model --local-dir out".to_owned(),
             Self::Boto3 => format!(
                 "AWS_ENDPOINT_URL={S3} AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET} \
                  $TOOLS/boto3/bin/python -c '{BOTO3}' {names}"
@@ -113,13 +118,18 @@ impl Client {
         };
         let script = |variables: &str| format!("mkdir out; {variables} {command}");
         let job = match (self, route) {
-            (Self::Hf, Route::Direct) => {
+            (Self::Hf | Self::Get, Route::Direct) => {
                 let variables = format!("SSL_CERT_FILE={TRUST_STORE} HF_ENDPOINT={HUB}");
                 shell(node, USER, &script(&variables))
             }
             (Self::Hf, Route::Node) => {
                 shell(node, USER, &script("HF_ENDPOINT=http://127.0.0.1:65001/hf"))
             }
+            (Self::Get, Route::Node) => shell(
+                node,
+                USER,
+                &format!("HF_ENDPOINT={HUB} dfnode get hf://owner/model -o out"),
+            ),
             (Self::Boto3, Route::Direct) => {
                 shell(node, USER, &script(&format!("AWS_CA_BUNDLE={TRUST_STORE}")))
             }
@@ -149,7 +159,11 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     let _relay = plan.network.begin_delay(lab);
     let (source, _nginx) = (plan.client.start_source(&site), site.nginx());
     let shards = publish(plan, &source);
-    let options = plan.client.node_options(&site);
+    let mut options = plan.client.node_options(&site);
+    options.run.extend(
+        plan.cache_size
+            .map(|size| format!("--cache-size={}", size.0)),
+    );
 
     let stopped = Cluster::prepare(lab, &options);
     // The direct download must not be the one that reads the client's program from the disk.

@@ -12,6 +12,7 @@ use ring::digest::{SHA256, digest};
 use tempfile::TempDir;
 
 use crate::fixture::{Cluster, ME, eventually, get};
+use crate::streams::{open, rest_of, without_room};
 
 const LENGTH: usize = 4_000_000;
 const PROOF_BYTES: u64 = 3 * 4096;
@@ -116,6 +117,24 @@ async fn two_holders_serve_all_hosts_for_a_proof() {
     })
     .await;
     assert!(scene.task(PULLERS).await.unwrap().complete);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_without_room_streams_after_a_proof() {
+    let mut scene = Scene::start(1).await;
+    let full = scene.cluster.add_with(without_room).await;
+    scene.cluster.meet().await;
+    let node = scene.cluster.node(full);
+    let impostor = Origin::start(&[("/blob", Resource::file(&noise(LENGTH, 91)))]).await;
+    assert!(
+        open(&node, scene.request(&impostor))
+            .await
+            .next()
+            .await
+            .is_err()
+    );
+    assert!(rest_of(open(&node, scene.request(&scene.registry)).await).await == scene.layer);
+    scene.assert_sent(0, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

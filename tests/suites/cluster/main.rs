@@ -26,5 +26,6 @@ mod single_responses;
 mod sizes;
 mod slow_peers;
 mod status;
+mod streams;
 mod versions;
 mod wait_reasons;

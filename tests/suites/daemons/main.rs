@@ -26,6 +26,7 @@ mod room;
 mod settings;
 mod shares;
 mod stores;
+mod streams;
 mod table;
 mod view;
 mod watching;

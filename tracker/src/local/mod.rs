@@ -17,6 +17,7 @@ mod rate_limits;
 mod replicas;
 mod small_files;
 mod tasks;
+mod windows;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -89,6 +89,9 @@ impl Session {
             return;
         }
         self.last_gain = cx.now;
+        if let Some(window) = &mut self.window {
+            window.in_memory.insert(block);
+        }
         if self.ledger.knows(block) {
             self.announce(cx, block);
         }

@@ -81,7 +81,7 @@ const fn starved_after(class: Class) -> Duration {
 }
 
 /// The rendezvous score of a block and a gateway. It is uniform and the same on every node.
-fn gateway_score(block: BlockIndex, gateway: &PeerId) -> u64 {
+pub(super) fn gateway_score(block: BlockIndex, gateway: &PeerId) -> u64 {
     let mut word = [0; 8];
     word.copy_from_slice(&gateway.as_bytes()[..8]);
     let mut mixed =

@@ -161,10 +161,11 @@ impl Session {
         self.heard(cx.now, &from);
         let asked = self.remove_request(cx, &from, block);
         let current = self.meta.as_ref().map(|meta| meta.version) == Some(version);
+        let has_no_place = self.window.is_some() && self.outside.contains(block);
         let Some(expected) = self
             .ledger
             .digest(block)
-            .filter(|_| current && !self.have.contains(block))
+            .filter(|_| current && !self.have.contains(block) && !has_no_place)
         else {
             self.request_offers(cx);
             return Verdict::Useless;

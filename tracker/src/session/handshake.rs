@@ -210,6 +210,7 @@ impl Session {
         }
         self.arm_tick(now);
         self.raise_priority(cx);
+        self.divide_window(cx);
         self.update_rates(now);
         self.request_offers(cx);
         self.offer(cx);

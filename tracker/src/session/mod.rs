@@ -22,6 +22,7 @@ mod picking;
 mod priorities;
 mod runs;
 mod upload;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,6 +46,7 @@ use crate::output::{Output, TaskEvent};
 use crate::packed::free_unused;
 use crate::rate_limit::RateLimit;
 use crate::scope::{Part, Scope};
+use crate::window::Window;
 
 /// Maximum number of neighbours, inbound and outbound combined.
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
@@ -81,6 +83,8 @@ pub(crate) struct Session {
     pub(crate) scope: Scope,
     /// The blocks that local callers do not want.
     pub(crate) outside: BlockSet,
+    /// Present while this node cannot store the file.
+    pub(crate) window: Option<Box<Window>>,
     pub(crate) ledger: Ledger,
     /// The blocks that local source reads will deliver soon.
     pub(crate) reading: BlockSet,
@@ -140,6 +144,7 @@ impl Session {
             wants: false,
             scope: Scope::Whole,
             outside: BlockSet::new(),
+            window: None,
             ledger: Ledger::default(),
             reading: BlockSet::new(),
             awaited: BlockSet::new(),
@@ -185,12 +190,15 @@ impl Session {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
+        let window = self.window.as_ref();
         self.blocks() == Some(self.have.len())
+            && window.is_none_or(|window| window.in_memory.is_empty())
     }
 
     /// Whether callers want only parts of the file and all their blocks are held.
     pub(crate) fn has_its_part(&self) -> bool {
-        !self.outside.is_empty()
+        self.window.is_none()
+            && !self.outside.is_empty()
             && self.blocks().is_some_and(|blocks| {
                 let all = BlockSet::all(blocks);
                 all.iter_matching([], [&self.have, &self.outside])
@@ -223,6 +231,10 @@ impl Session {
     fn apply_scope(&mut self) {
         let meta = self.meta.as_ref();
         self.outside = meta.map_or_else(BlockSet::new, |meta| self.scope.outside(&meta.layout));
+        if let Some(window) = &self.window {
+            self.outside = BlockSet::all(self.blocks().unwrap_or(0));
+            self.outside.subtract(&window.wanted);
+        }
         self.front.0 = self.first_missing(BlockIndex(0));
     }
 
@@ -358,6 +370,7 @@ impl Session {
         self.release_all_wanted(cx);
         self.cancel_all_uploads(cx);
         self.meta = None;
+        self.window = None;
         self.have = BlockSet::new();
         self.front = (BlockIndex(0), front_due(cx));
         self.reading = BlockSet::new();
@@ -437,6 +450,7 @@ impl Session {
             }
             self.update_rates(cx.now);
             self.allow_for_distance(cx);
+            self.tick_window(cx);
             self.end_silent_uploads(cx);
             self.end_silent_wants(cx);
             self.remind_holders(cx);

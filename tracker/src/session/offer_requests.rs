@@ -125,7 +125,12 @@ impl Session {
                     blocks -= 1;
                     recipients.push(id);
                 }
-            } else if peer.have.iter_matching([known], busy).next().is_some() {
+            } else if peer
+                .have
+                .iter_matching([known], self.not_to_ask(&id))
+                .next()
+                .is_some()
+            {
                 if blocks > 0 {
                     blocks -= 1;
                     recipients.push(id);

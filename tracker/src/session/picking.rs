@@ -53,7 +53,7 @@ impl Session {
         if self.is_far(from) {
             return self.pick_across(cx, theirs);
         }
-        let busy = [&self.have, &self.out, &self.reading, &self.outside];
+        let busy = self.not_to_ask(from);
         let (front, due) = self.front;
         let is_late = cx.now >= due && theirs.contains(front);
         if is_late && (self.is_free(front) || self.is_overdue(cx.now, front, from)) {
@@ -61,6 +61,9 @@ impl Session {
         }
         let known = self.ledger.known();
         let lowest = || theirs.iter_matching([known], busy).next();
+        if self.window.is_some() {
+            return lowest().or_else(|| self.pick_hedge(cx.now, theirs, from));
+        }
         if self.trades_in_order(theirs)
             && let Some(block) = lowest()
         {
@@ -89,10 +92,22 @@ impl Session {
         let peer = self.peers.get(from);
         let can_follow = |block: &u32| {
             let block = BlockIndex(*block);
-            self.is_free(block) && peer.is_some_and(|peer| peer.have.contains(block))
+            self.is_free(block)
+                && !self.expected_elsewhere(from).contains(block)
+                && peer.is_some_and(|peer| peer.have.contains(block))
         };
         let following = (first.0 + 1..first.0 + most).take_while(can_follow);
         first.0..following.last().unwrap_or(first.0) + 1
+    }
+
+    /// The blocks that are held, on their way, unwanted, or expected from another than `peer`.
+    pub(super) fn not_to_ask(&self, peer: &PeerId) -> [&BlockSet; 4] {
+        [
+            &self.have,
+            &self.out,
+            self.expected_elsewhere(peer),
+            &self.outside,
+        ]
     }
 
     /// Whether a block is wanted and signed, and neither held nor on its way.

@@ -186,6 +186,7 @@ impl Session {
         self.concurrency.weak = self.wants
             && self.class() == Class::Foreground
             && self.scope.parts().is_empty()
+            && self.window.is_none()
             && self.peers.values().any(shows_weakness);
     }
 

@@ -50,7 +50,7 @@ impl Task {
         Register {
             task: self.id,
             request,
-            holds: Holds::pack(&self.session.have, self.session.blocks()),
+            holds: Holds::pack(&self.session.stored(), self.session.blocks()),
             nearby: Holds::pack(&self.session.nearby(cx.now), self.session.blocks()),
             meta,
             wants,
@@ -63,7 +63,7 @@ impl Task {
                     || cx.now.saturating_since(self.session.last_progress(cx))
                         >= Duration::from_millis(500)),
             addr: None,
-            parts: self.session.scope.parts().to_vec(),
+            parts: self.session.registered_parts(),
         }
     }
 
@@ -227,7 +227,7 @@ impl Task {
         }
         if self.wish.is_some() {
             self.meet(cx, peers);
-            if is_known {
+            if is_known && self.session.window.is_none() {
                 self.read_without_lease(cx, peers);
             }
         }
@@ -238,7 +238,11 @@ impl Task {
             Extent::Blocks { meta, .. } => !self.has_version(meta),
             Extent::Probe | Extent::Validate { .. } => false,
         };
-        if !self.may_read() || is_of_other_version || self.reads.len() >= MAX_READS {
+        if !self.may_read()
+            || is_of_other_version
+            || self.leaves_unread(&lease.extent)
+            || self.reads.len() >= MAX_READS
+        {
             return self.decline_lease(cx, from, lease.id);
         }
         // If the coordinator lost its table but the file is cached here, validate it instead of reading it again.

@@ -16,6 +16,7 @@ mod small_file;
 mod spreading;
 mod state;
 mod versions;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -303,6 +304,7 @@ impl Task {
         self.dispute.fresh_blocks = 0;
         self.cancel_file_request(cx);
         self.session.unwant(cx);
+        self.session.close_window(cx);
         self.return_leases(cx);
         self.pace = None;
         if self.session.have.is_empty() {
@@ -471,7 +473,13 @@ impl Task {
         interested: usize,
     ) -> (Vec<Unsigned>, bool) {
         self.check_file_request(cx);
-        self.watch_pace(cx);
+        if self.session.window.is_none() {
+            self.watch_pace(cx);
+        } else if self.session.is_window_full() {
+            // A slow caller is no stall.
+            self.session.last_gain = cx.now;
+            self.reset_cut_off();
+        }
         self.session.handle_timeout(cx);
         let may_wait = cx.has_many_reads && self.session.neighbour_count() == 0;
         let due = self

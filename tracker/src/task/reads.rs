@@ -185,6 +185,9 @@ impl Task {
 
     /// Whether a read covers only unwanted blocks and can be abandoned.
     fn is_needless(&self, lease: u64) -> bool {
+        if self.session.window.is_some() {
+            return true;
+        }
         let read = self.reads.get(&lease);
         read.is_some_and(|read| {
             let can_be_left = read.meta.as_ref().is_some_and(Meta::is_resumable);

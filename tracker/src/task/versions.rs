@@ -64,7 +64,7 @@ impl Task {
 
     /// Asks the source to authorize the callers for this version, unless they are authorized or a running read will
     /// decide it.
-    fn request_authorization(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn request_authorization(&mut self, cx: &mut Context<'_>) {
         let Some(meta) = self.session.meta.clone() else {
             return;
         };

@@ -17,14 +17,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The read end of a pipe and its offset in the content.
 #[derive(Debug)]
-pub(super) struct PipeReader {
+pub(in crate::get) struct PipeReader {
     pipe: CacheFile,
     at: u64,
 }
 
 impl PipeReader {
     /// Returns a reader if `file` is a pipe. The pipe starts at byte `first` of the content.
-    pub(super) fn of(file: &CacheFile, first: u64) -> Option<Self> {
+    pub(in crate::get) fn of(file: &CacheFile, first: u64) -> Option<Self> {
         file.is_pipe().then(|| Self {
             pipe: file.clone(),
             at: first,
@@ -33,7 +33,7 @@ impl PipeReader {
 
     /// Reads up to byte `end`, passing each chunk and its offset to `take`. Returns early if the node closes the pipe;
     /// the node's next event has the reason.
-    pub(super) fn read_to<E: From<io::Error>>(
+    pub(in crate::get) fn read_to<E: From<io::Error>>(
         &mut self,
         end: u64,
         stop: &CancellationToken,

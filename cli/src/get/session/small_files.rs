@@ -1,5 +1,6 @@
 //! Reads the small files that describe a download: a checksum file, or a shared folder's list.
 
+use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -15,6 +16,7 @@ use crate::exit::{Exit, Failure};
 use crate::get::listing::MAX_CORRECTIONS;
 use crate::get::name::unescape;
 use crate::get::node::DownloadError;
+use crate::get::output::PipeReader;
 use crate::get::sums::{MAX_SUMS_BYTES, find};
 use crate::get::sums_place::{self, SumsPlace};
 
@@ -70,12 +72,13 @@ impl Session<'_> {
         mut request: Fetch,
         limit: u64,
     ) -> Result<Vec<u8>, Failure> {
-        request.pipe = false;
+        request.pipe = true;
         // The file may never end.
         request.range = Some((0, Some(limit)));
         let mut opened = self.open(request.clone()).await?;
         let mut download = self.unless_stopped_begin(&opened.request).await?;
         let (mut file, mut lost, mut corrections, mut pauses) = (None, 0, 0, 0);
+        let mut piped = None;
         let stop = self.stop.clone();
         let bytes = loop {
             let event = tokio::select! {
@@ -84,9 +87,23 @@ impl Session<'_> {
                 event = next_event(&mut download, &request.url, &self.progress) => event,
             };
             match event {
-                Ok(GetEvent::Started(started)) => file = Some(started.file),
+                Ok(GetEvent::Started(started)) => {
+                    piped = PipeReader::of(&started.file, 0).map(|pipe| (pipe, Vec::<u8>::new()));
+                    file = Some(started.file);
+                }
                 Ok(GetEvent::Restarted) => file = None,
-                Ok(GetEvent::Progress(_)) => {}
+                Ok(GetEvent::Progress(progress)) => {
+                    if let Some((mut pipe, mut text)) = piped.take() {
+                        let stop = stop.clone();
+                        let read = spawn_blocking(move || {
+                            let read = pipe.read_to(progress.contiguous, &stop, |_, bytes| {
+                                text.write_all(bytes)
+                            });
+                            read.map(|()| (pipe, text))
+                        });
+                        piped = Some(read.await??);
+                    }
+                }
                 Ok(GetEvent::Done(summary)) => break summary.bytes,
                 Err(DownloadError::Failed(error)) => {
                     let failure = Failure::from(error);
@@ -109,6 +126,9 @@ impl Session<'_> {
                 Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
             }
         };
+        if let Some((_, text)) = piped {
+            return Ok(text);
+        }
         let mut text = vec![0; usize::try_from(bytes.min(limit + 1))?];
         if let Some(file) = file {
             file.0.read_exact_at(&mut text, 0)?;

@@ -29,6 +29,8 @@ use crate::print;
 
 /// The default number of parts at once.
 const PARTS_AT_ONCE: usize = 4;
+/// A pack with a longer file needs the cache, because the files of a piped pack pass through memory.
+const MAX_PIPED_FILE_BYTES: u64 = 64 * 1024 * 1024;
 /// How often a folder is tried that another download is writing.
 const LOCK_PERIOD: Duration = Duration::from_millis(50);
 
@@ -229,8 +231,9 @@ impl Version<'_> {
             let base = bases.get(*part).copied().flatten();
             let base = base.map(|digest| self.address.part(digest));
             let mut request = self.request(self.address.part(list.parts[*part].digest), base);
-            // The files of a pack are read by their offsets.
-            request.pipe = !files.iter().any(|it| it.is_packed());
+            request.pipe = files
+                .iter()
+                .all(|file| !file.is_packed() || file.length <= MAX_PIPED_FILE_BYTES);
             let session = Session::new(self.shared, request, Path::new(""), self.progress.part());
             parts.push(write(session, target, list, files).boxed());
         }

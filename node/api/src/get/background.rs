@@ -34,7 +34,8 @@ pub(super) fn finish_in_background(
             if let GetEvent::Started(started) = event {
                 let is_it = version.is_none_or(|version| version == started.version)
                     && (length.is_none() || length == started.length);
-                if !is_it {
+                // Nothing is stored of a download that comes through a pipe.
+                if !is_it || started.file.is_pipe() {
                     break;
                 }
                 timeout = BACKGROUND_TIMEOUT;

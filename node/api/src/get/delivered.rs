@@ -61,6 +61,21 @@ impl Delivered {
         matches!(found, Ok(Ok(found)) if found == self.hash.finalize())
     }
 
+    /// Adds those of the `bytes` at offset `at` to `hash` that lie in the delivered ranges.
+    pub(super) fn hash_again(&self, hash: &mut blake3::Hasher, at: u64, bytes: &[u8]) {
+        let index = |offset: u64| {
+            usize::try_from(offset.saturating_sub(at))
+                .map_or(bytes.len(), |index| index.min(bytes.len()))
+        };
+        for run in &self.runs {
+            hash.update(&bytes[index(run.start)..index(run.end)]);
+        }
+    }
+
+    pub(super) fn has_hash(&self, hash: &blake3::Hasher) -> bool {
+        hash.finalize() == self.hash.finalize()
+    }
+
     /// Feeds the delivered bytes to `hasher`. Returns `None` if their file has changed or cannot be read. Blocking.
     pub(super) fn replay(&self, mut hasher: Hasher) -> Option<Hasher> {
         let Some(file) = &self.file else {

@@ -44,6 +44,8 @@ pub struct Fetch {
     #[serde(skip)]
     is_proved: bool,
     #[serde(skip)]
+    draft: DraftOffer,
+    #[serde(skip)]
     proxied: Option<Box<Proxied>>,
     #[serde(skip)]
     expected: Option<Arc<Expected>>,
@@ -56,10 +58,20 @@ pub struct Fetch {
     after_task: Option<TaskId>,
 }
 
+/// Whether the caller can be asked for the draft of its output.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum DraftOffer {
+    #[default]
+    Impossible,
+    Possible,
+}
+
 /// What the proxy knows about its client.
 #[derive(Clone, PartialEq, Eq)]
 struct Proxied {
     trace_parent: Option<TraceParent>,
+    /// The bytes that the client reads in order, if it does. A request that prefetches asks for more.
+    streamed: Option<(u64, Option<u64>)>,
 }
 
 /// The file or helper that a caller brings. Over the control socket, the node asks for the descriptor.
@@ -203,14 +215,53 @@ impl Fetch {
     #[doc(hidden)]
     #[must_use]
     pub fn for_proxy(mut self, trace_parent: Option<TraceParent>) -> Self {
-        self.proxied = Some(Box::new(Proxied { trace_parent }));
+        self.proxied = Some(Box::new(Proxied {
+            trace_parent,
+            streamed: None,
+        }));
         self
+    }
+
+    /// Says that the proxy reads `range` with a [`ByteStream`](super::ByteStream), which can take peers' blocks from a pipe.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn streamed(mut self, range: Option<(u64, Option<u64>)>) -> Self {
+        if let Some(proxied) = &mut self.proxied {
+            proxied.streamed = Some(range.unwrap_or((0, None)));
+        }
+        self
+    }
+
+    pub(crate) fn streamed_range(&self) -> Option<(u64, Option<u64>)> {
+        self.proxied.as_ref()?.streamed
     }
 
     /// Whether the request is for a client of the proxy.
     #[doc(hidden)]
     pub const fn is_for_proxy(&self) -> bool {
         self.proxied.is_some()
+    }
+
+    /// The range that the caller reads.
+    #[doc(hidden)]
+    pub fn read_range(&self) -> Option<(u64, Option<u64>)> {
+        self.streamed_range().or(self.range)
+    }
+
+    /// Sets whether the caller can be asked for the draft of its output.
+    #[doc(hidden)]
+    pub const fn set_may_offer_draft(&mut self, may_offer: bool) {
+        self.draft = if may_offer {
+            DraftOffer::Possible
+        } else {
+            DraftOffer::Impossible
+        };
+    }
+
+    /// Whether the node may be able to write the caller's output. A caller that accepts no pipe needs the cache file.
+    #[doc(hidden)]
+    pub fn may_offer_draft(&self) -> bool {
+        self.draft == DraftOffer::Possible && self.pipe && self.range.is_none()
     }
 
     /// The caller's span, if it names one.
@@ -343,6 +394,7 @@ impl Fetch {
             is_background: _,
             is_unconfirmed: _,
             is_proved: _,
+            draft: _,
             proxied: _,
             expected: _,
             supplied: None,
@@ -376,6 +428,7 @@ impl From<GetRequest> for Fetch {
             is_background: false,
             is_unconfirmed: false,
             is_proved: false,
+            draft: DraftOffer::Impossible,
             proxied: None,
             expected: None,
             supplied: None,

@@ -112,6 +112,16 @@ impl OutputSlot {
         state.is_answer_due |= state.placement.is_none();
     }
 
+    /// Notes that the caller has handled `Started`. It offers its draft before that, or never.
+    pub fn withdraw_invitation(&self) {
+        self.0.lock().invitation = None;
+    }
+
+    /// Whether the download has started, after which the caller is not invited again.
+    pub fn has_started(&self) -> bool {
+        self.0.lock().has_started
+    }
+
     /// Whether the caller has blocks in its draft, or will get some.
     pub fn is_in_use(&self) -> bool {
         self.0.lock().placement.is_some()

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::background;
 use super::delivered::{Delivered, read_chunk};
 use super::download::merge_runs;
+use super::piped::Piped;
 use super::{Download, GetError, GetEvent, GetProgress, Started};
 
 /// How many further stall timeouts a range request waits after a restart, so that its delivered bytes can be compared.
@@ -53,6 +54,8 @@ pub enum StreamError {
 pub struct ByteStream {
     download: Option<Download>,
     file: Option<Arc<File>>,
+    /// Present if the file is a pipe.
+    piped: Option<Box<Piped>>,
     task: Option<TaskId>,
     version: Option<VersionId>,
     length: Option<u64>,
@@ -96,6 +99,7 @@ impl ByteStream {
         Self {
             download: Some(download),
             file: None,
+            piped: None,
             task: None,
             version: None,
             length: None,
@@ -214,6 +218,13 @@ impl ByteStream {
     pub async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
         let mut deadline = Instant::now() + self.stall_timeout;
         loop {
+            if self.can_read_pipe() {
+                if let Some(bytes) = self.read_pipe().await? {
+                    return Ok(Some(bytes));
+                }
+                deadline = Instant::now() + self.stall_timeout;
+                continue;
+            }
             if self.in_doubt && self.can_compare() {
                 self.compare().await?;
             }
@@ -223,7 +234,10 @@ impl ByteStream {
                     return Ok(None);
                 }
                 let readable = end.map_or(self.readable, |end| self.readable.min(end));
-                if let Some(file) = self.file.as_ref().filter(|_| readable > self.at) {
+                if let Some(file) = &self.file
+                    && readable > self.at
+                    && !self.is_piped()
+                {
                     let bytes = read_chunk(Arc::clone(file), self.at..readable).await?;
                     if end == Some(self.at + bytes.len() as u64) {
                         self.front = Some(self.delivered.clone());
@@ -263,6 +277,47 @@ impl ByteStream {
         }
     }
 
+    /// Whether the bytes come through a pipe, because the node has no room for them. [`Self::replay`] omits those.
+    #[doc(hidden)]
+    pub const fn is_piped(&self) -> bool {
+        self.piped.is_some()
+    }
+
+    /// The end of the wanted bytes that the node has announced.
+    fn announced(&self) -> u64 {
+        self.seen.contiguous.min(self.stop.unwrap_or(u64::MAX))
+    }
+
+    fn can_read_pipe(&self) -> bool {
+        let piped = self.piped.as_ref();
+        piped.is_some_and(|piped| !piped.is_closed && piped.at < self.announced())
+    }
+
+    /// Reads a chunk from the pipe, and returns it unless the reader is past it. Cancel safe.
+    async fn read_pipe(&mut self) -> Result<Option<Bytes>, StreamError> {
+        let announced = self.announced();
+        let Some(piped) = &mut self.piped else {
+            return Ok(None);
+        };
+        let from = piped.at;
+        if from < self.at {
+            let bytes = piped.read(announced.min(self.at)).await?;
+            self.delivered.hash_again(&mut piped.repeated, from, &bytes);
+            if self.in_doubt && piped.at == self.at {
+                if !self.delivered.has_hash(&piped.repeated) {
+                    piped.is_closed = true;
+                    return Err(StreamError::Untrue);
+                }
+                self.in_doubt = false;
+            }
+            return Ok(None);
+        }
+        let bytes = piped.read(announced).await?;
+        piped.has_delivered |= !bytes.is_empty();
+        self.at = piped.at;
+        Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
+    }
+
     /// Whether the node withholds another authority's bytes until they have matched the digest.
     #[doc(hidden)]
     pub fn awaits_digest(&self) -> bool {
@@ -282,8 +337,12 @@ impl ByteStream {
         }
         let deadline = Instant::now() + limit;
         self.follows = true;
-        while !self.is_done {
-            self.wait(deadline).await?;
+        while !self.is_done || self.can_read_pipe() {
+            if self.can_read_pipe() {
+                self.read_pipe().await?;
+            } else {
+                self.wait(deadline).await?;
+            }
         }
         if self.in_doubt {
             self.compare().await?;
@@ -307,7 +366,7 @@ impl ByteStream {
 
     /// Whether all delivered ranges are readable again.
     fn can_compare(&self) -> bool {
-        self.file.is_some() && self.delivered.is_covered_by(&self.runs)
+        self.file.is_some() && !self.is_piped() && self.delivered.is_covered_by(&self.runs)
     }
 
     /// Fails unless the delivered bytes match the current file.
@@ -348,6 +407,9 @@ impl ByteStream {
                 }
                 self.task = Some(task);
                 self.length = length;
+                if file.is_pipe() {
+                    self.piped = Some(Box::new(Piped::new(&file.0, self.first)?));
+                }
                 self.file = Some(file.0);
             }
             GetEvent::Progress(mut progress) => {
@@ -360,6 +422,12 @@ impl ByteStream {
                 self.seen = progress;
             }
             GetEvent::Restarted => {
+                if self.piped.as_ref().is_some_and(|piped| piped.has_delivered) {
+                    self.download = None;
+                    return Err(GetError::NoSpace.into());
+                }
+                self.piped = None;
+                self.seen.contiguous = 0;
                 self.file = None;
                 self.readable = self.at;
                 self.runs.clear();
@@ -380,7 +448,12 @@ impl ByteStream {
 impl Drop for ByteStream {
     fn drop(&mut self) {
         let was_all = self.end().is_some_and(|end| self.at >= end);
-        if self.is_done || !(was_all || self.lingers) {
+        // The node would wait for ever for a pipe to be read.
+        let is_unread = self
+            .piped
+            .as_ref()
+            .is_some_and(|piped| Some(piped.at) < self.end());
+        if self.is_done || is_unread || !(was_all || self.lingers) {
             return;
         }
         if let Some(download) = self.download.take() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::sync::Arc;
@@ -17,6 +17,8 @@ const BUFFER_BYTES: u64 = 1024 * 1024;
 pub struct Unpacker {
     files: Vec<(Range<u64>, Place)>,
     pack: Option<Arc<File>>,
+    /// For a pack that comes through a pipe: the offset of the bytes that waiting files need, and those bytes.
+    piped: Option<(u64, Vec<u8>)>,
     /// The offsets and indexes of the files that are not written.
     waiting: BTreeSet<(u64, usize)>,
     /// The readable ranges, none touching another.
@@ -28,6 +30,7 @@ impl Unpacker {
         Self {
             files,
             pack: None,
+            piped: None,
             waiting: BTreeSet::new(),
             readable: Vec::new(),
         }
@@ -41,7 +44,26 @@ impl Unpacker {
                 let _ = fs::remove_file(&place.path);
             }
         }
-        (self.pack, self.readable) = (Some(pack), Vec::new());
+        self.pack = Some(pack);
+        self.piped = None;
+        self.readable.clear();
+    }
+
+    /// Writes the files that the next `bytes` of a piped pack complete. Each waits in memory for its end. Blocking.
+    ///
+    /// # Errors
+    /// If one cannot be written.
+    pub fn feed(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let (first, held) = self.piped.get_or_insert_default();
+        let end = *first + held.len() as u64;
+        let needed = self
+            .waiting
+            .first()
+            .map_or(end, |(start, _)| end.min(*start));
+        held.drain(..usize::try_from(needed - *first).map_err(io::Error::other)?);
+        *first = needed;
+        held.extend_from_slice(bytes);
+        self.advance(std::slice::from_ref(&(end..end + bytes.len() as u64)))
     }
 
     /// Writes the files that these further ranges complete. Blocking.
@@ -85,8 +107,16 @@ impl Unpacker {
         Ok(())
     }
 
+    fn read(&self, buffer: &mut [u8], from: u64) -> io::Result<()> {
+        let Some((first, held)) = &self.piped else {
+            let pack = self.pack.as_ref().ok_or(io::ErrorKind::NotFound)?;
+            return pack.read_exact_at(buffer, from);
+        };
+        let skipped = usize::try_from(from - first).map_err(io::Error::other)?;
+        held.get(skipped..).unwrap_or_default().read_exact(buffer)
+    }
+
     fn write(&self, range: &Range<u64>, place: &Place, buffer: &mut Vec<u8>) -> io::Result<()> {
-        let pack = self.pack.as_ref().ok_or(io::ErrorKind::NotFound)?;
         let mut options = File::options();
         let mut file = options
             .write(true)
@@ -100,7 +130,7 @@ impl Unpacker {
             if buffer.len() < size {
                 *buffer = vec![0; size];
             }
-            pack.read_exact_at(&mut buffer[..size], from)?;
+            self.read(&mut buffer[..size], from)?;
             file.write_all(&buffer[..size])?;
             from += count;
         }

@@ -232,7 +232,8 @@ impl Client {
         }
         let fetch = get
             .with_allowlist(self.allowlist.clone())
-            .for_proxy(trace_parent::current());
+            .for_proxy(trace_parent::current())
+            .streamed(range);
         let download = self.node.fetch(Self::CALLER, fetch).await?;
         let mut stream = ByteStream::new(download, range, self.config.stall_timeout);
         stream.set_lingers(self.config.prefetch);

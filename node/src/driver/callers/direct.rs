@@ -1,19 +1,11 @@
 //! Direct downloads, which read from the source and bypass both peers and the cache.
 
-use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use dfnode_api::get::{GetError, GetEvent, GetProgress, GetRequest, GetSummary, Started};
-use dfnode_base::ambient::{self, Clock};
+use dfnode_api::get::{GetError, GetEvent, GetSummary};
+use dfnode_base::ambient;
 use dfnode_base::backoff::Backoff;
 use dfnode_base::limits::{ByteRate, Limiter};
-use dfnode_gossip::Now;
 use dfnode_http::RetryPolicy;
-use dfnode_source::hubs::{Expected, FileHasher};
 use dfnode_source::{HeadAt, ReadStep, ResumableRead};
-use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{Returns, SpaceWatch};
 use dfnode_tracker::source_retries::{
     INITIAL_BACKOFF, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
@@ -21,14 +13,12 @@ use dfnode_tracker::source_retries::{
 use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
 use tokio::time::{Instant, sleep};
 
-use super::direct_sink::Sink;
 use super::job::DownloadJob;
 use super::report::{Context, Report};
-use crate::driver::context::DriverContext;
-use crate::driver::tasks::wanted;
+use super::stream::{Origin, Recipient, Stream};
 
 /// The limits of a coordinator, but with longer pauses: each attempt may cost the source a whole copy.
-const RETRIES: RetryPolicy = RetryPolicy::new(
+pub(super) const RETRIES: RetryPolicy = RetryPolicy::new(
     Backoff::new(
         INITIAL_BACKOFF,
         INITIAL_BACKOFF.saturating_mul(1 << MAX_FAILURES),
@@ -52,16 +42,8 @@ pub(super) async fn run(
     job: &DownloadJob,
     mut space: Option<SpaceWatch>,
 ) -> Option<Returns> {
-    let (request, sender) = (Arc::clone(&job.request), &job.sender);
-    let timeout = request.timeout.unwrap_or(Duration::MAX);
-    let ended = tokio::select! {
-        biased;
-        () = sender.gone() => return None,
-        () = context.stop.cancelled() => return None,
-        () = sleep(timeout) => Err(GetError::Timeout.into()),
-        ended = serve(context, task, job, space.as_mut()) => ended,
-    };
-    match ended {
+    let (to, sender) = (job.recipient(context, task), &job.sender);
+    match to.attend(serve(context, to, space.as_mut())).await {
         // The caller may have left.
         Ok(summary) => drop(sender.send(GetEvent::Done(summary))),
         Err(Stop::Failed(error)) => sender.fail(error),
@@ -88,14 +70,10 @@ impl From<GetError> for Stop {
 
 /// A download under way.
 struct Direct<'a> {
-    context: &'a DriverContext,
-    job: &'a DownloadJob,
-    task: TaskId,
-    limiter: Limiter,
-    sink: Sink,
-    /// Set if the caller wants all of a file with a git digest.
-    git: Option<FileHasher>,
-    meta: Option<Meta>,
+    to: Recipient<'a>,
+    limits: Vec<Limiter>,
+    /// Present once the version is known.
+    stream: Option<Stream<'a>>,
     /// When the source named that version.
     named: Instant,
     /// Whether only plain GETs are sent, because the source's responses were inconsistent.
@@ -105,29 +83,31 @@ struct Direct<'a> {
     space: Option<&'a mut SpaceWatch>,
 }
 
+/// The rate limits of a read that only serves this caller.
+pub(super) fn limits_of(to: Recipient<'_>) -> Vec<Limiter> {
+    let limits = &to.context.limits;
+    let rate = to.request.local_limit.and_then(std::num::NonZeroU64::new);
+    let own = rate
+        .map(ByteRate::per_sec)
+        .map_or_else(|| limits.task.sibling(), Limiter::new);
+    vec![limits.download.clone(), own]
+}
+
 async fn serve(
     context: &Context,
-    task: TaskId,
-    job: &DownloadJob,
+    to: Recipient<'_>,
     space: Option<&mut SpaceWatch>,
 ) -> Result<GetSummary, Stop> {
-    let began = Clock::now();
-    if let Some(why) = job.request.unshared() {
-        let url = dfnode_source::Redacted(&job.request.url);
+    let Recipient { request, task, .. } = to;
+    if let Some(why) = request.unshared() {
+        let url = dfnode_source::Redacted(&request.url);
         tracing::info!(%url, why, task = %task.short(), "the file is not shared with other hosts");
         context.stats.unshared.add(1);
     }
-    let rate = job.request.local_limit.and_then(std::num::NonZeroU64::new);
     let mut direct = Direct {
-        context,
-        job,
-        task,
-        limiter: rate
-            .map(ByteRate::per_sec)
-            .map_or_else(|| context.limits.task.sibling(), Limiter::new),
-        sink: new_sink(context, &job.request).await?,
-        git: None,
-        meta: None,
+        to,
+        limits: limits_of(to),
+        stream: None,
         named: Instant::now(),
         is_plain: false,
         doubted: None,
@@ -135,16 +115,18 @@ async fn serve(
     };
     loop {
         direct.read_all().await?;
-        if let Some(summary) = direct.finish(began).await? {
-            if let Some(meta) = direct.meta.filter(|_| job.request.content.is_none()) {
-                let (version, named) = (meta.version, direct.named);
+        if let Some(summary) = direct.finish().await? {
+            if let Some(stream) = &direct.stream
+                && request.content.is_none()
+            {
+                let (version, named) = (stream.meta.version, direct.named);
                 context
                     .request(|noted| Report::Bypassed(task, version, named, noted))
                     .await;
             }
             return Ok(summary);
         }
-        direct.start_over().await?;
+        direct.start_over()?;
     }
 }
 
@@ -163,37 +145,28 @@ impl Direct<'_> {
             } else {
                 return Err(GetError::from(failure).into());
             }
-            self.start_over().await?;
+            self.start_over()?;
         }
         Ok(())
     }
 
     /// Whether a plain GET was not tried yet.
     fn can_try_plain_get(&self) -> bool {
-        let request = self.job.request.for_source(Extent::Probe, Vec::new());
-        !self.is_plain && !self.context.source.has_plain_get_failed(&request)
-    }
-
-    fn length(&self) -> Option<u64> {
-        self.meta.as_ref()?.layout.length()
-    }
-
-    fn wanted(&self) -> Range<u64> {
-        wanted(self.job.request.range, self.length())
+        let request = self.to.request.for_source(Extent::Probe, Vec::new());
+        !self.is_plain && !self.to.context.source.has_plain_get_failed(&request)
     }
 
     /// Reads one version, with retries. The outer error ends the download; the inner one is the source's.
     async fn read(&mut self) -> Result<Result<(), SourceFailure>, Stop> {
-        let limits = vec![self.context.limits.download.clone(), self.limiter.clone()];
-        let mut request = self.job.request.for_source(Extent::Probe, limits);
+        let limits = self.limits.clone();
+        let mut request = self.to.request.for_source(Extent::Probe, limits);
         request.set_plain(self.is_plain);
-        let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
-        let wait = self.job.sender.wait_reason();
+        let mut read = ResumableRead::new(&self.to.context.source, request, RETRIES);
+        let wait = self.to.sender.wait_reason();
         loop {
             match read.next().await {
-                Ok(ReadStep::Head(HeadAt { head, .. })) if self.meta.is_none() => {
-                    let meta = self.begin(&head)?;
-                    read.want(meta, self.wanted());
+                Ok(ReadStep::Head(HeadAt { head, .. })) if self.stream.is_none() => {
+                    self.begin(&head, &mut read).await?;
                 }
                 Ok(ReadStep::Head(_) | ReadStep::Unchanged(_)) => {}
                 Ok(ReadStep::Bytes {
@@ -201,10 +174,13 @@ impl Direct<'_> {
                     at,
                     wanted,
                 }) => {
-                    self.context.stats.from_source.add(received);
+                    self.to.context.stats.from_source.add(received);
                     wait.reset_source();
-                    let end = self.write(at, wanted).await?;
-                    if self.can_come_back(end).await {
+                    if let Some(stream) = &mut self.stream {
+                        let next = stream.take(at, &wanted, Origin::Source);
+                        stream.send(next).await?;
+                    }
+                    if self.can_come_back().await {
                         return Err(Stop::CacheHasRoom);
                     }
                 }
@@ -213,21 +189,18 @@ impl Direct<'_> {
                     starts_over,
                 }) => {
                     if starts_over {
-                        self.start_over().await?;
+                        self.start_over()?;
                     }
-                    wait.note_failure(&self.job.request.url, &failure, MAX_FAILURES);
+                    wait.note_failure(&self.to.request.url, &failure, MAX_FAILURES);
                 }
                 Ok(ReadStep::End(length)) => {
-                    if let Some((meta, length)) = self.meta.as_mut().zip(length) {
-                        meta.layout = meta.layout.ended_at(length);
-                        if self.sink.may_be_shown_again() {
-                            self.tell_start()?;
-                        }
+                    if let Some((stream, length)) = self.stream.as_mut().zip(length) {
+                        stream.end_at(length)?;
                     }
                     return Ok(Ok(()));
                 }
                 Err(failure @ SourceFailure::Final { .. }) => {
-                    wait.note_failure(&self.job.request.url, &failure, MAX_FAILURES);
+                    wait.note_failure(&self.to.request.url, &failure, MAX_FAILURES);
                     return Ok(Err(failure));
                 }
                 Err(failure) => return Ok(Err(failure)),
@@ -235,15 +208,17 @@ impl Direct<'_> {
         }
     }
 
-    async fn can_come_back(&mut self, at: u64) -> bool {
+    async fn can_come_back(&mut self) -> bool {
         // Without a validator, the next read would count as another version.
-        let meta = self.meta.as_ref().filter(|meta| !meta.single);
-        let Some(length) = meta.and_then(|meta| meta.layout.length()) else {
+        let Some(stream) = self.stream.as_ref().filter(|stream| !stream.meta.single) else {
             return false;
         };
-        let wanted = self.wanted();
-        let left = wanted.end.saturating_sub(at);
-        let given = at.saturating_sub(wanted.start);
+        let Some(length) = stream.meta.layout.length() else {
+            return false;
+        };
+        let rest = stream.rest();
+        let left = rest.end.saturating_sub(rest.start);
+        let given = rest.start - stream.wanted().start;
         if left == 0 || given > left / MAX_GIVEN_PART {
             return false;
         }
@@ -253,143 +228,55 @@ impl Direct<'_> {
         }
     }
 
-    fn begin(&mut self, head: &SourceHead) -> Result<Meta, GetError> {
+    async fn begin(&mut self, head: &SourceHead, read: &mut ResumableRead) -> Result<(), GetError> {
         let too_large = || GetError::SourceFailed {
             what: "the file is larger than this node can handle".to_owned(),
         };
         let meta = Meta::of(head, ambient::random_bytes()).ok_or_else(too_large)?;
-        if let Some(stated) = self.stated(&meta) {
-            self.sink.hash_by(Algorithm::of(stated));
-        }
-        let request = &self.job.request;
-        let in_git = request
-            .expected()
-            .filter(|it| it.is_in_git() && request.range.is_none());
-        self.git = in_git.map(Expected::hasher);
-        (self.meta, self.named) = (Some(meta.clone()), Instant::now());
-        self.tell_start().map(|()| meta)
+        self.named = Instant::now();
+        let sink = self.to.sink().await?;
+        let stream = self.to.start(meta.clone(), self.to.request.range, sink)?;
+        read.want(meta, stream.wanted());
+        self.stream = Some(stream);
+        Ok(())
     }
 
-    fn tell_start(&self) -> Result<(), GetError> {
-        let Some(meta) = &self.meta else {
-            return Ok(());
-        };
-        self.tell(GetEvent::Started(Started {
-            id: self.task.short(),
-            task: self.task,
-            version: meta.version,
-            length: meta.layout.length(),
-            file: self.sink.shown(),
-        }))
-    }
-
-    /// Delivers `bytes`, and returns the offset that follows them.
-    async fn write(&mut self, at: u64, bytes: Bytes) -> Result<u64, GetError> {
-        if bytes.is_empty() {
-            return Ok(at);
-        }
-        let (wanted, fresh) = (self.wanted(), at..at + bytes.len() as u64);
-        let (end, done_bytes) = (fresh.end, fresh.end - wanted.start);
-        let progress = GetEvent::Progress(GetProgress {
-            done_bytes,
-            length: self.length().map(|_| wanted.end - wanted.start),
-            from_source: done_bytes,
-            contiguous: end,
-            runs: vec![fresh],
-            ..GetProgress::default()
-        });
-        if let Some(git) = &mut self.git {
-            git.update(&bytes);
-        }
-        let sender = &self.job.sender;
-        let tell = || sender.send(progress).map_err(|_| GetError::Cancelled);
-        self.sink.write(at, bytes, tell).await?;
-        Ok(end)
-    }
-
-    async fn start_over(&mut self) -> Result<(), GetError> {
-        if self.meta.take().is_some() {
-            self.sink = new_sink(self.context, &self.job.request).await?;
-            self.tell(GetEvent::Restarted)?;
+    fn start_over(&mut self) -> Result<(), GetError> {
+        if self.stream.take().is_some() {
+            self.to.tell(GetEvent::Restarted)?;
         }
         Ok(())
     }
 
-    fn tell(&self, event: GetEvent) -> Result<(), GetError> {
-        self.job.sender.send(event).map_err(|_| GetError::Cancelled)
-    }
-
-    /// The digest that the source announces, if the caller wants the whole file and named no digest.
-    fn stated<'m>(&self, meta: &'m Meta) -> Option<&'m Digest> {
-        let request = &self.job.request;
-        let is_asked = expected(request).is_none() && request.range.is_none();
-        meta.digest.as_ref().filter(|_| is_asked)
-    }
-
     /// Verifies the download. Returns `None` if it must be repeated: its digest differs from the announced one, and
     /// only a second read shows which is wrong.
-    async fn finish(&mut self, began: Now) -> Result<Option<GetSummary>, GetError> {
-        if let Some(git) = &self.git {
-            let read = self.job.request.for_source(Extent::Probe, Vec::new());
-            self.context.source.verify(&read, git, true).await?;
-        }
-        let (meta, wanted) = (self.meta.as_ref(), self.wanted());
-        let named = expected(&self.job.request);
-        let stated = meta.and_then(|meta| self.stated(meta));
-        let unshared = self.job.request.unshared();
-        let (mut digest, mut note) = (
-            None,
-            unshared.map(|why| format!("not shared with other hosts: {why}")),
-        );
-        let mut digest_checked = false;
-        if let Some(expected) = named.or(stated) {
-            let got = self
-                .sink
-                .digest(Algorithm::of(expected), wanted.end)
-                .await?;
-            let is_right = got == *expected;
-            let is_doubted = named.is_none() && !is_right;
-            if is_doubted && self.doubted.is_none() {
-                self.doubted = Some(got);
+    async fn finish(&mut self) -> Result<Option<GetSummary>, GetError> {
+        let Some(stream) = &self.stream else {
+            let what = "it sent no response".to_owned();
+            return Err(GetError::SourceFailed { what });
+        };
+        stream.verify_git().await?;
+        let mut summary = stream.summary();
+        let unshared = self.to.request.unshared();
+        summary.note = unshared.map(|why| format!("not shared with other hosts: {why}"));
+        let is_announced = self.to.named_digests().is_empty();
+        match stream.verify() {
+            Err(_) if is_announced && self.doubted.is_none() => {
+                self.doubted = summary.digest;
                 return Ok(None);
             }
-            if is_doubted && self.doubted.as_ref() == Some(&got) {
-                note = Some(format!(
+            Err(GetError::DigestMismatch { expected, got })
+                if is_announced && self.doubted == summary.digest =>
+            {
+                summary.note = Some(format!(
                     "the server announces {expected}, but the file that it sent, twice, is {got}: compare that with what \
                      its publisher says"
                 ));
-            } else if !is_right {
-                let (expected, got) = (expected.to_string(), got.to_string());
-                return Err(GetError::DigestMismatch { expected, got });
             }
-            (digest, digest_checked) = (Some(got), is_right);
+            verified => verified?,
         }
-        let bytes = wanted.end - wanted.start;
-        Ok(Some(GetSummary {
-            bytes,
-            seconds: (Clock::now() - began).as_secs_f64(),
-            from_source: bytes,
-            digest_checked,
-            digest,
-            note,
-            ..GetSummary::default()
-        }))
+        Ok(Some(summary))
     }
-}
-
-/// Uses a pipe if the caller accepts one, because the content may be larger than this host's disk.
-async fn new_sink(context: &DriverContext, request: &GetRequest) -> Result<Sink, GetError> {
-    if request.pipe {
-        return Sink::pipe(expected(request));
-    }
-    Sink::file(&context.data).await
-}
-
-/// The digest that the caller expects. A range cannot be checked against it.
-fn expected(request: &GetRequest) -> Option<&Digest> {
-    let named = request.content.as_ref().map(|content| &content.digest);
-    let expected = request.digest.as_ref().or(named);
-    expected.filter(|_| request.range.is_none())
 }
 
 #[cfg(test)]

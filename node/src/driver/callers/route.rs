@@ -87,6 +87,9 @@ impl Callers {
             }
             Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
         }
+        if job.sender.output().has_started() {
+            Arc::make_mut(&mut job.request).set_may_offer_draft(false);
+        }
         let credential = Credential::of(&job.request, &self.context.credential_key);
         let owner = machines.access.owner_of(&job.request, credential);
         let (task, owner) = match moved {

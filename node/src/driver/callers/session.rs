@@ -4,18 +4,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{
-    CallerId, Decision, Destination, Dismissal, Separation, is_in_common_task,
-};
+use dfnode_api::access::{CallerId, Decision, Destination};
 use dfnode_api::get::{
-    CacheFile, ContentName, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary,
-    Gone, Role, SourcePolicy, Started, UNCONFIRMED_NOTE,
+    CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone, Started,
+    UNCONFIRMED_NOTE,
 };
+use dfnode_api::wanted::takes_stream;
 use dfnode_base::ambient::Clock;
-use dfnode_http::Incident;
 use dfnode_store::Progress;
 use dfnode_store::outside::Reader;
-use dfnode_tracker::{Digest, Extent, MAX_SMALL_FILE_BYTES, Meta, VersionId};
+use dfnode_tracker::{Digest, MAX_SMALL_FILE_BYTES, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -79,7 +77,7 @@ pub(super) enum Exit {
 }
 
 /// The outcome of reporting to the caller: `None` if the session goes on.
-type Step = Result<Option<Exit>, Gone>;
+pub(super) type Step = Result<Option<Exit>, Gone>;
 
 /// The state of the file.
 enum Written {
@@ -106,6 +104,13 @@ impl Session {
                 Ok(None) => {}
                 Ok(Some(exit)) => return exit,
                 Err(Gone) => return Exit::Ended,
+            }
+            if let Some(meta) = self.to_stream() {
+                match Box::pin(self.stream(&meta)).await {
+                    Ok(None) => continue,
+                    Ok(Some(exit)) => return exit,
+                    Err(Gone) => return Exit::Ended,
+                }
             }
             if self.reported.started.is_none() {
                 written = None;
@@ -157,9 +162,7 @@ impl Session {
         if let Decision::Dismissed(why) = decision {
             return self.leave(why, &state);
         }
-        if state.failures > self.reported.failures
-            && let Some(error) = state.failure.clone()
-        {
+        if let Some(error) = self.new_failure(&state) {
             return self.fail(error, &state);
         }
         if state.attempt != self.reported.attempt {
@@ -168,6 +171,7 @@ impl Session {
         let is_complete =
             state.completions > self.reported.completions && state.completed == Some(state.attempt);
         let Some(ready) = &state.ready else {
+            self.reported.next_progress = None;
             return Ok(None);
         };
         if decision != Decision::Granted(ready.meta.version) || admitted != Some(ready.meta.version)
@@ -190,101 +194,7 @@ impl Session {
         self.progress(&state, ready, is_complete && is_checked)
     }
 
-    fn reject(&mut self, error: GetError, state: &TaskState) -> Step {
-        self.fall_back(
-            &error,
-            "the file is not the one that the hub names; discarding it",
-        )?;
-        let is_from_source = state.from_source > self.reported.from_source
-            && state.from_peers == 0
-            && self.reported.had.is_empty();
-        Ok(Some(Exit::WrongCopy {
-            error,
-            is_from_source,
-        }))
-    }
-
-    fn leave(&mut self, why: Dismissal, state: &TaskState) -> Step {
-        Ok(Some(match why {
-            Dismissal::Failed(error) => {
-                self.sender.fail(error);
-                Exit::Ended
-            }
-            Dismissal::Direct => {
-                self.announce_restart()?;
-                Exit::Direct(Bypass::Unshareable, None)
-            }
-            Dismissal::Moved(to) => {
-                self.restart(state)?;
-                Exit::Moved(to)
-            }
-        }))
-    }
-
-    /// Reports a failure to the caller, unless a fallback applies.
-    fn fail(&mut self, error: GetError, state: &TaskState) -> Step {
-        let is_own = |it: &ContentName| state.failed_authorities.contains(&it.version());
-        if is_in_common_task(&self.request, self.caller.task)
-            && !self.request.content.iter().any(is_own)
-        {
-            let to = Destination::OwnAuthority(Separation::Failed);
-            return self.leave(Dismissal::Moved(to), state);
-        }
-        if state.is_contradicted && self.can_ask_plainly(&error) {
-            self.fall_back(
-                &error,
-                "the source contradicts itself; trying once more, without sharing the download",
-            )?;
-            return Ok(Some(Exit::Direct(Bypass::Inconsistent, None)));
-        }
-        self.fail_for_lack_of_space(error, state.space_needed)
-    }
-
-    /// Whether the caller may fall back to a plain GET of its own.
-    fn can_ask_plainly(&self, error: &GetError) -> bool {
-        // A plain GET of the whole file checks the caller's digest too, but would only repeat a mismatch.
-        let can_check = *error == GetError::Changed && self.request.range.is_none();
-        let request = self.request.for_source(Extent::Probe, Vec::new());
-        self.request.source == SourcePolicy::Auto
-            && self.request.content.is_none()
-            && (self.request.digest.is_none() || can_check)
-            && !self.context.source.has_plain_get_failed(&request)
-    }
-
-    /// Reports a failure to the caller, unless the cause is local storage and the caller can wait or use a pipe.
-    fn fail_for_lack_of_space(&mut self, error: GetError, space_needed: Option<u64>) -> Step {
-        let takes_pipe = self.request.pipe && self.request.source != SourcePolicy::Never;
-        // A caller that has started and accepts no pipe gets the error at once, and resumes by itself.
-        let can_wait = !self.has_waited && (takes_pipe || self.reported.started.is_none());
-        if let Some(bytes) = space_needed.filter(|_| can_wait) {
-            self.fall_back(&error, "cannot store the file; waiting for free space")?;
-            return Ok(Some(Exit::NoSpace(bytes)));
-        }
-        if space_needed.is_none() || !takes_pipe {
-            self.sender.fail(error);
-            return Ok(Some(Exit::Ended));
-        }
-        self.fall_back(&error, "cannot store the file; bypassing the cache")?;
-        self.context.news.incidents.add(Incident::NoRoom, "", "");
-        let reached = Some(self.reported.done_bytes);
-        Ok(Some(Exit::Direct(Bypass::NoSpace, reached)))
-    }
-
-    fn fall_back(&mut self, error: &GetError, what: &str) -> Result<(), Gone> {
-        let url = dfnode_source::Redacted(&self.request.url);
-        tracing::warn!(%url, error = error.to_string(), task = %self.caller.task.short(), "{what}");
-        self.announce_restart()
-    }
-
-    /// Tells a caller that has started to discard what it has received.
-    fn announce_restart(&mut self) -> Result<(), Gone> {
-        if self.reported.started.take().is_some() {
-            self.sender.send(GetEvent::Restarted)?;
-        }
-        Ok(())
-    }
-
-    fn restart(&mut self, state: &TaskState) -> Result<(), Gone> {
+    pub(super) fn restart(&mut self, state: &TaskState) -> Result<(), Gone> {
         self.announce_restart()?;
         self.audit.restart();
         let completions = self.reported.completions;
@@ -332,9 +242,7 @@ impl Session {
             self.reported.next_progress = Some(Instant::now() + SMALL_FILE_DELAY);
         }
         if self.request.range.is_none() {
-            // An embedded node ends with its download, and its next process could not resume from a nameless draft.
-            let is_enabled = self.context.about.role == Role::Daemon
-                && self.context.settings.borrow().writes_outputs();
+            let is_enabled = self.context.writes_outputs();
             let invitation = self.reader.invite(&ready.meta, is_enabled);
             self.sender
                 .output()
@@ -367,6 +275,11 @@ impl Session {
     fn progress(&mut self, state: &TaskState, ready: &Ready, is_complete: bool) -> Step {
         let written = self.written(ready);
         match written {
+            // The loop learns of this too, and then opens a window or fails the task.
+            Written::Failed(_) if takes_stream(&self.request) => {
+                self.reported.next_progress = None;
+                return Ok(None);
+            }
             Written::Failed(error) => {
                 let bytes = ready.meta.layout.length().unwrap_or(0);
                 return self.fail_for_lack_of_space(error, Some(bytes));
@@ -471,28 +384,34 @@ impl Session {
             });
             return Ok(());
         }
-        self.context.stats.from_cache.add(cached);
         let (from_peers, from_source) =
             self.reported
                 .split(&self.request, state, bytes.saturating_sub(cached));
-        let is_confirmed = self
-            .admission
-            .borrow()
-            .is_some_and(|admission| admission.is_confirmed && !self.request.is_unconfirmed());
-        self.context.stats.unconfirmed.add(u64::from(!is_confirmed));
         let summary = GetSummary {
             bytes,
             seconds: (Clock::now() - self.reported.began).as_secs_f64(),
             from_peers,
             from_source,
             from_cache: cached,
-            peers: state.peers,
             digest_checked: found.is_some(),
             digest: found.cloned(),
-            note: (!is_confirmed).then(|| UNCONFIRMED_NOTE.to_owned()),
+            ..GetSummary::default()
         };
+        self.succeed(state, summary)
+    }
+
+    /// Adds what the task knows to `summary`, and ends the download with it.
+    pub(super) fn succeed(&self, state: &TaskState, mut summary: GetSummary) -> Result<(), Gone> {
+        self.context.stats.from_cache.add(summary.from_cache);
+        let is_confirmed = self
+            .admission
+            .borrow()
+            .is_some_and(|admission| admission.is_confirmed && !self.request.is_unconfirmed());
+        self.context.stats.unconfirmed.add(u64::from(!is_confirmed));
+        summary.peers = state.peers;
+        summary.note = (!is_confirmed).then(|| UNCONFIRMED_NOTE.to_owned());
         self.sender
-            .set_saved(self.reported.saved_of(state, from_peers));
+            .set_saved(self.reported.saved_of(state, summary.from_peers));
         let age = self.admission.borrow().and_then(|admission| admission.age);
         if let Some(age) = age.filter(|_| is_confirmed) {
             self.sender

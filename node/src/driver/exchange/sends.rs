@@ -230,7 +230,12 @@ async fn upload(
     let SendKey { task, block, .. } = key;
     let read = match &file {
         Some(file) => context.store.read_all(task, version, file).await,
-        None => context.store.read(task, version, block).await,
+        None => {
+            context
+                .windows
+                .read(&context.store, (task, version), block)
+                .await
+        }
     };
     let body = match read {
         Ok(bytes) => bytes,

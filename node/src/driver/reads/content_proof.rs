@@ -12,6 +12,7 @@ use dfnode_api::access::Answer;
 use dfnode_api::get::ContentName;
 use dfnode_base::ambient;
 use dfnode_source::ReadRequest;
+use dfnode_store::ReadError;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
@@ -24,9 +25,6 @@ const SAMPLE_BYTES: u64 = 4096;
 
 /// How long to wait for the local copy of a sample. Equals the time that a download continues without its client.
 const SAMPLE_TIMEOUT: Duration = Duration::from_mins(10);
-
-/// How often to look for a sample in an outside file.
-const OUTSIDE_POLL: Duration = Duration::from_millis(100);
 
 /// How long the hosts of a cluster take their samples from the same blocks.
 const DRAW_PERIOD_MS: u64 = 3_600_000;
@@ -98,7 +96,7 @@ fn pick(meta: &Meta, for_block: u64, for_range: u64) -> Option<Sample> {
     Some((block, start..whole.end.min(start + SAMPLE_BYTES)))
 }
 
-/// Reads a sample from the store, waiting until its block is downloaded.
+/// Reads a sample, waiting until its block is downloaded.
 async fn local_sample(
     context: &DriverContext,
     task: TaskId,
@@ -106,29 +104,19 @@ async fn local_sample(
     block: BlockIndex,
     range: &Range<u64>,
 ) -> Result<Bytes, String> {
-    let removed = || "the file was removed from the cache during the download".to_owned();
-    let mut progress = context.store.progress(task).ok_or_else(removed)?;
+    let blocks = block.0..block.0 + 1;
+    let mut cursor = context.windows.cursor(&context.store, task, meta, blocks);
     let here = async {
-        // The block may lie in an outside file, which the progress does not show.
-        while !context
-            .store
-            .held(task)
-            .filter(|held| !held.gone)?
-            .written
-            .contains(block)
-        {
-            timeout(OUTSIDE_POLL, progress.changed())
-                .await
-                .unwrap_or(Ok(()))
-                .ok()?;
+        loop {
+            match cursor.read(block).await {
+                Err(ReadError::Absent) => cursor.changed().await,
+                read => return read,
+            }
         }
-        Some(())
     };
-    timeout(SAMPLE_TIMEOUT, here)
+    let bytes = timeout(SAMPLE_TIMEOUT, here)
         .await
-        .map_err(|_elapsed| "timed out waiting for the block to compare".to_owned())?
-        .ok_or_else(removed)?;
-    let bytes = context.store.read(task, meta.version, block).await;
+        .map_err(|_elapsed| "timed out waiting for the block to compare".to_owned())?;
     let bytes = bytes.map_err(|error| error.to_string())?;
     let base = meta.layout.range_of(block).start;
     let at = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX);

@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::bases::ChosenBase;
 use super::same_kind;
 use super::state::TaskState;
+use crate::driver::windows::OpenWindow;
 
 /// A background task that computes whole-file digests.
 pub(super) type EarlyHash = AbortOnDropHandle<Option<Vec<Digest>>>;
@@ -33,6 +34,8 @@ pub(super) struct Entry {
     pub(super) requests: BTreeMap<u64, Arc<Fetch>>,
     pub(super) meta: Option<Meta>,
     pub(super) file: FileState,
+    /// Takes the blocks while the store cannot.
+    pub(super) window: Option<Box<OpenWindow>>,
     /// Protects the task from eviction while it has callers.
     pub(super) in_use: Option<Pin>,
     pub(super) state: watch::Sender<TaskState>,
@@ -83,6 +86,7 @@ impl Entry {
             requests: BTreeMap::new(),
             meta: None,
             file: FileState::Absent,
+            window: None,
             in_use: None,
             state: watch::Sender::new(TaskState::default()),
             completion: Completion::Partial,
@@ -146,8 +150,16 @@ impl Entry {
         self.state.send_modify(|state| state.ready = None);
     }
 
+    /// Drops the blocks in memory. Returns whether there was a window, which the tracker must then close too.
+    pub(super) fn close_window(&mut self) -> bool {
+        self.state
+            .send_if_modified(|state| state.streamed.take().is_some());
+        self.window.take().is_some()
+    }
+
     /// Discards the state of an obsolete version.
     pub(super) fn restart(&mut self) {
+        self.close_window();
         self.meta = None;
         self.file = FileState::Absent;
         self.completion = Completion::Partial;

@@ -22,6 +22,7 @@ impl Tasks {
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };
+        entry.close_window();
         if matches!(failure, TaskFailure::WrongDigest)
             && let Some(found) = entry.disputed.clone()
             && entry.matches_source_digest(&found)
@@ -70,6 +71,9 @@ impl Tasks {
         task: TaskId,
         error: GetError,
     ) {
+        if self.stream_instead(now, machines, task, &error) {
+            return;
+        }
         self.fail_for_lack_of_space(now, machines, task, error);
         let Some(progress) = self.context.store.held(task) else {
             return self.forget(now, machines, task);
@@ -120,14 +124,12 @@ impl Tasks {
             return;
         };
         entry.file = FileState::Absent;
-        entry.state.send_modify(|state| {
-            state.failed_authorities = entry.meta.iter().map(|meta| meta.version).collect();
-            state.ready = None;
-            state.failures += 1;
-            state.failure = Some(error);
-            state.space_needed = space_needed;
-            state.is_contradicted = false;
-        });
+        if entry.close_window() {
+            machines.tracker.close_window(now, &task);
+        }
+        entry
+            .state
+            .send_modify(|state| state.fail(error, entry.meta.as_ref(), space_needed));
         self.stopped.push_back(task);
         machines.tracker.service_down(now, &task);
     }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_api::access::must_await_digest;
 use dfnode_api::get::GetError;
+use dfnode_api::wanted::checks_git_digest;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
-use dfnode_store::{About, ReserveError};
+use dfnode_store::{About, PutError, ReserveError, Wanted};
 use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
 };
@@ -102,8 +104,8 @@ impl Tasks {
         let is_for_job = entry.requests.values().any(|it| it.is_background());
         let kept = is_for_job.then(|| self.context.store.shield(task));
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
-        let part = self.missing_part(task, &meta);
-        let reserved = self.context.store.reserve_part(task, &meta, about, part);
+        let needed = self.needed_space(task, &meta);
+        let reserved = self.context.store.reserve_for(task, &meta, about, needed);
         let context = self.context.clone();
         self.context.spawn(async move {
             let file = match reserved.await {
@@ -113,6 +115,29 @@ impl Tasks {
             drop(kept);
             context.report(Report::Reserved { task, meta, file }).await;
         });
+    }
+
+    /// What the callers of a task need in the cache. A window gives way only to room for the whole file.
+    fn needed_space(&self, task: TaskId, meta: &Meta) -> Wanted {
+        let Some(entry) = self
+            .entries
+            .get(&task)
+            .filter(|entry| entry.window.is_none())
+        else {
+            return Wanted::Whole;
+        };
+        let mut requests = entry.requests.values();
+        // A caller that must wait for a digest is asked for its draft too late.
+        if let (Some(only), None) = (requests.next(), requests.next())
+            && only.may_offer_draft()
+            && !must_await_digest(only, meta)
+            && !checks_git_digest(only)
+            && self.context.writes_outputs()
+        {
+            return Wanted::Output;
+        }
+        self.missing_part(task, meta)
+            .map_or(Wanted::Whole, Wanted::Part)
     }
 
     /// The number of requested bytes that are not cached, if all callers want only ranges.
@@ -167,6 +192,14 @@ impl Tasks {
             // The task was removed and recreated in the meantime.
             Ok(file) if file.written.borrow().gone => self.ensure_file(now, machines, task),
             Ok(file) => {
+                // The store's event may have overtaken this report.
+                let failure = file.written.borrow().failure.clone();
+                if let Some(failure) = failure {
+                    return self.fail_writing(now, machines, task, failure.into());
+                }
+                if entry.close_window() {
+                    machines.tracker.close_window(now, &task);
+                }
                 entry.file = FileState::Ready;
                 let ready = Ready {
                     meta: meta.clone(),
@@ -182,6 +215,10 @@ impl Tasks {
                 self.choose_base(now, machines, task);
             }
             Err(failure) => {
+                if self.stream_instead(now, machines, task, &failure.clone().into()) {
+                    debug!(error = %failure, task = %task.short(), "cannot reserve space for a file");
+                    return;
+                }
                 warn!(url = %self.url(task), error = %failure, task = %task.short(), "cannot reserve space for a file");
                 if self.context.store.progress(task).is_some() {
                     // Keep the parts that are already stored.
@@ -229,6 +266,9 @@ impl Tasks {
             // The file's own progress wakes the callers.
             false
         });
+        if let Some(window) = &entry.window {
+            return window.put(block, bytes);
+        }
         let is_current = entry
             .meta
             .as_ref()
@@ -248,7 +288,17 @@ impl Tasks {
 
     /// Stores signed block digests with the task.
     pub(in crate::driver) fn keep_batch(&self, task: TaskId, batch: SignedBatch) {
-        if let Err(error) = self.context.store.put_batch(task, batch) {
+        // The tracker repeats the digests when a window closes, by which time the task may have no place in the store.
+        if self
+            .entries
+            .get(&task)
+            .is_some_and(|entry| entry.window.is_some())
+        {
+            return;
+        }
+        if let Err(error) = self.context.store.put_batch(task, batch)
+            && !matches!(error, PutError::NotReserved)
+        {
             warn!(url = %self.url(task), %error, task = %task.short(), "cannot store a file's digests");
         }
     }

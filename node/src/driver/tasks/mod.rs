@@ -9,6 +9,7 @@ mod packed;
 mod previous;
 mod removal;
 mod state;
+mod streaming;
 mod superseded;
 mod views;
 
@@ -58,6 +59,8 @@ pub(super) enum Report {
         version: VersionId,
         found: Result<Vec<Digest>, String>,
     },
+    /// The reader of a window has moved on, or waits.
+    CursorMoved,
     /// The store found a block damaged.
     Damaged { task: TaskId, block: BlockIndex },
 }
@@ -81,6 +84,13 @@ pub(super) struct Tasks {
 
 impl Tasks {
     pub(super) fn new(context: Context) -> Self {
+        let reports = context.clone();
+        context.spawn(async move {
+            loop {
+                reports.windows.moved().await;
+                reports.report(Report::CursorMoved).await;
+            }
+        });
         Self {
             entries: PackedMap::new(context.clone()),
             context,
@@ -106,6 +116,11 @@ impl Tasks {
                 version,
                 found,
             } => self.handle_checked(now, machines, task, version, found),
+            Report::CursorMoved => {
+                self.context
+                    .windows
+                    .follow_cursors(now, &mut machines.tracker);
+            }
             Report::Damaged { task, block } => {
                 self.handle_damaged(now, &mut machines.tracker, task, block);
             }
@@ -173,6 +188,9 @@ impl Tasks {
             let is_stored = self.context.store.progress(task).is_some();
             entry.in_use = None;
             entry.close_file();
+            if entry.close_window() {
+                machines.tracker.close_window(now, &task);
+            }
             machines.access.trim(task, entry.meta.as_ref());
             if !is_stored {
                 self.entries.remove(&task);

@@ -16,6 +16,8 @@ pub(in crate::driver) struct TaskState {
     pub(in crate::driver) attempt: u64,
     /// The version and its file, once both are available.
     pub(in crate::driver) ready: Option<Ready>,
+    /// The version, while it has a window instead of a file.
+    pub(in crate::driver) streamed: Option<Box<Meta>>,
     /// Counts how often the task was found complete and current.
     pub(in crate::driver) completions: u64,
     /// The attempt that last completed, unless it has been damaged since.
@@ -40,6 +42,18 @@ pub(in crate::driver) struct TaskState {
     pub(in crate::driver) from_source: u64,
     /// Number of peers that supplied blocks.
     pub(in crate::driver) peers: u32,
+}
+
+impl TaskState {
+    /// Records a failure on this host, which has cost `meta` its file.
+    pub(super) fn fail(&mut self, error: GetError, meta: Option<&Meta>, space_needed: Option<u64>) {
+        self.failed_authorities = meta.iter().map(|meta| meta.version).collect();
+        self.ready = None;
+        self.failures += 1;
+        self.failure = Some(error);
+        self.space_needed = space_needed;
+        self.is_contradicted = false;
+    }
 }
 
 /// A version that can be read.

@@ -14,6 +14,7 @@ mod packed;
 mod snapshot;
 mod subtrees;
 mod twins;
+mod unreserved;
 mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, SignedBatch, TaskId, VersionId};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use self::account::Account;
 pub(super) use self::account::Unwritten;
@@ -86,6 +87,14 @@ enum Stage {
     Removed,
 }
 
+/// The state of a task without a reservation, which expects a draft.
+enum Unreserved {
+    /// Blocks wait in memory. The sender is dropped once the caller has answered.
+    Waiting(Option<oneshot::Sender<()>>),
+    /// Blocks go to the writers.
+    Writing,
+}
+
 struct State {
     meta: Meta,
     about: About,
@@ -106,6 +115,7 @@ struct State {
     verification: Verification,
     fresh: Option<Box<Fresh>>,
     outside: Option<Box<Outside>>,
+    unreserved: Option<Unreserved>,
     subtrees: Option<Box<Subtrees>>,
 }
 
@@ -193,6 +203,7 @@ impl Entry {
                 verification: Verification::default(),
                 fresh: Fresh::of(meta),
                 outside: None,
+                unreserved: None,
                 subtrees: Subtrees::of(meta),
             }),
             auditing: tokio::sync::Mutex::new(()),
@@ -280,6 +291,7 @@ impl Entry {
 
     pub(super) fn set_part(&self, is_part: bool) {
         self.is_part.store(is_part, Ordering::Relaxed);
+        self.lock().unreserved = None;
     }
 
     /// The bytes to reserve: the whole version, or only the written bytes if the reservation is partial.

@@ -14,6 +14,7 @@ mod placement;
 mod reader;
 pub(crate) mod record;
 pub(crate) mod reference;
+mod unreserved;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -37,6 +37,12 @@ impl fmt::Debug for Invitation {
     }
 }
 
+impl Drop for Invitation {
+    fn drop(&mut self) {
+        self.entry.note_draft_answer();
+    }
+}
+
 impl Invitation {
     /// Directs the task's further blocks into `draft`, until the placement is sealed or a second reader comes.
     ///
@@ -64,6 +70,7 @@ impl Invitation {
         lists.entries.insert(entry.task, Arc::clone(entry));
         drop(lists);
         inner.outside.added.notify_one();
+        entry.note_draft_answer();
         Ok(Placement(self))
     }
 }

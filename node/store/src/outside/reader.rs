@@ -10,11 +10,12 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use super::Invitation;
 use super::fallback::Fallback;
 use crate::entry::Entry;
+use crate::inner::Inner;
 use crate::writer::{Job, Part};
 use crate::{Progress, Store};
 
 /// Smaller outputs are copies of the cache file.
-const MIN_OUTPUT_BYTES: u64 = 64 * 1024 * 1024;
+pub(super) const MIN_OUTPUT_BYTES: u64 = 64 * 1024 * 1024;
 /// Bytes that are recalled between two waits for the writers.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 /// An output is a copy if the cache has more than its length divided by this.
@@ -99,12 +100,24 @@ impl Store {
     }
 }
 
+impl Inner {
+    /// Whether a task's further blocks may go into a draft. Held content must not depend on a user's file.
+    pub(super) fn takes_draft(&self, entry: &Entry) -> bool {
+        let is_held = self.catalog().is_held(entry.task);
+        !is_held
+            && !entry.has_outside()
+            && entry.written_bytes() <= entry.whole_bytes() / MAX_CACHED_SHARE
+    }
+}
+
 impl Reader {
     /// Lets this reader offer a draft. Call it only for a caller that may read all of the version.
     ///
-    /// Returns `None` for a small file, and one of unknown length.
+    /// Returns `None` for a small file that has room in the cache, and one of unknown length.
     pub fn invite(&self, meta: &Meta, is_enabled: bool) -> Option<Result<Invitation, Fallback>> {
-        (meta.layout.length()? >= MIN_OUTPUT_BYTES).then(|| {
+        let entry = self.store.inner().entry(self.task);
+        let needs_draft = entry.is_some_and(|entry| entry.awaits_draft());
+        (meta.layout.length()? >= MIN_OUTPUT_BYTES || needs_draft).then(|| {
             is_enabled.then_some(()).ok_or(Fallback::Disabled)?;
             self.invitation(meta.version)
         })
@@ -114,11 +127,7 @@ impl Reader {
         let inner = Arc::clone(self.store.inner());
         let entry = inner.version(self.task, version);
         let entry = entry.ok_or(Fallback::Unfinished)?;
-        // Held content must not depend on a user's file.
-        if self.store.is_held(self.task)
-            || entry.has_outside()
-            || entry.written_bytes() > entry.whole_bytes() / MAX_CACHED_SHARE
-        {
+        if !inner.takes_draft(&entry) {
             return Err(Fallback::Cached);
         }
         Ok(Invitation { inner, entry })

@@ -6,6 +6,7 @@ use dfnode_base::ambient;
 use tokio::time::sleep;
 
 use super::*;
+use crate::Wanted;
 
 #[tokio::test]
 async fn eviction_takes_the_oldest_unpinned_task() {
@@ -260,7 +261,10 @@ async fn large_files_can_be_reserved_in_parts() {
     let store = open(folder.path()).store;
     let _read = store.pin(task(1));
     let large = meta(Some(300 * SIXTEEN), "\"1\"");
-    let reserve = |bytes| store.reserve_part(task(1), &large, About::default(), bytes);
+    let reserve = |bytes: Option<u64>| {
+        let wanted = bytes.map_or(Wanted::Whole, Wanted::Part);
+        store.reserve_for(task(1), &large, About::default(), wanted)
+    };
     reserve(Some(10 * SIXTEEN)).await.unwrap();
     assert!(store.is_part(task(1)));
     reserve(Some(80 * SIXTEEN)).await.unwrap();
@@ -274,7 +278,7 @@ async fn large_files_can_be_reserved_in_parts() {
     }
     let small = meta(Some(50 * SIXTEEN), "\"2\"");
     store
-        .reserve_part(task(2), &small, About::default(), Some(SIXTEEN))
+        .reserve_for(task(2), &small, About::default(), Wanted::Part(SIXTEEN))
         .await
         .unwrap();
     assert!(!store.is_part(task(2)), "there is room for all of it");

@@ -256,6 +256,11 @@ impl FailoverBody {
                 self.source.shared.stats.blob_bytes.add(bytes.len() as u64);
                 if let Some(node) = &self.node {
                     self.source.origins.note(node.progress());
+                    if let Some(whole) = &mut self.whole
+                        && node.is_piped()
+                    {
+                        whole.leave(node);
+                    }
                     if let Some(task) = node.task().filter(|_| self.is_one_of_many) {
                         self.source.shared.advancing.insert(task, ());
                     }

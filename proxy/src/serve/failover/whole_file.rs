@@ -75,7 +75,7 @@ impl WholeFile {
         self.is_in_doubt
     }
 
-    /// Prepares for bytes that do not come from `node`.
+    /// Prepares for bytes that are not in the file of `node`.
     pub(super) fn leave(&mut self, node: &ByteStream) {
         if matches!(self.state, State::Node) {
             self.state = catch_up(self.named.as_ref(), node);

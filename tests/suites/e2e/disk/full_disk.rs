@@ -134,7 +134,11 @@ fn one_of_two_has_a_full_disk(
         let get = scope.spawn(|| Job::new(command).run());
         let ballast = fill(small);
         let give_up = Instant::now() + Duration::from_secs(30);
-        let alone = ["bypassing the cache", "the upstream itself goes on"];
+        let alone = [
+            "streaming it",
+            "bypassing the cache",
+            "the upstream itself goes on",
+        ];
         while !alone.iter().any(|words| small.log().contains(words)) {
             assert!(Instant::now() < give_up, "{}", small.log());
             thread::sleep(Duration::from_millis(50));

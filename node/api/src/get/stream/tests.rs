@@ -49,6 +49,30 @@ async fn bytes_arrive_in_order_once_available() {
     assert_eq!(stream.next().await.unwrap(), None);
 }
 
+#[tokio::test]
+async fn a_pipe_continues_only_the_delivered_bytes() {
+    for (piped, is_same) in [(b"0123456789", true), (b"0x23456789", false)] {
+        let (sender, mut stream) = stream(None);
+        sender.send(started(b"0123456789", 1)).unwrap();
+        sender.send(progress(4)).unwrap();
+        assert_eq!(stream.next().await.unwrap().unwrap(), "0123");
+        stream.skip_to(6);
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all(piped).unwrap();
+        let GetEvent::Started(mut again) = started(piped, 1) else {
+            unreachable!()
+        };
+        again.file = CacheFile(Arc::new(std::os::fd::OwnedFd::from(reader).into()));
+        for event in [GetEvent::Restarted, GetEvent::Started(again), progress(10)] {
+            sender.send(event).unwrap();
+        }
+        match stream.next().await {
+            Ok(rest) => assert!(is_same && rest.unwrap() == "6789"),
+            Err(error) => assert!(!is_same && matches!(error, StreamError::Untrue)),
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_range_outlasts_a_slow_restart() {
     let (sender, mut stream) = stream(Some((2, None)));

@@ -10,8 +10,6 @@ use bytes::Bytes;
 use dfnode_api::get::{CacheFile, GetError};
 use dfnode_base::ambient;
 use dfnode_base::disk::is_full;
-use dfnode_store::whole_digest::{self, Algorithm, Hasher};
-use dfnode_tracker::Digest;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::task::spawn_blocking;
@@ -31,7 +29,6 @@ pub(super) enum Sink {
 pub(super) struct Pipe {
     sender: pipe::Sender,
     shown: Arc<File>,
-    hasher: Hasher,
 }
 
 impl Sink {
@@ -49,23 +46,13 @@ impl Sink {
         })
     }
 
-    /// A pipe for the content, which is hashed on its way.
-    pub(super) fn pipe(digest: Option<&Digest>) -> Result<Self, GetError> {
-        let algorithms: Vec<Algorithm> = digest.map(Algorithm::of).into_iter().collect();
+    pub(super) fn pipe() -> Result<Self, GetError> {
         let (sender, receiver) = pipe::pipe().map_err(of_disk)?;
         let shown = receiver.into_blocking_fd().map_err(of_disk)?;
         Ok(Self::Pipe(Pipe {
             sender,
             shown: Arc::new(File::from(shown)),
-            hasher: Hasher::new(&algorithms),
         }))
-    }
-
-    /// Sets the algorithm that hashes a pipe's bytes. Must be called before the first write.
-    pub(super) fn hash_by(&mut self, algorithm: Algorithm) {
-        if let Self::Pipe(pipe) = self {
-            pipe.hasher = Hasher::new(&[algorithm]);
-        }
     }
 
     /// The descriptor that the caller reads from.
@@ -103,31 +90,11 @@ impl Sink {
             Self::Pipe(pipe) => {
                 // The caller reads only announced bytes, so announcing them after the write would deadlock.
                 tell()?;
-                pipe.hasher.update(&bytes);
                 // The write fails only if the caller has left.
                 let written = pipe.sender.write_all(&bytes).await;
                 written.map_err(|_| GetError::Cancelled)
             }
         }
-    }
-
-    /// Returns the digest of all `length` bytes.
-    pub(super) async fn digest(
-        &self,
-        algorithm: Algorithm,
-        length: u64,
-    ) -> Result<Digest, GetError> {
-        let found = match self {
-            Self::File { shown, .. } => {
-                let file = shown.try_clone().map_err(of_disk)?;
-                whole_digest::of_file(file, length, &[algorithm])
-                    .await
-                    .map_err(|error| internal(&error))?
-            }
-            Self::Pipe(pipe) => pipe.hasher.clone().finish(),
-        };
-        let first = found.into_iter().next();
-        first.ok_or_else(|| internal(&"nothing was hashed"))
     }
 }
 
@@ -153,7 +120,7 @@ fn of_disk(error: io::Error) -> GetError {
     }
 }
 
-fn internal(error: &impl ToString) -> GetError {
+pub(super) fn internal(error: &impl ToString) -> GetError {
     GetError::Internal {
         what: error.to_string(),
     }

@@ -1,0 +1,162 @@
+//! Decides when a stream from peers reads the source as well. Only time spent waiting counts, so a slow caller is no reason.
+
+use std::time::Duration;
+
+use dfnode_tracker::Availability;
+
+/// How long a stream waits for a block that no neighbour has, and over how long it measures its peers.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How long it waits for a block that a neighbour claims to have.
+const LONG_PATIENCE: Duration = Duration::from_secs(30);
+/// A stream that will end within this time leaves the source alone.
+const TOLERATED_SECONDS: u64 = 7;
+/// So does a host that gets this many bytes per second from its peers. A short trial cannot measure more.
+const FAST_RATE: u64 = 25_000_000;
+/// The source must be this many times as fast as the peers.
+const WINNING_FACTOR: u64 = 2;
+/// A first trial reads the rest of the stream divided by this, but at least a block.
+const TRIAL_DIVISOR: u64 = 400;
+/// Each further trial is this many times as long, until one has what the peers send in [`PATIENCE`].
+const TRIAL_GROWTH: u64 = 8;
+
+/// Why the source is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    /// No peer has the next block. The read ends when one has.
+    Absent,
+    /// To compare so many bytes with the peers' bytes per second.
+    Trial { bytes: u64, peer_rate: u64 },
+    /// The peers are slower. The read ends if they overtake it.
+    Slow,
+}
+
+/// What a stream sees while it lacks its next block.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sight {
+    pub(super) availability: Availability,
+    /// All bytes that this host has got from peers. Its streams share the link, so only their sum shows the speed.
+    pub(super) host_bytes: u64,
+    pub(super) left_bytes: u64,
+    pub(super) block_bytes: u64,
+    /// The lowest rate limit, in bytes per second.
+    pub(super) limit: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PeerPace {
+    /// The wait since the last byte.
+    stalled: Duration,
+    /// The wait in this measurement, and the host's bytes at its start.
+    waited: Duration,
+    host_bytes: Option<u64>,
+    /// The bytes per second of the last trial that the source has lost.
+    source_rate: Option<u64>,
+}
+
+impl PeerPace {
+    pub(super) fn note_wait(&mut self, time: Duration) {
+        self.stalled += time;
+        self.waited += time;
+    }
+
+    pub(super) const fn note_bytes(&mut self) {
+        self.stalled = Duration::ZERO;
+    }
+
+    /// Whether the peers have sent nothing for so long that a stream without a source gives up.
+    pub(super) fn is_stranded(&self) -> bool {
+        self.stalled >= 2 * LONG_PATIENCE
+    }
+
+    /// Why the source should be read now, if it should.
+    pub(super) fn judge(&mut self, sight: Sight) -> Option<Reason> {
+        let before = *self.host_bytes.get_or_insert(sight.host_bytes);
+        match sight.availability {
+            Availability::Absent => return Some(Reason::Absent),
+            Availability::Unknown if self.stalled >= PATIENCE => return Some(Reason::Absent),
+            Availability::Near if self.stalled >= LONG_PATIENCE && sight.limit >= FAST_RATE => {
+                return Some(Reason::Slow);
+            }
+            Availability::Near | Availability::Unknown => {}
+        }
+        if self.waited < PATIENCE {
+            return None;
+        }
+        self.host_bytes = Some(sight.host_bytes);
+        let seen = rate(sight.host_bytes - before, std::mem::take(&mut self.waited));
+        // Blocks that have almost arrived are not counted yet.
+        let peer_rate = seen.max(rate(2 * sight.block_bytes, self.stalled.max(PATIENCE)));
+        let reachable = self.source_rate.unwrap_or(u64::MAX).min(sight.limit);
+        let is_worth = peer_rate < FAST_RATE
+            && sight.left_bytes > seen * TOLERATED_SECONDS
+            && reachable > peer_rate * WINNING_FACTOR;
+        let bytes = (sight.left_bytes / TRIAL_DIVISOR)
+            .min(FAST_RATE)
+            .max(sight.block_bytes);
+        is_worth.then_some(Reason::Trial { bytes, peer_rate })
+    }
+
+    /// Why the source should be read further, after a trial whose body `took` so long.
+    pub(super) fn end_trial(
+        &mut self,
+        bytes: u64,
+        peer_rate: u64,
+        took: Duration,
+    ) -> Option<Reason> {
+        let source_rate = rate(bytes, took);
+        if source_rate <= peer_rate * WINNING_FACTOR {
+            self.source_rate = Some(source_rate);
+            return None;
+        }
+        if bytes >= peer_rate * PATIENCE.as_secs() {
+            return Some(Reason::Slow);
+        }
+        let bytes = bytes * TRIAL_GROWTH;
+        Some(Reason::Trial { bytes, peer_rate })
+    }
+}
+
+fn rate(bytes: u64, time: Duration) -> u64 {
+    u64::try_from(u128::from(bytes) * 1_000_000 / time.as_micros().max(1)).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1_000_000;
+
+    /// The trials in a minute with these rates, and whether the source takes over.
+    fn play(peers: u64, source: u64, limit: u64) -> (u32, bool) {
+        let mut pace = PeerPace::default();
+        let mut trials = 0;
+        for second in 0..60 {
+            let mut reason = pace.judge(Sight {
+                availability: Availability::Near,
+                host_bytes: second * peers,
+                left_bytes: 400 * MB,
+                block_bytes: MB / 4,
+                limit,
+            });
+            while let Some(Reason::Trial { bytes, peer_rate }) = reason {
+                trials += 1;
+                reason =
+                    pace.end_trial(bytes, peer_rate, Duration::from_micros(bytes * MB / source));
+            }
+            if reason.is_some() {
+                return (trials, true);
+            }
+            pace.note_wait(Duration::from_secs(1));
+            pace.note_bytes();
+        }
+        (trials, false)
+    }
+
+    #[test]
+    fn only_a_much_faster_source_takes_over() {
+        assert_eq!(play(MB, 10 * MB, u64::MAX), (2, true));
+        assert_eq!(play(MB, MB, u64::MAX), (1, false));
+        assert_eq!(play(MB, 10 * MB, MB), (0, false));
+        assert_eq!(play(30 * MB, 100 * MB, u64::MAX), (0, false));
+    }
+}

@@ -1,0 +1,299 @@
+//! The verified blocks of files that the store has no room for. They stay in memory while a reader is near them.
+//!
+//! Each reader has a [`Cursor`]. The loop divides one budget among the cursors, and tells the tracker what to fetch.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_gossip::Now;
+use dfnode_store::{Progress, ReadError, Store};
+use dfnode_tracker::{Availability, BlockIndex, BlockSet, LocalTracker, Meta, TaskId, VersionId};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+/// The memory of all windows. Half is for blocks ahead of the readers, and half keeps passed ones for neighbours.
+const MAX_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
+/// A reader has its window moved after this many bytes.
+const STEP_BYTES: u64 = 512 * 1024;
+/// How often a waiting reader asks whether its block will come.
+const POLL_PERIOD: Duration = Duration::from_millis(25);
+/// Maximum number of remembered versions that have not matched their digest. The oldest goes first.
+const MAX_SPOILT: usize = 256;
+
+type Key = (TaskId, VersionId);
+
+/// All windows and cursors of a node.
+#[derive(Default)]
+pub(crate) struct Windows {
+    state: Mutex<State>,
+    moved: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    open: BTreeMap<Key, BTreeMap<BlockIndex, Bytes>>,
+    /// The oldest cursor comes first.
+    places: BTreeMap<u64, Place>,
+    last_number: u64,
+    spoilt: VecDeque<Key>,
+}
+
+/// Where a cursor is.
+struct Place {
+    key: Key,
+    block_bytes: u64,
+    /// The blocks that it has yet to read.
+    rest: Range<u32>,
+    /// The block at which its window must move again.
+    moves_at: u32,
+    availability: Availability,
+    changed: Arc<Notify>,
+}
+
+/// Keeps a window open.
+pub(super) struct OpenWindow {
+    windows: Arc<Windows>,
+    key: Key,
+}
+
+/// Reads the blocks of one version in order, from the store or from its window.
+pub(super) struct Cursor {
+    windows: Arc<Windows>,
+    store: Store,
+    key: Key,
+    number: u64,
+    changed: Arc<Notify>,
+    written: Option<watch::Receiver<Progress>>,
+}
+
+impl Windows {
+    /// Opens the window of a version, which must have none.
+    pub(super) fn open(self: &Arc<Self>, task: TaskId, version: VersionId) -> OpenWindow {
+        let key = (task, version);
+        self.state.lock().open.insert(key, BTreeMap::new());
+        self.moved.notify_one();
+        OpenWindow {
+            windows: Arc::clone(self),
+            key,
+        }
+    }
+
+    /// A cursor for these `blocks`. The version need not have a window.
+    pub(super) fn cursor(
+        self: &Arc<Self>,
+        store: &Store,
+        task: TaskId,
+        meta: &Meta,
+        blocks: Range<u32>,
+    ) -> Cursor {
+        let key = (task, meta.version);
+        let changed = Arc::<Notify>::default();
+        let place = Place {
+            key,
+            block_bytes: meta.layout.block_bytes().into(),
+            moves_at: blocks.start,
+            rest: blocks,
+            availability: Availability::Unknown,
+            changed: Arc::clone(&changed),
+        };
+        let mut state = self.state.lock();
+        state.last_number += 1;
+        let number = state.last_number;
+        state.places.insert(number, place);
+        Cursor {
+            windows: Arc::clone(self),
+            store: store.clone(),
+            key,
+            number,
+            changed,
+            written: None,
+        }
+    }
+
+    /// Reads a block from its window or from the store.
+    pub(super) async fn read(
+        &self,
+        store: &Store,
+        key: Key,
+        block: BlockIndex,
+    ) -> Result<Bytes, ReadError> {
+        match self.get(key, block) {
+            Some(bytes) => Ok(bytes),
+            None => store.read(key.0, key.1, block).await,
+        }
+    }
+
+    fn get(&self, key: Key, block: BlockIndex) -> Option<Bytes> {
+        self.state.lock().open.get(&key)?.get(&block).cloned()
+    }
+
+    /// Notes that the peers' blocks of a version have not matched its digest. Finding the wrong one takes the whole file.
+    pub(super) fn spoil(&self, task: TaskId, version: VersionId) {
+        let spoilt = &mut self.state.lock().spoilt;
+        spoilt.truncate(MAX_SPOILT - 1);
+        spoilt.push_front((task, version));
+    }
+
+    pub(super) fn is_spoilt(&self, task: TaskId, version: VersionId) -> bool {
+        self.state.lock().spoilt.contains(&(task, version))
+    }
+
+    /// Waits until [`Self::follow_cursors`] is due.
+    pub(super) async fn moved(&self) {
+        self.moved.notified().await;
+    }
+
+    /// Moves every window to its cursors, and tells those whether their next block will come.
+    pub(super) fn follow_cursors(&self, now: Now, tracker: &mut LocalTracker) {
+        let mut state = self.state.lock();
+        for (task, wanted, dropped) in state.divide() {
+            tracker.move_window(now, &task, wanted, &dropped);
+        }
+        for place in state.places.values_mut() {
+            let found = tracker.availability(now, &place.key.0, BlockIndex(place.rest.start));
+            if std::mem::replace(&mut place.availability, found) != found {
+                place.changed.notify_one();
+            }
+        }
+    }
+}
+
+impl State {
+    /// Gives each cursor an equal share of the memory. If that is less than a block, the newest ones wait. Returns the
+    /// wanted and the dropped blocks of each window.
+    fn divide(&mut self) -> Vec<(TaskId, BlockSet, BlockSet)> {
+        let places = self.places.values();
+        let readers = places.filter(|place| self.open.contains_key(&place.key));
+        let share = MAX_WINDOW_BYTES / readers.count().max(1) as u64;
+        let mut left = MAX_WINDOW_BYTES;
+        let mut plans: BTreeMap<Key, (BlockSet, BlockSet)> = BTreeMap::new();
+        for place in self.places.values_mut() {
+            let Some(blocks) = self.open.get(&place.key) else {
+                continue;
+            };
+            let count = share.max(place.block_bytes).min(left) / place.block_bytes;
+            left -= count * place.block_bytes;
+            let count = u32::try_from(count).unwrap_or(0);
+            let next = place.rest.start;
+            let (wanted, kept) = plans.entry(place.key).or_default();
+            wanted.insert_run(next..place.rest.end.min(next + count.div_ceil(2)));
+            // A window that has just shrunk gives up passed blocks first.
+            let near = BlockIndex(next.saturating_sub(count / 2))..BlockIndex(next + count);
+            for (block, _) in blocks.range(near).rev().take(count as usize) {
+                kept.insert(*block);
+            }
+            let step = u32::try_from(STEP_BYTES / place.block_bytes).unwrap_or(0);
+            place.moves_at = next + step.min(count / 8).max(1);
+        }
+        let moves = self.open.iter_mut().map(|(key, blocks)| {
+            let (wanted, kept) = plans.remove(key).unwrap_or_default();
+            let dropped = blocks.extract_if(.., |block, _| !kept.contains(*block));
+            let dropped: BlockSet = dropped.map(|(block, _)| block).collect();
+            (key.0, wanted, dropped)
+        });
+        moves.collect()
+    }
+}
+
+impl OpenWindow {
+    /// Adds a verified block. The tracker accepts only those that the window wants.
+    pub(super) fn put(&self, block: BlockIndex, bytes: Bytes) {
+        let mut state = self.windows.state.lock();
+        if let Some(blocks) = state.open.get_mut(&self.key) {
+            blocks.insert(block, bytes);
+        }
+        for place in state.places.values() {
+            if place.key == self.key && place.rest.start == block.0 {
+                place.changed.notify_one();
+            }
+        }
+    }
+}
+
+impl Drop for OpenWindow {
+    fn drop(&mut self) {
+        self.windows.state.lock().open.remove(&self.key);
+    }
+}
+
+impl Cursor {
+    /// Moves forward to `block`, and returns it if it is here.
+    pub(super) async fn read(&mut self, block: BlockIndex) -> Result<Bytes, ReadError> {
+        self.move_to(block);
+        self.written = self.store.progress(self.key.0);
+        self.windows.read(&self.store, self.key, block).await
+    }
+
+    fn move_to(&self, block: BlockIndex) {
+        if let Some(place) = self.windows.state.lock().places.get_mut(&self.number) {
+            place.rest.start = block.0;
+            if block.0 >= place.moves_at {
+                self.windows.moved.notify_one();
+            }
+        }
+    }
+
+    /// Whether peers will supply the next block.
+    pub(super) fn availability(&self) -> Availability {
+        let state = self.windows.state.lock();
+        let place = state.places.get(&self.number);
+        place.map_or(Availability::Unknown, |place| place.availability)
+    }
+
+    /// Waits briefly for the next block, or for news of it. Cancel safe.
+    pub(super) async fn changed(&mut self) {
+        let written = self.written.take();
+        tokio::select! {
+            () = self.changed.notified() => {}
+            Some(()) = async move { written?.changed().await.ok() } => {}
+            () = sleep(POLL_PERIOD) => self.windows.moved.notify_one(),
+        }
+    }
+}
+
+impl Drop for Cursor {
+    fn drop(&mut self) {
+        self.windows.state.lock().places.remove(&self.number);
+        self.windows.moved.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_number_of_readers_stays_within_the_budget() {
+        let key = (TaskId::from_bytes([1; 32]), VersionId::from_bytes([2; 32]));
+        let block_bytes = 4 << 20;
+        for readers in [1, 3, 16, 100] {
+            let mut state = State::default();
+            for number in 0..readers {
+                let place = Place {
+                    key,
+                    block_bytes,
+                    rest: number * 100..10_000,
+                    moves_at: 0,
+                    availability: Availability::Near,
+                    changed: Arc::default(),
+                };
+                state.places.insert(number.into(), place);
+            }
+            state.open.insert(key, BTreeMap::new());
+            for next in 0..50 {
+                let (_, wanted, _) = state.divide().remove(0);
+                assert!(wanted.contains(BlockIndex(next)));
+                let blocks = state.open.get_mut(&key).unwrap();
+                blocks.extend(wanted.iter().map(|block| (block, Bytes::new())));
+                assert!(blocks.len() as u64 * block_bytes <= MAX_WINDOW_BYTES);
+                for place in state.places.values_mut() {
+                    place.rest.start += 1;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Downloads that take no room in the cache, because their blocks are meant for the caller's draft.
+//!
+//! The first blocks wait in memory until the caller has answered. If a block must go into the cache after all, the writer
+//! reserves the space then, and fails the task if there is none.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_tracker::BlockIndex;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::reader::MIN_OUTPUT_BYTES;
+use crate::entry::{BlockLocation, Entry};
+use crate::inner::Inner;
+use crate::writer::{Job, Part};
+use crate::{ReserveError, Wanted, WriteFailure};
+
+/// A smaller draft is not preallocated, and so cannot be accepted.
+const MIN_DRAFT_BYTES: u64 = 1024 * 1024;
+/// How long blocks wait for a caller that does not answer. They hold up the writes of other downloads.
+const DRAFT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Inner {
+    /// Reserves the space that `wanted` needs. A large output evicts nothing, and a smaller one goes without a
+    /// reservation only if it gets none. Blocking; must be called within a tokio runtime.
+    pub(crate) fn admit_for(
+        self: &Arc<Self>,
+        entry: &Arc<Entry>,
+        wanted: Wanted,
+    ) -> Result<(), ReserveError> {
+        let length = entry.whole_bytes();
+        match wanted {
+            Wanted::Part(bytes) => return self.admit(entry, Some(bytes)),
+            Wanted::Output if self.may_get_draft(entry) => {}
+            Wanted::Output | Wanted::Whole => return self.admit(entry, None),
+        }
+        if (length < MIN_OUTPUT_BYTES || self.has_unused(length)) && self.admit(entry, None).is_ok()
+        {
+            return Ok(());
+        }
+        let answered = entry.await_draft();
+        {
+            let mut catalog = self.catalog();
+            let here = catalog.entry(entry.task);
+            if here.is_none_or(|here| here.generation != entry.generation) {
+                return Err(ReserveError::Gone);
+            }
+            catalog.admit(entry.task, entry.charge());
+        }
+        let (inner, entry) = (Arc::downgrade(self), Arc::clone(entry));
+        Handle::current().spawn(async move {
+            let _ = timeout(DRAFT_TIMEOUT, answered).await;
+            if let Some(inner) = inner.upgrade() {
+                let _ = spawn_blocking(move || inner.resume_writing(&entry)).await;
+            }
+        });
+        Ok(())
+    }
+
+    fn may_get_draft(&self, entry: &Entry) -> bool {
+        // A draft must lie on the cache's disk.
+        !entry.grows()
+            && (MIN_DRAFT_BYTES..self.free_bytes()).contains(&entry.whole_bytes())
+            && self.takes_draft(entry)
+    }
+
+    /// Whether `bytes` fit without evicting anything.
+    fn has_unused(&self, bytes: u64) -> bool {
+        let (config, free) = (self.config(), self.free_bytes());
+        let catalog = self.catalog();
+        catalog.used_bytes() + bytes <= config.cache_bytes
+            && catalog.unwritten_bytes() + bytes <= free.saturating_sub(config.free_floor_bytes)
+    }
+
+    /// Hands the blocks that have waited for the draft to the writers. Blocking.
+    fn resume_writing(&self, entry: &Arc<Entry>) {
+        let waiting = entry.end_draft_wait();
+        self.queue.push(waiting.into_iter().map(|block| Job {
+            entry: Arc::clone(entry),
+            block,
+            part: Part::Whole,
+        }));
+    }
+
+    /// Makes sure that the task's own file has room for a pending block. Otherwise the task fails. Blocking.
+    pub(crate) fn reserve_late(&self, entry: &Entry, block: BlockIndex) {
+        if entry.is_unreserved()
+            && matches!(entry.locate(block), BlockLocation::Memory(_))
+            && self.admit(entry, None).is_err()
+            && !entry.progress.borrow().gone
+        {
+            self.fail(entry, WriteFailure::NoSpace);
+        }
+    }
+}

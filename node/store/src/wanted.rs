@@ -1,0 +1,12 @@
+//! What a reservation is for.
+
+/// What the callers of a task need in the cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wanted {
+    /// The whole version.
+    Whole,
+    /// So many more bytes.
+    Part(u64),
+    /// Nothing, if the only caller offers its draft.
+    Output,
+}

@@ -1,0 +1,138 @@
+//! Hosts whose cache has no room for what their users download.
+
+use std::path::Path;
+use std::{fs, thread};
+
+use dfnode_tests::files::{noise, sha256, tree};
+use dfnode_tests::servers::counting::Resource;
+use dfnode_tests::wait::wait_until;
+use tokio_util::sync::CancellationToken;
+
+use crate::fixture::{Cluster, Node};
+
+const LENGTH: usize = 6_000_000;
+const RULE: &str = "proxy-rule = ['/file$']";
+
+#[test]
+fn a_full_disk_sends_nobody_to_the_source() {
+    let cluster = Cluster::start(&[RULE, RULE, "prefetch = true"]);
+    let [holder, full, prefetching] = cluster.each();
+    let content = noise(1, LENGTH);
+    let url = cluster.source.publish("file", &content);
+    let image = cluster.source.registry.push("app:1", &[&content, b"small"]);
+    holder.get(&url);
+    let layers = holder.pull(&image.by_tag, &[]).unwrap();
+    assert!(cluster.source.bytes_to(holder) >= 2 * LENGTH as u64);
+    let blob = format!("/v2/app/blobs/sha256:{}?ns=registry.test", sha256(&content));
+    for node in [full, prefetching] {
+        node.fill_disk(true);
+        assert!(node.get(&url) == content);
+        node.ok(&["get", &url, "-o", "part", "--range", "70001-3000000"]);
+        assert!(fs::read(node.path("part")).unwrap() == content[70_001..=3_000_000]);
+        assert!(node.pull(&image.by_tag, &[]).unwrap() == layers);
+        for (range, first) in [("bytes=5000001-", 5_000_001), ("bytes=-10", LENGTH - 10)] {
+            let part = node.ask_proxy("GET", &blob, &[("range", range)]);
+            assert!(part.body()[..] == content[first..], "{range}");
+        }
+        assert!(cluster.source.bytes_to(node) < 10_000, "{}", node.log());
+        assert_eq!(node.figure("cache_bytes"), 0);
+    }
+}
+
+#[test]
+fn a_full_disk_gets_shared_folders() {
+    let cluster = Cluster::start(&["", ""]);
+    let [sharer, full] = cluster.each();
+    fs::create_dir(sharer.path("in")).unwrap();
+    for (name, length) in [
+        ("a", 9_000_000),
+        ("b", 700_000),
+        ("c", 700_000),
+        ("d", 0),
+        ("e", 5),
+    ] {
+        fs::write(sharer.path(&format!("in/{name}")), noise(1, length)).unwrap();
+    }
+    let address = sharer.ok(&["share", "in"]);
+    full.fill_disk(true);
+    full.ok(&["get", address.trim(), "-o", "out"]);
+    assert_eq!(
+        tree(Path::new(&full.path("out"))),
+        tree(Path::new(&sharer.path("in")))
+    );
+}
+
+#[test]
+fn a_disk_that_fills_up_costs_no_copy() {
+    let cluster = Cluster::start(&[RULE, RULE]);
+    let [reader, filling] = cluster.each();
+    let (content, rest) = (noise(1, 4_000_000), CancellationToken::new());
+    let file = Resource {
+        halt: Some((2_000_000, rest.clone())),
+        ranges: false,
+        ..Resource::file(&content)
+    };
+    let url = cluster.source.put("file", &file);
+    let has_begun = |node: &Node| node.json(&["tasks"])[0]["done"].as_u64() > Some(1_000_000);
+    thread::scope(|scope| {
+        let _resumes = rest.clone().drop_guard();
+        scope.spawn(|| reader.get(&url));
+        wait_until("the first host reads", || has_begun(reader));
+        scope.spawn(|| assert!(filling.get(&url) == content));
+        wait_until("the second host stores", || has_begun(filling));
+        filling.fill_disk(true);
+    });
+    assert!(filling.log().contains("streaming it"), "{}", filling.log());
+    assert_eq!(cluster.source.bytes_to(filling), 0);
+}
+
+#[test]
+fn outputs_need_no_room_in_the_cache() {
+    let cluster = Cluster::start(&["cache-size = '2M'"; 3]);
+    let [first, second, late] = cluster.each();
+    let content = noise(1, LENGTH);
+    let url = cluster.source.publish("file", &content);
+    let get = |node: &Node, name| {
+        node.ok(&["get", &url, "-o", name]);
+        assert!(fs::read(node.path(name)).unwrap() == content);
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| get(first, "one"));
+        get(second, "one");
+    });
+    // Other files evict each other, but not the output.
+    for seed in [2, 3] {
+        let other = cluster
+            .source
+            .publish(&format!("other{seed}"), &noise(seed, 1_500_000));
+        first.get(&other);
+        second.get(&other);
+    }
+    get(late, "one");
+    get(late, "two");
+    let sent: u64 = cluster
+        .nodes
+        .iter()
+        .map(|node| cluster.source.bytes_to(node))
+        .sum();
+    assert!(
+        sent <= LENGTH as u64 * 105 / 100 + 3_000_000,
+        "{sent} bytes"
+    );
+    assert_eq!(late.figure("cache_bytes"), 0);
+}
+
+#[test]
+fn a_large_output_evicts_nothing() {
+    let cluster = Cluster::start(&["cache-size = '70M'"]);
+    let [node] = cluster.each();
+    let small = cluster.source.publish("small", &noise(1, LENGTH));
+    let large = cluster.source.publish("large", &vec![7; 64 << 20]);
+    node.get(&small);
+    node.ok(&["get", &large, "-o", "large"]);
+    assert!(node.has(&small) && node.has(&large));
+    // A caller without a draft gets its room late.
+    let other = cluster.source.publish("other", &vec![8; 64 << 20]);
+    node.ok(&["get", &other, "-o", "/dev/null"]);
+    assert!(node.has(&other) && !node.has(&small));
+}

@@ -1,0 +1,37 @@
+//! The blocks that a node holds only in memory, because it cannot store their file.
+
+use std::collections::BTreeMap;
+
+use dfnode_gossip::{Now, PeerId};
+
+use crate::blocks::BlockSet;
+
+/// Whether peers will supply a block of a window.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Availability {
+    /// A neighbour has it, or is downloading the file.
+    Near,
+    /// That is not known yet.
+    Unknown,
+    /// The coordinator knows nobody who has it or reads it.
+    Absent,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Window {
+    /// The blocks to fetch.
+    pub(crate) wanted: BlockSet,
+    /// The held blocks that are only in memory.
+    pub(crate) in_memory: BlockSet,
+    /// The blocks that this node was asked to read from the source.
+    pub(crate) unread: BlockSet,
+    /// The blocks whose digests the store has.
+    pub(crate) digests_stored: BlockSet,
+    pub(crate) companions: Vec<PeerId>,
+    /// The wanted blocks that companions take from the holders.
+    pub(crate) of_companions: BlockSet,
+    /// The neighbours that have kept this node waiting, and until when they are no companions.
+    pub(crate) laggards: BTreeMap<PeerId, Now>,
+    pub(crate) idle_count: u32,
+    pub(crate) hello_due: Option<Now>,
+}
