@@ -25,10 +25,14 @@ pub(super) const fn kind(job: &JobView) -> &'static str {
 }
 
 pub(super) fn name(job: &JobView) -> String {
-    match &job.names[..] {
+    let names = match &job.names[..] {
         [first, _, ..] => format!("{first} and {} more", job.names.len() - 1),
         names => names.concat(),
+    };
+    if job.filters.is_empty() {
+        return names;
     }
+    format!("{names} {}", job.filters)
 }
 
 pub(super) fn heading(job: &JobView) -> String {

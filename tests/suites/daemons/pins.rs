@@ -234,3 +234,29 @@ fn a_job_of_another_revision_does_not_answer_for_the_default() {
     node.ok(&["preheat", "hf://team/model", "--revision", &old, "--wait"]);
     assert!(node.has(&format!("hf://team/model@{old}")) && !node.has("hf://team/model"));
 }
+
+#[test]
+fn other_filters_or_hosts_make_another_pin() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    cluster
+        .source
+        .hub
+        .commit("team/model", &[("a", b"1"), ("b", b"2")]);
+    let long = format!("--exclude {} --include", "x".repeat(400));
+    for (flags, replaces) in [
+        ("--hosts 1 --include a", false),
+        ("--hosts 1 --include b", false),
+        ("--hosts 1 --exclude b", false),
+        ("--hosts 1 --include a --include b", false),
+        ("--hosts all --include b --include a", true),
+        ("--hosts host-0 --include a", false),
+        (&format!("--hosts 1 {long} a"), false),
+        (&format!("--hosts 1 {long} b"), false),
+    ] {
+        let line = format!("pin hf://team/model {flags}");
+        let pin = node.json(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(pin["replaced"].is_array(), replaces, "{flags}");
+    }
+    node.wait_for_line(&["jobs"], &["--exclude \"b\""]);
+}

@@ -23,6 +23,9 @@ pub(crate) struct Spec {
     /// What else selects the content of each name. The last one stands for all further names. Release 2059bc71 writes none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) variants: Vec<Variant>,
+    /// The flags that select files and platforms, in one spelling. Releases up to b56eb0df write none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) filters: String,
     pub(crate) is_pin: bool,
     /// Whether other clusters may have the files.
     pub(crate) is_exported: bool,

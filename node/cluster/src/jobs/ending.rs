@@ -1,6 +1,6 @@
 //! Decides when a preheat ends, a pin stalls or replaces another, and a share's cached files go. It does no I/O and reads no clock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +8,8 @@ use dfnode_record::Entry;
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
-use super::names::key;
 use super::view::{JobState, JobView};
-use crate::entries::job::{AllJobs, End, Feed, Job, PREFIX, Spec, Variant};
+use crate::entries::job::{AllJobs, End, Feed, Job, PREFIX, Spec};
 use crate::entries::share::Share;
 
 /// If all is read and the hosts gain nothing for this long, a preheat fails and a pin counts as short. That is enough for
@@ -77,25 +76,6 @@ pub(crate) fn copies_to_replace(old: &JobView) -> usize {
 /// Whether a pin is ready, or is short and has the `needed` copies.
 pub(crate) fn has_settled(state: JobState, ready: usize, needed: usize) -> bool {
     state == JobState::Ready || state == JobState::Short && ready >= needed
-}
-
-/// Whether a new job replaces an old one: both are pins of the same names, variants, labels and zone, and made by hand.
-pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
-    // A pin without variants is taken for one of the plain names, at any endpoint.
-    let knows_endpoints = !new.variants.is_empty() && !old.variants.is_empty();
-    let identity = |(name, variant): (&String, Option<&Variant>)| {
-        let mut variant = variant.cloned().unwrap_or_default();
-        if !knows_endpoints {
-            variant.endpoint.clear();
-        }
-        (key(name), variant)
-    };
-    let keys = |it: &Spec| it.with_variants().map(identity).collect::<BTreeSet<_>>();
-    [new, old]
-        .iter()
-        .all(|it| it.is_pin && it.share.is_none() && it.wish.is_none())
-        && keys(new) == keys(old)
-        && (&new.hosts.labels, &new.hosts.zone) == (&old.hosts.labels, &old.hosts.zone)
 }
 
 /// Notes in `known` when each file of a share was last wanted, and returns those to remove. The store spares held ones.
@@ -185,46 +165,6 @@ mod tests {
                 has_stalled(&job, &view, survey.idle(now + limit * step))
             });
             assert_eq!(stalled, [false, false, true, false]);
-        }
-    }
-
-    #[test]
-    fn a_pin_replaces_only_its_like() {
-        let share = Job::example(1, true, 1, 10).shared().spec;
-        let pin = |change: fn(&mut Spec)| {
-            let mut spec = share.clone();
-            spec.share = None;
-            change(&mut spec);
-            spec
-        };
-        for (other, expected) in [
-            (pin(|it| it.hosts.count = Some(7)), true),
-            (pin(|it| it.names.reverse()), true),
-            (pin(|it| it.is_pin = false), false),
-            (pin(|it| it.names.clear()), false),
-            (pin(|it| it.hosts.zone = Some("z".to_owned())), false),
-            (share.clone(), false),
-        ] {
-            assert_eq!(replaces(&pin(|_| {}), &other), expected, "{other:?}");
-            assert_eq!(replaces(&other, &pin(|_| {})), expected, "{other:?}");
-        }
-    }
-
-    #[test]
-    fn a_pin_replaces_only_its_variant() {
-        let pin = |variants: &str| -> Spec {
-            let text = format!(r#"{{"names":["s3://b/k"],"is_pin":true,"variants":[{variants}]}}"#);
-            serde_json::from_str(&text).unwrap()
-        };
-        for (new, old, expected) in [
-            (r#"{"rest":"1"}"#, r#"{"rest":"1"}"#, true),
-            (r#"{"rest":"1"}"#, r#"{"rest":"2"}"#, false),
-            (r#"{"endpoint":"1"}"#, r#"{"endpoint":"2"}"#, false),
-            (r#"{"request":"1"}"#, "{}", false),
-            (r#"{"endpoint":"1"}"#, "", true),
-            (r#"{"rest":"1"}"#, "", false),
-        ] {
-            assert_eq!(replaces(&pin(new), &pin(old)), expected, "{new} {old}");
         }
     }
 

@@ -1,13 +1,14 @@
-//! Finds the jobs that a name means, however it is spelled.
+//! Finds the jobs that a name means, however it is spelled, and says which pins are the same.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_content::Target;
 use dfnode_node::get::Fetch;
 
 use super::{Jobs, variant};
-use crate::entries::job::{Job, Variant};
+use crate::entries::job::{Job, Spec, Variant};
 use crate::error::printable;
 
 /// How a name relates to a job, the closest first. A name means only its closest jobs.
@@ -37,6 +38,32 @@ pub(super) fn key(name: &str) -> String {
             .parse()
             .map_or_else(|_| name.to_owned(), |it: Target| it.key()),
     )
+}
+
+/// Whether a new job replaces an old one: both are pins that were made by hand, of the same names, filters and hosts.
+///
+/// The number of copies is no part of a pin's identity, so pinning again can change it.
+pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
+    let is_by_hand = |pin: &Spec| pin.is_pin && pin.share.is_none() && pin.wish.is_none();
+    let names = |pin: &Spec| {
+        let mut names = BTreeSet::new();
+        for (name, variant) in pin.with_variants() {
+            let mut variant = variant.cloned().unwrap_or_default();
+            // Release 2059bc71 has not noted the endpoint, which usually comes from the environment.
+            if old.variants.is_empty() {
+                variant.endpoint.clear();
+            }
+            names.insert((key(name), variant));
+        }
+        names
+    };
+    is_by_hand(new)
+        && is_by_hand(old)
+        && names(new) == names(old)
+        && new.filters == old.filters
+        && new.hosts.names == old.hosts.names
+        && new.hosts.labels == old.hosts.labels
+        && new.hosts.zone == old.hosts.zone
 }
 
 /// Splits a target into its name without a version, and its tag, digest or revision.
@@ -123,11 +150,11 @@ impl Wanted {
     fn by_variant(&self, other: Option<&Variant>) -> Relation {
         let own = &self.variant;
         let Some(other) = other else {
-            // An older release has not noted what the job selects.
+            // Release 2059bc71 has not noted the query, so only the plain name or the id means its job.
             return if own.rest.is_empty() {
                 Relation::Same
             } else {
-                Relation::Broader
+                Relation::Near
             };
         };
         let names_endpoint = self.target.url().and_then(variant::endpoint_of).is_some();
@@ -181,4 +208,76 @@ pub(super) async fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     };
     let wanted = Wanted::new(jobs, target).await;
     wanted.closest(jobs, Relation::AsTyped, |_| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pin(mut fields: Value) -> Spec {
+        fields["names"] = json!(["s3://b/k"]);
+        fields["is_pin"] = true.into();
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn a_pin_replaces_only_its_like() {
+        let plain = pin(json!({}));
+        let changed = |change: fn(&mut Spec)| {
+            let mut spec = plain.clone();
+            change(&mut spec);
+            spec
+        };
+        for (other, expected) in [
+            (pin(json!({"hosts": {"count": 7}})), true),
+            (pin(json!({"hosts": {"zone": "z"}})), false),
+            (pin(json!({"hosts": {"names": ["a"]}})), false),
+            (pin(json!({"filters": "--include a"})), false),
+            (pin(json!({"wish": "1"})), false),
+            (changed(|it| it.is_pin = false), false),
+            (changed(|it| it.names.clear()), false),
+            (
+                changed(|it| it.share = Job::example(1, true, 1, 1).shared().spec.share),
+                false,
+            ),
+        ] {
+            assert_eq!(replaces(&plain, &other), expected, "{other:?}");
+            assert_eq!(replaces(&other, &plain), expected, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn a_pin_replaces_only_its_variant() {
+        for (new, old, expected) in [
+            (json!([{"rest": "1"}]), json!([{"rest": "1"}]), true),
+            (json!([{"rest": "1"}]), json!([{"rest": "2"}]), false),
+            (
+                json!([{"endpoint": "1"}]),
+                json!([{"endpoint": "2"}]),
+                false,
+            ),
+            (json!([{"request": "1"}]), json!([{}]), false),
+            (json!([{"endpoint": "1"}]), json!([]), true),
+            (json!([{"rest": "1"}]), json!([]), false),
+        ] {
+            let [new, old] = [new, old].map(|it| pin(json!({"variants": it})));
+            assert_eq!(replaces(&new, &old), expected, "{new:?} {old:?}");
+        }
+    }
+
+    #[test]
+    fn no_query_means_a_pin_of_unknown_query() {
+        for (name, query) in [("http://h/f", "?x"), ("s3://b/k", "?versionId=1")] {
+            let mut job = Job::example(1, true, 1, 1);
+            job.spec.names = vec![name.to_owned()];
+            for (query, expected) in [("", Relation::Same), (query, Relation::Near)] {
+                let target: Target = format!("{name}{query}").parse().unwrap();
+                let request = target.url().cloned().map(Fetch::new);
+                let variant = variant::of(&target, request.as_ref());
+                assert_eq!(Wanted { target, variant }.relation(&job), Some(expected));
+            }
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Checks the request for a new job, and writes the job once its source has answered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Jobs;
-use super::ending::{replaced_by, replaces};
+use super::ending::replaced_by;
+use super::names::replaces;
 use super::placement::place;
 use super::resolve::{Found, resolve};
 use super::source::JobSource;
+use super::variant::hash;
 use super::view::JobView;
 use crate::actor::Actor;
 use crate::entries::draft;
@@ -31,6 +33,8 @@ const PREHEAT_LIFETIME: Duration = Duration::from_hours(24);
 /// The default number of hosts of a pin without a label or a zone.
 const REPLICAS: usize = 3;
 const MAX_NAMES: usize = 256;
+/// Longer filters are stored as their beginning and a hash.
+const MAX_FILTER_CHARS: usize = 120;
 
 /// Brings images, files or folders to hosts before they are needed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -39,7 +43,7 @@ const MAX_NAMES: usize = 256;
 pub struct StartJob {
     /// Images such as `registry.example/app:1`, and URLs.
     pub names: Vec<String>,
-    /// Whether the hosts keep them until the job is cancelled. It replaces a pin of the same names and place.
+    /// Whether the hosts keep them until the job is cancelled. It replaces a pin of the same names, filters and hosts.
     pub pin: bool,
     /// Whether clusters that name this one as their parent may have this pin's files.
     pub export: bool,
@@ -97,7 +101,7 @@ impl StartJob {
                 .iter()
                 .map(|name| name.parse().map(|target: Target| target.key()))
                 .collect::<Result<_, _>>()?,
-            typed: Vec::new(),
+            filters: self.filters(),
             is_pin: self.pin,
             is_exported: self.export,
             hosts: self.selector()?,
@@ -107,6 +111,23 @@ impl StartJob {
         };
         check_length(&spec)?;
         Ok(spec)
+    }
+
+    /// The filters as flags. Their order and repetitions do not count.
+    fn filters(&self) -> String {
+        let mut flags = BTreeSet::new();
+        for (flag, values) in [
+            ("include", &self.include),
+            ("exclude", &self.exclude),
+            ("platform", &self.platforms),
+        ] {
+            flags.extend(values.iter().map(|value| format!("--{flag} {value:?}")));
+        }
+        let text = Vec::from_iter(flags).join(" ");
+        match text.char_indices().nth(MAX_FILTER_CHARS) {
+            Some((end, _)) => format!("{}… {}", &text[..end], hash(&text)),
+            None => text,
+        }
     }
 
     fn selector(&self) -> Result<Selector, String> {

@@ -61,7 +61,7 @@ pub(super) fn endpoint_of(url: &Url) -> Option<String> {
     Some(pairs.find(|it| it.0 == SERVER[0])?.1.into_owned())
 }
 
-fn hash(text: &str) -> String {
+pub(super) fn hash(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
 }
 

@@ -34,6 +34,9 @@ pub struct JobView {
     pub names: Vec<String>,
     /// Which hosts are to have them, in words.
     pub place: String,
+    /// The flags that select its files and platforms, if any.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub filters: String,
     /// The name of the key that signed it.
     pub by: String,
     /// When it began, in milliseconds since 1970.
@@ -121,6 +124,7 @@ impl JobView {
         let mut view = Self {
             id: job.id,
             pin: spec.is_pin,
+            filters: printable(&spec.filters),
             export: spec.is_exported,
             names: spec.names.clone(),
             place: spec.hosts.to_string(),
