@@ -169,7 +169,7 @@ fn a_second_owner_is_told_whose_entries_it_relies_on() {
     let told = apply("security", &wishes).stderr;
     assert_eq!(
         told.matches("belongs to the file of web").count(),
-        2,
+        1,
         "{told}"
     );
     apply("web", &json!({}));
@@ -187,4 +187,39 @@ fn a_block_of_bare_digits_refuses_the_whole_file() {
         Some(2)
     );
     assert_eq!(record(node).map(|it| it.len()), [0, 0, 0]);
+}
+
+#[test]
+fn a_block_ends_with_its_last_owner() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let url = cluster.source.publish("a", b"content");
+    let list = |owner| {
+        node.ok(&[
+            "apply",
+            &file(node, owner, json!({"blocks": [{"name": url}]})),
+        ])
+    };
+    let unlist = |owner| node.ok(&["apply", &file(node, owner, json!({}))]);
+    let is_blocked = || node.run(&["get", &url, "-o", "-"]).code == REFUSED;
+    for [first, last] in [["web", "security"], ["security", "web"]] {
+        list("web");
+        list("security");
+        assert_eq!(record(node)[1].len(), 1);
+        assert!(unlist(first).contains("still blocks it") && is_blocked());
+        // This also shows that the entry which older releases obey is in effect.
+        assert_eq!(list(last), "nothing has to change\n");
+        assert!(unlist(last).contains("unblocked") && !is_blocked());
+    }
+
+    list("web");
+    list("security");
+    node.ok(&["block", &url]);
+    unlist("web");
+    assert!(is_blocked());
+    assert!(node.ok(&["unblock", &url]).contains("made it for security"));
+    assert!(!is_blocked());
+    list("web");
+    unlist("web");
+    assert!(!is_blocked());
 }

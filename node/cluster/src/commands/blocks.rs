@@ -13,7 +13,7 @@ use super::host;
 use super::removal::with_owner;
 use super::report::{self, HostRemoval, ObeyEntry};
 use crate::actor::Actor;
-use crate::entries::block::{Block, MAX_ALSO, blocks, check_name, key_of};
+use crate::entries::block::{self, Block, MAX_ALSO, blocks, check_name, key_of};
 use crate::entries::job::bytes_of;
 use crate::entries::{draft, owner};
 use crate::error::{Error, printable};
@@ -172,6 +172,7 @@ fn widen(block: &mut Block, rules: Vec<String>) -> bool {
     block.also.len() > before
 }
 
+/// Ends a block for all its owners.
 pub(crate) async fn remove(
     record: Arc<RecordStore>,
     actor: Actor,
@@ -186,18 +187,17 @@ pub(crate) async fn remove(
         .into_iter()
         .filter(|it| *it == request.rule || is_same_rule(it, &rule))
     {
-        notes.extend(
-            record
-                .lock()
-                .get(&key_of(&rule))
-                .and_then(|it| owner::reminder(&it.body)),
-        );
-        let ended = Block {
-            rule,
-            reason: None,
-            also: Vec::new(),
-        };
+        let ended = Block::ended(rule);
+        let mut ends = Vec::new();
+        for (entry, _) in block::entries(&record.lock()).filter(|it| it.1.rule == ended.rule) {
+            let reminder = owner::reminder(&entry.body).filter(|it| !notes.contains(it));
+            notes.extend(reminder);
+            if block::owner_of(entry).is_some() {
+                ends.push(draft(entry.body.key.clone(), Some(&ended))?);
+            }
+        }
         entries.push(write(&record, &actor, &ended).await?.0);
+        actor.write(&record, ends).await?;
     }
     let policy = record.cx.node.hooks().policy();
     let other = target.and_then(|it| check_name(policy, &it.key(), "").err());
@@ -215,7 +215,7 @@ pub(crate) async fn remove(
     })
 }
 
-/// Returns when the hosts that answer have obeyed.
+/// Writes the common entry, and returns when the hosts that answer have obeyed.
 pub(super) async fn write(
     record: &RecordStore,
     actor: &Actor,

@@ -3,6 +3,7 @@
 //! All state is in the record, so any host can do it, any number of times. The command starts the missing pins itself,
 //! because it has the credentials.
 
+mod blocks;
 mod pins;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use self::pins::{Made, Wished};
 use super::block_scope::Scope;
-use super::blocks::{self, AddBlock};
+use super::blocks::{AddBlock, new_scope};
 use super::settings::{self, SetSetting};
 use crate::actor::Actor;
 use crate::entries::block::{self, Block};
@@ -110,7 +111,7 @@ impl Apply {
             pin.spec().map_err(|why| format!("pin {number}: {why}"))?;
         }
         for (number, (rule, _)) in (1..).zip(&self.blocks) {
-            blocks::new_scope(rule).map_err(|why| format!("block {number}: {why}"))?;
+            new_scope(rule).map_err(|why| format!("block {number}: {why}"))?;
         }
         let mut risks = Vec::new();
         for (key, value) in &self.settings {
@@ -183,7 +184,7 @@ pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Resu
             continue;
         }
         let is_block = matches!(change, Change::Block(_));
-        match Box::pin(change.make(record, actor.clone())).await {
+        match Box::pin(change.make(record, actor.clone(), &request.owner)).await {
             Ok(lines) => reply.changes.extend(lines),
             Err(error) => {
                 lacks_block |= is_block;
@@ -336,18 +337,12 @@ impl Plan {
 
     /// New blocks come first, so that content which moves from one rule to another stays blocked.
     fn add_blocks(&mut self, record: &RecordStore, request: &Apply) -> Result<(), Error> {
-        let (record, mut listed) = (record.lock(), BTreeSet::new());
-        let reason_of = |entry: &Arc<Entry>| entry.value::<Block>()?.reason;
+        let record = record.lock();
+        let mut planned = BTreeSet::new();
         for (name, reason) in &request.blocks {
             let rule = Scope::of(name)?.rule;
-            let key = block::key_of(&rule);
-            let foreign = record.newest(&key).filter(|it| !request.owns(it));
-            let is_there = foreign.and_then(reason_of).is_some()
-                || record.get(&key).and_then(reason_of) == Some(printable(reason));
-            if let Some(entry) = foreign.filter(|it| reason_of(it).is_some()) {
-                self.warn_of_owner(entry, &format!("the block of {rule}"));
-            }
-            if listed.insert(key) && !is_there {
+            let is_made = blocks::is_made(&record, &request.owner, &rule, reason);
+            if planned.insert(rule.clone()) && !is_made {
                 let add = AddBlock {
                     rule: name.clone(),
                     reason: reason.clone(),
@@ -356,8 +351,8 @@ impl Plan {
                     .push((format!("block {rule}"), Change::Block(add)));
             }
         }
-        for (entry, Block { rule, .. }) in block::blocks(&record) {
-            if request.owns(entry) && !listed.contains(&entry.body.key) {
+        for (entry, Block { rule, .. }) in block::entries(&record) {
+            if request.owns(entry) && planned.insert(rule.clone()) {
                 self.changes
                     .push((format!("unblock {rule}"), Change::Unblock(rule)));
             }
@@ -368,12 +363,14 @@ impl Plan {
 
 impl Change {
     /// Returns the lines for the user.
-    async fn make(self, record: &Arc<RecordStore>, actor: Actor) -> Result<Vec<String>, Error> {
+    async fn make(
+        self,
+        record: &Arc<RecordStore>,
+        actor: Actor,
+        owner: &str,
+    ) -> Result<Vec<String>, Error> {
         let entries = match self {
-            Self::Block(request) => {
-                let done = blocks::add(Arc::clone(record), actor, request).await?;
-                return Ok([vec![done.written.what], done.notes].concat());
-            }
+            Self::Block(request) => return blocks::add(record, actor, owner, request).await,
             Self::Set(request) => {
                 let done = settings::set(Arc::clone(record), actor, request).await?;
                 let warning = Vec::from_iter(done.warning.map(|it| {
@@ -381,15 +378,7 @@ impl Change {
                 }));
                 return Ok([vec![done.written.what], done.notes, warning].concat());
             }
-            // `dfnode unblock` would also end other people's spellings of the rule.
-            Self::Unblock(rule) => {
-                let ended = Block {
-                    rule,
-                    reason: None,
-                    also: Vec::new(),
-                };
-                vec![blocks::write(record, &actor, &ended).await?.0]
-            }
+            Self::Unblock(rule) => return blocks::end(record, actor, owner, rule).await,
             Self::Unpin(id, pin) => {
                 let end = draft(job::key_of(id), None::<&()>)?;
                 actor.write(record, vec![end]).await?;

@@ -1,5 +1,9 @@
 //! The entries that block content.
+//!
+//! Each rule has a *common* entry, which is all that releases up to b56eb0df obey. Each owner of a file for `dfnode apply`
+//! that lists the rule has an entry of its own too, and the block ends with the last entry.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_api::policy::{Blocked, Policy, Rules};
@@ -10,9 +14,11 @@ use dfnode_tracker::Digest;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
+use super::owner;
 use crate::error::printable;
 
 pub(crate) const PREFIX: &str = "block/";
+const HASH_DIGITS: usize = 32;
 /// The limit on the further rules of a block.
 pub(crate) const MAX_ALSO: usize = 64;
 /// Entries that are further apart than this count as those of two commands.
@@ -29,20 +35,77 @@ pub(crate) struct Block {
     pub(crate) also: Vec<String>,
 }
 
-pub(crate) fn key_of(rule: &str) -> String {
-    format!("{PREFIX}{}", &blake3::hash(rule.as_bytes()).to_hex()[..32])
+impl Block {
+    pub(crate) const fn ended(rule: String) -> Self {
+        Self {
+            rule,
+            reason: None,
+            also: Vec::new(),
+        }
+    }
 }
 
-/// The blocks in effect.
-pub(crate) fn blocks(record: &Record) -> impl Iterator<Item = (&Arc<Entry>, Block)> {
+/// The key of the common entry.
+pub(crate) fn key_of(rule: &str) -> String {
+    format!(
+        "{PREFIX}{}",
+        &blake3::hash(rule.as_bytes()).to_hex()[..HASH_DIGITS]
+    )
+}
+
+/// The key of an owner's entry, which sorts after the common one.
+pub(crate) fn owners_key(rule: &str, owner: &str) -> String {
+    format!("{}/{owner}", key_of(rule))
+}
+
+/// Whose own entry this is, unless it is the common one.
+pub(crate) fn owner_of(entry: &Entry) -> Option<&str> {
+    Some(entry.body.key.strip_prefix(PREFIX)?.split_once('/')?.1)
+}
+
+/// The entries that have not ended.
+pub(crate) fn entries(record: &Record) -> impl Iterator<Item = (&Arc<Entry>, Block)> {
     record.starting_with(PREFIX).filter_map(|entry| {
         let mut block: Block = entry.value()?;
         block.reason = Some(printable(&block.reason?));
-        // An entry under another key could not be ended.
-        let is_regular =
-            entry.body.key == key_of(&block.rule) && !block.rule.contains(char::is_control);
+        let is_regular = entry.body.key.starts_with(&key_of(&block.rule))
+            && !block.rule.contains(char::is_control);
         is_regular.then_some((entry, block))
     })
+}
+
+/// The blocks in effect, each with its first entry.
+pub(crate) fn blocks(record: &Record) -> impl Iterator<Item = (&Arc<Entry>, Block)> {
+    let mut rules = BTreeSet::new();
+    entries(record)
+        .filter(|(entry, block)| !is_overruled(record, entry, &block.rule))
+        .filter(move |(_, block)| rules.insert(block.rule.clone()))
+}
+
+/// Whether a person or the entry's owner has ended the common entry, which is all that older releases do to unblock.
+fn is_overruled(record: &Record, entry: &Entry, rule: &str) -> bool {
+    record.get(&key_of(rule)).is_some_and(|common| {
+        let by = owner::of(&common.body);
+        reason_of(common).is_none() && (by.is_none() || by == owner_of(entry))
+    })
+}
+
+/// The reason in an entry, unless that ends a block.
+pub(crate) fn reason_of(entry: &Arc<Entry>) -> Option<String> {
+    entry.value::<Block>()?.reason
+}
+
+/// Whether an owner's entry only repeats what the same command has written into the common one.
+pub(crate) fn repeats_common(record: &Record, entry: &Entry) -> bool {
+    let common = entry.body.key.get(..PREFIX.len() + HASH_DIGITS);
+    common
+        .and_then(|key| record.get(key))
+        .is_some_and(|common| {
+            common.body.key != entry.body.key
+                && common.author == entry.author
+                && common.body.via == entry.body.via
+                && common.body.value == entry.body.value
+        })
 }
 
 /// The rules of the blocks in effect.
@@ -98,6 +161,12 @@ pub(crate) fn completes(first: &Entry, later: &Entry) -> bool {
 
 pub(super) fn describe(entry: &Entry) -> Option<String> {
     let Block { rule, reason, .. } = entry.value()?;
+    if let Some(owner) = owner_of(entry) {
+        return Some(match reason {
+            Some(_) => format!("added {rule} to the blocks of {owner}"),
+            None => format!("removed {rule} from the blocks of {owner}"),
+        });
+    }
     let verb = if reason.is_some() {
         "blocked"
     } else {
@@ -112,4 +181,31 @@ pub(super) fn describe(entry: &Entry) -> Option<String> {
     let is_host = !rule.contains('/') && rule.parse::<Digest>().is_err();
     let kind = if is_host { "the host " } else { "" };
     Some(format!("{verb} {kind}{rule}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_record::{Draft, SecretKey};
+
+    use super::*;
+
+    #[test]
+    fn an_older_release_ends_only_what_it_may() {
+        let sign = |key, by, reason: Option<&str>| {
+            let value = serde_json::json!({"rule": "h", "reason": reason});
+            let draft = Draft {
+                key,
+                value: Some(value.to_string()),
+                via: owner::mark(by, "user 0"),
+                ..Draft::default()
+            };
+            draft.sign(&SecretKey::from_bytes([1; 32]))
+        };
+        for (ended_by, left) in [(None, 0), (Some("web"), 0), (Some("other"), 1)] {
+            let mut record = Record::new([].into());
+            let own = sign(owners_key("h", "web"), Some("web"), Some(""));
+            record.apply(0, vec![own, sign(key_of("h"), ended_by, None)]);
+            assert_eq!(blocks(&record).count(), left, "{ended_by:?}");
+        }
+    }
 }

@@ -97,6 +97,9 @@ impl Audit {
         };
         for entry in applied.accepted.iter().filter(|entry| is_own(entry)) {
             if entry.body.key.starts_with(block::PREFIX) {
+                if block::repeats_common(record, entry) {
+                    continue;
+                }
                 let mut last = self.last_block.lock();
                 if last.take().is_some_and(|it| block::completes(&it, entry)) {
                     continue;
