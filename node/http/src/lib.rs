@@ -7,6 +7,7 @@
 //! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - [`Allowlist`] confines a dialer to the upstreams that pods may reach.
+//! - [`Recent`] remembers for a while what upstreams have said, such as their authorizations.
 //! - `health` records which upstreams are down, and tells them from slow ones.
 //! - `socket` detects requests that TCP never acknowledges.
 //! - `budgeted` limits each read to the response's share of memory.
@@ -35,6 +36,7 @@ pub mod origin;
 mod own_certificate;
 mod pool;
 mod reads_on;
+mod recent;
 mod redirect;
 mod resume;
 mod routes;
@@ -56,6 +58,7 @@ pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http_proxy::LOGIN_ADVICE;
 pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
 pub use self::http2::Http2Link;
+pub use self::recent::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Recent};
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
 pub use self::resume::{Resume, RetryPolicy};
 pub use self::routes::Routes;

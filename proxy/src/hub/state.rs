@@ -4,16 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::stand_in::Witness;
-use dfnode_content::upstream::Recent;
 use dfnode_content::upstream::credential::Credential;
+use dfnode_http::{AUTHORIZATION_TTL, Recent};
 use dfnode_source::hubs::{File, Place};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-/// How long the hub's word about a caller's rights counts.
-const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
 /// How long after a listing its client may still be downloading.
 const LISTING_TTL: Duration = Duration::from_hours(1);
 /// How long a client may try by itself to resume a response that has broken off.

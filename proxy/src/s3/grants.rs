@@ -1,14 +1,11 @@
 //! The versions of objects that stores have lately given to clients.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use dfnode_content::upstream::{KeyedLocks, Recent};
+use dfnode_content::upstream::KeyedLocks;
+use dfnode_http::{AUTHORIZATION_TTL, Recent};
 use dfnode_tracker::VersionId;
 use hyper::header::{HeaderMap, HeaderValue};
-
-/// How long a grant lasts.
-const GRANT_TTL: Duration = Duration::from_mins(1);
 
 /// The version of an object that the store has given to a caller.
 #[derive(Debug)]
@@ -31,9 +28,9 @@ pub(crate) struct Grants {
 impl Default for Grants {
     fn default() -> Self {
         Self {
-            granted: Recent::new(GRANT_TTL),
+            granted: Recent::new(AUTHORIZATION_TTL),
             asking: KeyedLocks::default(),
-            failures: Recent::new(GRANT_TTL),
+            failures: Recent::new(AUTHORIZATION_TTL),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! What the source's response about one caller means for that caller.
 
 use dfnode_gossip::Now;
+use dfnode_http::AUTHORIZATION_TTL_SOURCE_DOWN;
 use dfnode_source::is_web;
 use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use tracing::debug;
 
-use super::authorizations::AUTHORIZATION_TTL_SOURCE_DOWN;
 use super::{Access, CallerId, Decision, Dismissal, Output, must_await_digest};
 
 /// The source's response to an authorization request or a content proof.

@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dfnode_gossip::Now;
+use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_tracker::{Meta, VersionId};
 
 use super::Credential;
 use crate::get::ContentName;
 
-/// How long an authorization is valid before the source is asked again.
-pub(super) const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
-/// How long an authorization is valid while the source cannot be asked.
-pub(super) const AUTHORIZATION_TTL_SOURCE_DOWN: Duration = Duration::from_mins(10);
 /// Maximum number of authorized credentials per task.
 const MAX_AUTHORIZED_CREDENTIALS: usize = 1024;
 /// Maximum number of authorities per task.

@@ -31,10 +31,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use dfnode_gossip::Now;
+use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
 use dfnode_tracker::{Meta, TaskId, VersionId};
 
 pub use self::answers::{Answer, is_denial};
-use self::authorizations::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Authorizations};
+use self::authorizations::Authorizations;
 pub use self::credentials::{Credential, task_of, task_of_url};
 pub use self::guests::{Separation, is_in_common_task, must_await_digest};
 use crate::get::{Fetch, GetError, SourcePolicy};

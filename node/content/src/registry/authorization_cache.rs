@@ -1,20 +1,12 @@
 //! A short-lived cache of registries' authorizations.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use dfnode_base::metrics::Metrics;
 use dfnode_http::origin::Origin;
+use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Recent};
 use dfnode_node::ambient;
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::upstream::credential::Credential;
 
-/// How long an authorization for one client and blob is valid.
-const BLOB_AGE: Duration = Duration::from_mins(1);
-/// How long it is valid while the registry is unavailable.
-const LONG_AGE: Duration = Duration::from_mins(10);
 /// Maximum number of entries. The oldest are evicted first.
 const MAX_AUTHORIZATIONS: usize = 64 * 1024;
 
@@ -26,22 +18,16 @@ pub struct Key([u8; 32]);
 #[derive(Debug)]
 pub struct AuthorizationCache {
     key: [u8; 32],
-    authorizations: Mutex<BTreeMap<Key, Authorization>>,
+    /// The length of each authorized blob.
+    lengths: Recent<Key, u64>,
     metrics: Metrics,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Authorization {
-    granted_at: Instant,
-    /// The blob's length.
-    length: u64,
 }
 
 impl AuthorizationCache {
     pub(crate) fn new(metrics: Metrics) -> Self {
         Self {
             key: ambient::random_bytes(),
-            authorizations: Mutex::default(),
+            lengths: Recent::with_limit(AUTHORIZATION_TTL_SOURCE_DOWN, MAX_AUTHORIZATIONS),
             metrics,
         }
     }
@@ -64,39 +50,25 @@ impl AuthorizationCache {
 
     /// Records an authorization for a blob of this length.
     pub(crate) fn add(&self, key: Key, length: u64) {
-        let granted_at = Instant::now();
-        let mut authorizations = self.authorizations.lock();
-        if authorizations.len() >= MAX_AUTHORIZATIONS && !authorizations.contains_key(&key) {
+        if self.lengths.is_full() && !self.lengths.has(&key) {
             self.metrics.add_table_full("authorizations", 1);
-            // Dropping many at once keeps inserts cheap.
-            let all = authorizations.iter();
-            let mut by_age: Vec<_> = all.map(|(key, entry)| (entry.granted_at, *key)).collect();
-            for (_, oldest) in by_age.select_nth_unstable(MAX_AUTHORIZATIONS / 16).0 {
-                authorizations.remove(oldest);
-            }
         }
-        authorizations.insert(key, Authorization { granted_at, length });
+        self.lengths.insert(key, length);
     }
 
     /// Removes an authorization that the registry no longer confirms.
     pub fn remove(&self, key: Key) {
-        self.authorizations.lock().remove(&key);
+        self.lengths.remove(&key);
     }
 
     /// Returns the blob's length if the authorization needs no new check.
     pub(crate) fn fresh(&self, key: Key) -> Option<u64> {
-        self.within(key, BLOB_AGE)
+        self.lengths.younger_than(AUTHORIZATION_TTL, &key)
     }
 
     /// Returns the blob's length if the authorization is still valid during a registry outage.
     pub(crate) fn known(&self, key: Key) -> Option<u64> {
-        self.within(key, LONG_AGE)
-    }
-
-    fn within(&self, key: Key, age: Duration) -> Option<u64> {
-        let authorizations = self.authorizations.lock();
-        let entry = authorizations.get(&key)?;
-        (entry.granted_at.elapsed() < age).then_some(entry.length)
+        self.lengths.get(&key)
     }
 }
 
@@ -151,30 +123,15 @@ mod tests {
         let authorizations = AuthorizationCache::new(Metrics::new());
         let key = key(&authorizations, "https://r.example/", "a", "alice");
         authorizations.add(key, 5);
-        tokio::time::advance(BLOB_AGE).await;
+        tokio::time::advance(AUTHORIZATION_TTL).await;
         assert_eq!(
             (authorizations.fresh(key), authorizations.known(key)),
             (None, Some(5))
         );
-        tokio::time::advance(LONG_AGE).await;
+        tokio::time::advance(AUTHORIZATION_TTL_SOURCE_DOWN).await;
         assert_eq!(authorizations.known(key), None);
         authorizations.add(key, 5);
         authorizations.remove(key);
         assert_eq!(authorizations.known(key), None);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_full_cache_drops_only_the_oldest() {
-        let authorizations = AuthorizationCache::new(Metrics::new());
-        let key = |number: usize| Key(blake3::hash(&number.to_le_bytes()).into());
-        for number in 0..=MAX_AUTHORIZATIONS {
-            if number % (MAX_AUTHORIZATIONS / 2) == 0 {
-                tokio::time::advance(BLOB_AGE).await;
-            }
-            authorizations.add(key(number), 5);
-        }
-        assert!(authorizations.authorizations.lock().len() <= MAX_AUTHORIZATIONS);
-        let mut younger = MAX_AUTHORIZATIONS / 2..=MAX_AUTHORIZATIONS;
-        assert!(younger.all(|number| authorizations.known(key(number)).is_some()));
     }
 }

@@ -13,16 +13,16 @@ pub mod credential;
 mod heads;
 pub mod hosts;
 mod keyed_lock;
-mod recent;
 pub mod redirect;
 pub mod tokens;
 pub mod trace_parent;
 mod unshared;
 
 pub(crate) use self::client::ANSWER_LIMIT;
+pub use dfnode_http::Recent;
+
 pub use self::client::{Client, ClientConfig, Event};
 pub use self::connections::{Connections, UpstreamError, is_unavailable};
 pub use self::heads::{has_word, head, set, strip, url_of};
 pub use self::keyed_lock::{KeyGuard, KeyedLocks};
-pub use self::recent::Recent;
 pub use self::unshared::{ListUnshared, Unshared};

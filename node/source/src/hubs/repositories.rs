@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_tracker::SourceFailure;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -12,8 +13,6 @@ use super::Place;
 use super::file::{File, is_hash};
 use crate::ReadRequest;
 
-/// How long a read of one file authorizes for the others. Any other authorization lasts as long.
-const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
 /// The limit on listed files of all repositories together. Further ones cost a request each.
 const MAX_FILES: usize = 100_000;
 /// Other listings make room for this many files of a new page.

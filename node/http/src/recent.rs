@@ -1,4 +1,4 @@
-//! A bounded map whose entries expire.
+//! A bounded map whose entries expire, and the lifetimes of all authorizations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,28 +6,52 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Maximum number of entries. The oldest is evicted first.
+/// How long an authorization is valid before the source is asked again.
+pub const AUTHORIZATION_TTL: Duration = Duration::from_mins(1);
+/// How long an authorization is valid while the source cannot be asked.
+pub const AUTHORIZATION_TTL_SOURCE_DOWN: Duration = Duration::from_mins(10);
+/// The usual limit on entries. The oldest are evicted first.
 const MAX_ENTRIES: usize = 4096;
 
 /// What was learned within a fixed time.
 #[derive(Debug)]
 pub struct Recent<K, V = ()> {
     lifetime: Duration,
+    limit: usize,
     entries: Mutex<BTreeMap<K, (Instant, V)>>,
 }
 
 impl<K: Ord + Clone, V: Clone> Recent<K, V> {
     /// Creates a map whose entries last for `lifetime`.
     pub const fn new(lifetime: Duration) -> Self {
+        Self::with_limit(lifetime, MAX_ENTRIES)
+    }
+
+    /// Creates a map for up to `limit` entries.
+    pub const fn with_limit(lifetime: Duration, limit: usize) -> Self {
         let entries = Mutex::new(BTreeMap::new());
-        Self { lifetime, entries }
+        Self {
+            lifetime,
+            limit,
+            entries,
+        }
     }
 
     /// Returns an entry unless it has expired.
     pub fn get(&self, key: &K) -> Option<V> {
+        self.younger_than(self.lifetime, key)
+    }
+
+    /// Returns an entry unless it has expired or reached this age.
+    pub fn younger_than(&self, age: Duration, key: &K) -> Option<V> {
         let entries = self.entries.lock();
         let (at, value) = entries.get(key)?;
-        (at.elapsed() < self.lifetime).then(|| value.clone())
+        (at.elapsed() < age.min(self.lifetime)).then(|| value.clone())
+    }
+
+    /// Whether a further entry would evict others.
+    pub fn is_full(&self) -> bool {
+        self.entries.lock().len() >= self.limit
     }
 
     /// Whether there is such an entry.
@@ -45,10 +69,15 @@ impl<K: Ord + Clone, V: Clone> Recent<K, V> {
     /// Adds or renews an entry.
     pub fn insert(&self, key: K, value: V) {
         let mut entries = self.entries.lock();
-        if entries.len() >= MAX_ENTRIES && !entries.contains_key(&key) {
-            let oldest = entries.iter().min_by_key(|(_, (at, _))| *at);
-            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
-                entries.remove(&oldest);
+        if entries.len() >= self.limit && !entries.contains_key(&key) {
+            // Dropping many at once keeps inserts cheap.
+            let mut by_age: Vec<_> = entries
+                .iter()
+                .map(|(key, (at, _))| (*at, key.clone()))
+                .collect();
+            by_age.sort_unstable();
+            for (_, oldest) in by_age.iter().take(self.limit.div_ceil(16)) {
+                entries.remove(oldest);
             }
         }
         entries.insert(key, (Instant::now(), value));
@@ -76,7 +105,7 @@ mod tests {
         recent.insert(MAX_ENTRIES, ());
         tokio::time::advance(Duration::from_secs(1)).await;
         (0..MAX_ENTRIES).for_each(|key| recent.insert(key, ()));
-        assert!(recent.has(&0) && !recent.has(&MAX_ENTRIES));
+        assert!(recent.has(&(MAX_ENTRIES / 16)) && !recent.has(&MAX_ENTRIES));
         tokio::time::advance(Duration::from_secs(10)).await;
         assert!(recent.keys().is_empty());
     }
