@@ -248,12 +248,16 @@ impl<'a> Hooks<'a> {
         Ok(outcome?.freed_bytes)
     }
 
-    /// Does this node's part of a removal, whatever the policy says about roles.
+    /// Does this node's part of a removal, whatever the policy says about roles. What was used after `until_ms` stays.
     ///
     /// # Errors
     /// If the node is stopping.
-    pub async fn remove_copies(self, copies: RemoveCopies) -> Result<Removed, OpError> {
-        ops::remove_here(&self.0.ops, copies).await
+    pub async fn remove_copies(
+        self,
+        copies: RemoveCopies,
+        until_ms: u64,
+    ) -> Result<Removed, OpError> {
+        ops::remove_here(&self.0.ops, copies, until_ms).await
     }
 
     async fn send(self, command: Command) {

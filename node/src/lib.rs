@@ -25,6 +25,7 @@ mod node;
 mod observer;
 pub mod ops;
 mod proofs;
+mod removals;
 mod replica;
 mod settings;
 mod start_error;

@@ -43,6 +43,7 @@ use crate::here::HostLocal;
 use crate::listeners::Listeners;
 use crate::news::News;
 use crate::ops::{self, Operations};
+use crate::removals::Removals;
 use crate::settings::Settings;
 use crate::start_error::StartError;
 
@@ -182,8 +183,6 @@ impl Node {
             context.spawn(async move { parents.keep_checking().await });
         }
         let store = Arc::new(resources.store.clone());
-        let keys = config.keys.accepted();
-        let url_keys: Vec<_> = keys.map(|key| key.derive(URL_PURPOSE)).collect();
         let (found, layers) = watch::channel(ops::Layers::default());
         let ops = Arc::new(Operations {
             layers,
@@ -200,10 +199,10 @@ impl Node {
             settings: settings.subscribe(),
             notes: Arc::new(Book::new(
                 &config.data,
-                url_keys.clone(),
+                context.removals.url_keys.clone(),
                 context.metrics.clone(),
             )),
-            url_keys,
+            removals: Arc::clone(&context.removals),
             policy: Arc::clone(&context.policy),
             news: Arc::clone(&context.news),
             traces: Arc::clone(&context.traces),
@@ -391,7 +390,9 @@ impl Resources {
         crate::finished::show_failures(&metrics);
         let read = settings.clone();
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
+        let url_keys = config.keys.accepted().map(|key| key.derive(URL_PURPOSE));
         DriverContext {
+            removals: Arc::new(Removals::new(url_keys.collect())),
             me,
             windows: Arc::default(),
             parents: parents.map(|it| Arc::new(self.source.parents(it, me, metrics.clone()))),

@@ -32,6 +32,7 @@ use crate::config::LimitsConfig;
 use crate::faults::Faults;
 use crate::here::HostLocal;
 use crate::news::News;
+use crate::removals::Removals;
 use crate::settings::Settings;
 use crate::traces::Traces;
 
@@ -49,6 +50,7 @@ pub(crate) struct DriverContext {
     pub(crate) here: Arc<HostLocal>,
     pub(crate) limits: Limits,
     pub(crate) policy: Arc<Policy>,
+    pub(crate) removals: Arc<Removals>,
     pub(crate) news: Arc<News>,
     pub(crate) traces: Arc<Traces>,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.

@@ -28,8 +28,9 @@ impl Driver {
                 if event.kind == EventKind::FileRemove {
                     let task = TaskId::from_bytes(*event.subject.as_bytes());
                     let (policy, store) = (&self.context.policy, &self.context.store);
-                    // After a restart, gossip repeats the removals that this host may have obeyed already.
-                    let is_newer = store.has_outlived(task, event.clock);
+                    let view = self.tasks.view(&self.machines, task, None);
+                    let is_newer = view
+                        .is_some_and(|it| self.context.removals.spares(it.for_node(), event.clock));
                     if policy.removals_need_role() || store.is_kept(task) || is_newer {
                         continue;
                     }

@@ -21,6 +21,7 @@ use crate::driver::Command;
 use crate::here::HostLocal;
 use crate::news::News;
 use crate::observer::Observer;
+use crate::removals::Removals;
 use crate::settings::Settings;
 use crate::traces::Traces;
 
@@ -38,8 +39,7 @@ pub(crate) struct Operations {
     pub(crate) sources: Sources,
     pub(crate) parents: Option<Arc<dfnode_source::parent::Parents>>,
     pub(crate) settings: watch::Receiver<Settings>,
-    /// The keys for hashes of URLs, one for each accepted cluster key.
-    pub(crate) url_keys: Vec<[u8; 32]>,
+    pub(crate) removals: Arc<Removals>,
     pub(crate) notes: Arc<Book>,
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,

@@ -17,10 +17,13 @@ use super::local::find_tasks;
 use super::operation::OpError;
 use super::removal::{check_is_open, remove_task};
 use crate::driver::Command;
+use crate::removals::hash;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
 /// slots for a day.
 const MAX_ANNOUNCED: usize = 16;
+/// The length of a hash or a task's id in hex. Nothing longer is remembered.
+const MAX_NAME_BYTES: usize = 64;
 
 /// Removes a file from all members, whichever users it is private to.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -116,7 +119,7 @@ where
                 .is_any_here(std::slice::from_ref(&url))
                 .await;
             let host = is_local.then(|| node.host_local.tag(""));
-            RemoveCopies::of(url, &node.url_keys, host)
+            RemoveCopies::of(url, &node.removals.url_keys, host)
         }
         TaskName::Url { .. } | TaskName::Id(_) => RemoveCopies::Task(task),
     };
@@ -162,28 +165,43 @@ pub(super) async fn remove_copies(
     copies: RemoveCopies,
 ) -> Result<Removed, OpError> {
     check_is_open(&node)?;
-    remove_here(&node, copies).await
+    remove_here(&node, copies, u64::MAX).await
 }
 
+/// The copies that were used after `until_ms` stay, and count as in use.
 pub(crate) async fn remove_here(
     node: &Operations,
     copies: RemoveCopies,
+    until_ms: u64,
 ) -> Result<Removed, OpError> {
-    let tasks = match copies {
-        RemoveCopies::Task(task) => vec![task],
+    let mut removed = Removed::default();
+    let mut tasks = BTreeSet::new();
+    let names = match copies {
+        RemoveCopies::Task(task) => {
+            tasks.insert(task);
+            BTreeSet::from([task.to_string()])
+        }
         RemoveCopies::Url {
             host: Some(host), ..
-        } if host != node.host_local.tag("") => Vec::new(),
-        RemoveCopies::Url { hashes, .. } => {
-            let views = find_tasks(node, Principal::Program, None, usize::MAX, |view| {
-                node.url_keys
-                    .iter()
-                    .any(|key| hashes.contains(&hash(key, &view.url)))
-            });
-            views.await?.into_iter().map(|view| view.task).collect()
-        }
+        } if host != node.host_local.tag("") => return Ok(removed),
+        RemoveCopies::Url { hashes, .. } => hashes,
     };
-    let mut removed = Removed::default();
+    let views = find_tasks(node, Principal::Program, None, usize::MAX, |view| {
+        node.removals
+            .names_of(view)
+            .any(|name| names.contains(&name))
+    });
+    for view in views.await? {
+        if view.last_used_unix_ms > until_ms {
+            removed.in_use += 1;
+            tasks.remove(&view.task);
+        } else {
+            tasks.insert(view.task);
+        }
+    }
+    for name in names.into_iter().filter(|it| it.len() <= MAX_NAME_BYTES) {
+        node.removals.obeyed.insert(name, ());
+    }
     for task in tasks {
         match remove_task(node, Principal::Program, TaskName::Id(task), false).await? {
             Ok(outcome) => {
@@ -210,12 +228,6 @@ impl RemoveCopies {
         let hashes = keys.iter().map(|key| hash(key, url)).collect();
         Self::Url { hashes, host }
     }
-}
-
-/// Hashes a URL that has neither user info nor fragment. Its query does not count.
-fn hash(key: &[u8; 32], url: &str) -> String {
-    let url = url.split_once('?').map_or(url, |(url, _)| url);
-    blake3::keyed_hash(key, url.as_bytes()).to_string()
 }
 
 #[cfg(test)]

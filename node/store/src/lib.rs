@@ -210,18 +210,6 @@ impl Store {
         catalog.peek(task, |entry| summary(&catalog, entry))
     }
 
-    /// Whether `unix_ms` is before both the opening of the store and the last write to a task's file. Blocks briefly.
-    #[doc(hidden)]
-    pub fn has_outlived(&self, task: TaskId, unix_ms: u64) -> bool {
-        let catalog = self.inner().catalog();
-        let path = catalog.peek(task, |entry| entry.path.clone());
-        let path = path.filter(|_| unix_ms < catalog.opened_ms);
-        drop(catalog);
-        let written = path.and_then(|path| path.metadata().ok()?.modified().ok());
-        let written = written.and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
-        written.is_some_and(|it| it.as_millis() > u128::from(unix_ms))
-    }
-
     /// Returns a task's origin metadata.
     pub fn about(&self, task: TaskId) -> Option<About> {
         self.inner().entry(task).map(|entry| entry.about())

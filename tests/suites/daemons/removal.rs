@@ -217,3 +217,51 @@ fn a_restart_repeats_no_removal() {
     remove_while_down(&missed);
     assert!(second.has(&again));
 }
+
+#[test]
+fn a_removal_spares_what_follows_it() {
+    let cluster = Cluster::start(&[""; 3]);
+    let [asking, behind, ahead] = cluster.each();
+    behind.set_clock(-3600);
+    ahead.set_clock(3600);
+    let url = cluster.source.publish("file", b"content");
+    let hosts = [asking, behind, ahead];
+    asking.ok(&["preheat", &url, "--wait"]);
+    for node in hosts {
+        node.wait_until_idle();
+    }
+    assert_eq!(asking.json(&["rm", "--cluster", &url])["removed_on"], 3);
+    behind.get(&url);
+    asking.ok(&["preheat", &url, "--wait"]);
+    // A new label follows the announcement of the removal through gossip.
+    asking.configure("label = ['after=removal']");
+    asking.ok(&["reload"]);
+    for node in hosts {
+        node.wait_for_line(&["hosts"], &["after=removal"]);
+        assert!(node.has(&url), "{}", node.name());
+    }
+}
+
+#[test]
+fn a_missed_removal_spares_later_downloads() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [first, second] = cluster.each();
+    let [again, unused] = ["again", "unused"].map(|name| {
+        cluster
+            .source
+            .store
+            .put(&format!("bucket/data/{name}"), b"content")
+    });
+    second.get(&again);
+    second.get(&unused);
+    second.wait_until_idle();
+    second.stop();
+    first.run(&["rm", "--cluster", &again]);
+    first.run(&["rm", "--cluster", "s3://bucket/data/"]);
+    second.cut_off();
+    second.start();
+    second.get(&again);
+    second.reconnect();
+    wait_until("the missed removal", || !second.has(&unused));
+    assert!(second.has(&again));
+}

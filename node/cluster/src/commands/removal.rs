@@ -111,7 +111,7 @@ pub(crate) async fn remove_here(
     let target = with_owner(&record, &target, false).await.unwrap_or(target);
     let removal = TargetRemoval::new(|| record.jobs(), target);
     let sight = Actor::local(who, None).sight(&record);
-    let (removed, names) = Box::pin(removal.run(&record.cx.node, sight)).await?;
+    let (removed, names) = Box::pin(removal.run(&record.cx.node, sight, u64::MAX)).await?;
     let needed_by = names.into_iter().take(MAX_NAMED).collect();
     Ok(RemovedHere { removed, needed_by })
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::host::HostView;
 use crate::entries::removal::PREFIX;
-use crate::record::removals::Outcome;
+use crate::record::removals::{Outcome, outdated};
 use crate::record::sync::pull_all;
 use crate::record::{RecordStore, blocks};
 
@@ -65,7 +65,13 @@ pub(crate) async fn obey(
         if !entry.body.key.starts_with(PREFIX) {
             return Ok(blocks::outcome(&record, &entry).await);
         }
-        let removed = record.removals.outcome(&entry.body.key).await?;
+        // The record has not checked the signature of an entry that it calls outdated, so only its own entry counts.
+        let stored = record.lock().get(&entry.body.key).cloned();
+        let stored = stored.ok_or_else(outdated)?;
+        let removed = record
+            .removals
+            .complete(&record.cx, || record.jobs(), &stored)
+            .await?;
         Ok(Outcome {
             removed,
             ..Outcome::default()

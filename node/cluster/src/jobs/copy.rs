@@ -109,6 +109,8 @@ pub(super) async fn run(
     mut hold: watch::Receiver<HoldOutcome>,
 ) {
     let (mut failed_passes, mut changes) = (0, jobs.subscribe());
+    // A removal that has arrived with the job must not take the new copy.
+    jobs.record.removals.finished().await;
     // The plan ends this task. A job that leaves the record may be back before the plan has noticed.
     while changes.wait_for(|all| all.contains_key(&id)).await.is_ok() {
         let Some((job, mut problem)) = Box::pin(pass(&jobs, id)).await else {

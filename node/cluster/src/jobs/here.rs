@@ -79,6 +79,9 @@ async fn learn_or_decline(jobs: Arc<Jobs>, member: PeerId, ids: Vec<u32>) {
 fn reply(jobs: &Jobs, job: &Job) -> Here {
     // A pin is ready only once it is secured. Securing compares the versions, so the count need not.
     let mut here = count(jobs, job, !job.spec.is_pin);
+    if !job.spec.is_pin && job.is_active() && jobs.record.removals.are_running() {
+        here.is_ready = false;
+    }
     let all = jobs.local.lock();
     let local = all.get(&job.id);
     here.is_ready &= !job.spec.is_pin || local.is_some_and(|it| it.is_secured);

@@ -57,11 +57,12 @@ impl TargetRemoval {
         }
     }
 
-    /// Removes what `who` may see. Also returns the names for which files stay.
+    /// Removes what `who` may see, unless it was used after `until_ms`. Also returns the names for which files stay.
     pub(crate) async fn run(
         mut self,
         node: &Handle,
         who: Principal,
+        until_ms: u64,
     ) -> Result<(Removed, BTreeSet<String>), OpError> {
         let (catalogue, all) = (Catalogue::of(node), node.tasks().await);
         if let Some(place) = default_branch(&self.target)
@@ -72,6 +73,10 @@ impl TargetRemoval {
         }
         let own = self.find(node, &all).await;
         let tasks: BTreeSet<_> = own.iter().map(|it| it.task).collect();
+        let all_stay = own.iter().all(|task| {
+            task.last_used_unix_ms > until_ms
+                || node.hooks().store().is_some_and(|it| it.is_held(task.task))
+        });
         let visible: Vec<_> = own
             .into_iter()
             .filter(|it| Audience::of_task(it).includes(who))
@@ -80,11 +85,8 @@ impl TargetRemoval {
         if !self.is_known_to(&catalogue, who, &visible).await {
             return Ok((removed, names));
         }
-        // The target itself may be what is pinned, and then must not be forgotten.
-        let needed = if tasks
-            .iter()
-            .all(|task| node.hooks().store().is_some_and(|it| it.is_held(*task)))
-        {
+        // The target itself may be what is pinned or was asked for, and then must not be forgotten.
+        let needed = if all_stay {
             BTreeMap::new()
         } else {
             self.needed(&catalogue, &tasks, &all).await
@@ -94,6 +96,10 @@ impl TargetRemoval {
             if let Some(name) = needed.get(&task.task) {
                 removed.needed += 1;
                 names.extend(name.show_to(who).cloned());
+                continue;
+            }
+            if task.last_used_unix_ms > until_ms {
+                removed.in_use += 1;
                 continue;
             }
             match node.hooks().remove(who, task.task).await {
