@@ -24,6 +24,7 @@ mod removal;
 mod roles;
 mod room;
 mod settings;
+mod share_names;
 mod shares;
 mod stores;
 mod streams;

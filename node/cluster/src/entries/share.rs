@@ -18,6 +18,8 @@ pub const MAX_REPLICAS: usize = 32;
 pub const KEPT_VERSIONS: usize = 3;
 /// How long a name stays its owner's after its last version has expired.
 const RESERVED_MS: u64 = 90 * 24 * 3_600_000;
+/// Is added to the time of a claim that most hosts have not witnessed, so that every release prefers one that they have.
+pub(crate) const UNWITNESSED: u64 = 1 << 52;
 const ENDED: &str = "ended a share";
 
 /// One version of a file or folder.
@@ -50,6 +52,7 @@ pub(crate) struct Share {
 /// The user who first used a name. If two users claim it, the one that sorts first owns it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Owner {
+    /// When the user claimed it, perhaps plus [`UNWITNESSED`].
     pub(crate) since: u64,
     pub(crate) host: PublicKey,
     pub(crate) uid: u32,
@@ -153,6 +156,17 @@ pub(crate) fn claim(record: &Record, unix_ms: u64, name: &Name) -> Option<Share>
         .min()?;
     let (_, newest) = all.into_iter().find(|(_, it)| it.owner.is(&owner))?;
     Some(Share { owner, ..newest })
+}
+
+/// The newest version by another user who has claimed the name of `share`, if only their clocks say who was first.
+pub(crate) fn rival(record: &Record, unix_ms: u64, share: &Share) -> Option<Share> {
+    if share.owner.since < UNWITNESSED
+        || claim(record, unix_ms, share.name.as_ref()?)?.owner.since < UNWITNESSED
+    {
+        return None;
+    }
+    let mut all = remembered(record, unix_ms).into_iter().map(|(_, it)| it);
+    all.find(|it| it.name == share.name && unix_ms < it.expires && !it.owner.is(&share.owner))
 }
 
 /// The shares in effect, the newest first. If a share's user has lost the race for its name, the share is returned

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::{Blocked, plain};
+use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::Fetch;
 use dfnode_source::share::{Address, Name, Target};
 use tokio::time::timeout;
 
 use super::Jobs;
 use crate::entries::job::{File, Job};
-use crate::entries::share::{Share, check_blocks};
+use crate::entries::share::{Share, check_blocks, rival};
 use crate::error::Error;
 use crate::record::sync::pull_from;
 
@@ -104,6 +105,15 @@ pub(crate) async fn lookup(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>
     if let Some((_, share)) = found.first() {
         let blocked = |blocked: Blocked| Error::Source(plain(&target.url()), blocked.into());
         check_blocks(jobs.cx.node.hooks().policy(), share).map_err(blocked)?;
+        if let Target::Name(name) = target
+            && let Some(other) = rival(&jobs.record.lock(), unix_millis(), share)
+        {
+            let [one, other] =
+                [share, &other].map(|it| format!("{} for {}", it.owner.describe(), it.address));
+            return Err(Error::Failed(format!(
+                "two users have claimed {name} while their hosts were apart: {one}, and {other}; use an address until one of them runs `dfnode unshare {name}`"
+            )));
+        }
     }
     Ok(found)
 }

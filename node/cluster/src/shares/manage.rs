@@ -120,7 +120,7 @@ pub(super) fn check_owner(
     let name = share.name.as_ref().map_or(name, Name::to_string);
     let allowed = actor.require(&jobs.record, Role::Operator, &format!("{verb} {name}"));
     let (now, mut owner) = (unix_millis(), owner);
-    if share.expires <= now {
+    if (share.expires..share.until()).contains(&now) {
         let days = share.until().saturating_sub(now).div_ceil(24 * 3_600_000);
         owner = format!(
             "{owner} for {} more, although it has expired",

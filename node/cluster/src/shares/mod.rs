@@ -3,11 +3,13 @@
 //! A share is a [pin](crate::jobs) that needs no role. The sharer's host is its asking host, and always holds it.
 //!
 //! - `offer` takes a user's open files, and `publish` writes the share that they make up, under a key from `slots`.
+//! - `claims` asks the members before a name is first used.
 //! - `manage` finds and lists shares, and `unshare` ends them.
 //! - `renewals` leads from the id of a share to that of the same content shared again.
 //! - `versions` ends a name's earlier versions, for `--keep` and for room.
 //! - `upkeep` removes the files of shares that have ended or are blocked.
 
+mod claims;
 mod manage;
 mod offer;
 mod publish;

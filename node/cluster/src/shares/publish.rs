@@ -20,7 +20,9 @@ use super::versions::{self, Spare};
 use crate::actor::Actor;
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, Files, IDS, feed_key, new_id};
-use crate::entries::share::{KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, among, claim, in_effect};
+use crate::entries::share::{
+    KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, UNWITNESSED, among, claim, in_effect,
+};
 use crate::error::Error;
 use crate::jobs::{self, Jobs, listing};
 use crate::record::audit::name_of;
@@ -122,9 +124,10 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     if request.replicas.is_some_and(|count| count > 0) {
         jobs.members.await_newcomers().await;
     }
+    let is_witnessed = Box::pin(super::claims::is_witnessed(jobs, request.name.as_ref())).await;
     // Two commands must not take one slot, or one name.
     let turn = shares.publishing.lock().await;
-    let share = next_version(jobs, actor, request, address)?;
+    let share = next_version(jobs, actor, request, address, is_witnessed)?;
     Box::pin(jobs::check_clock(jobs, &share)).await?;
     let given_up = Box::pin(make_way(shares, &share, &files, request.ttl)).await?;
     let (ended, ends) = ends(jobs, &share, &given_up.all);
@@ -235,6 +238,7 @@ fn next_version(
     actor: &Actor,
     request: &Publish,
     address: Address,
+    is_witnessed: bool,
 ) -> Result<Share, Error> {
     let (now, uid) = (unix_millis(), actor.caller().uid);
     let ttl_ms = u64::try_from(request.ttl.as_millis()).unwrap_or(0);
@@ -244,7 +248,7 @@ fn next_version(
         is_secret: address.key.is_some(),
         name: request.name.clone(),
         owner: Owner {
-            since: now,
+            since: if is_witnessed { now } else { now + UNWITNESSED },
             host: jobs.record.identity.public(),
             uid,
             host_name: jobs.cx.config.borrow().name.clone(),
@@ -259,7 +263,13 @@ fn next_version(
     };
     let record = jobs.record.lock();
     let newest = if let Some(name) = &share.name {
-        claim(&record, now, name)
+        // This host's clock alone ends no reservation.
+        let passed = if is_witnessed {
+            now
+        } else {
+            jobs.record.passed()
+        };
+        claim(&record, now, name).or_else(|| claim(&record, passed, name))
     } else {
         let mut all = in_effect(&record, now).into_iter().map(|(_, it)| it);
         all.find(|it| share.follows(it))

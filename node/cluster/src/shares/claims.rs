@@ -1,0 +1,49 @@
+//! Asks the members before a user claims a name, so that no single clock decides who owns it.
+
+use std::time::Duration;
+
+use dfnode_base::ambient::{seed, unix_millis};
+use dfnode_gossip::PeerId;
+use dfnode_source::share::Name;
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use crate::entries::share::claim;
+use crate::jobs::{Jobs, ReadClock};
+use crate::record::sync::pull_all;
+
+/// How many members are asked, and how long each has to answer.
+const MAX_ASKED: usize = 4;
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member whose clock differs by more is no witness, because this host may take its entries for lapsed.
+const MAX_SKEW_MS: u64 = 3_600_000;
+
+/// Fetches the claims that members know, if `name` seems free. Returns whether most hosts are witnesses of that.
+pub(super) async fn is_witnessed(jobs: &Jobs, name: Option<&Name>) -> bool {
+    if name.is_none_or(|name| claim(&jobs.record.lock(), unix_millis(), name).is_some()) {
+        return false;
+    }
+    jobs.members.await_newcomers().await;
+    let roster = jobs.members.roster();
+    let mut peers = roster.others();
+    let down = roster.all().filter(|it| it.down_since.is_some()).count();
+    let are_most_up = peers.len() >= down;
+    peers.sort_by_cached_key(|_| seed());
+    peers.truncate(MAX_ASKED);
+    let asks: Vec<_> = peers.iter().map(|peer| is_witness(jobs, *peer)).collect();
+    let witnesses = join_all(asks).await.into_iter().filter(|it| *it).count();
+    are_most_up && witnesses > 0 && witnesses * 2 >= peers.len()
+}
+
+async fn is_witness(jobs: &Jobs, peer: PeerId) -> bool {
+    let roster = jobs.members.roster();
+    let Some(host) = roster.get(&peer) else {
+        return false;
+    };
+    let (is_pulled, clock) = tokio::join!(
+        timeout(ASK_TIMEOUT, pull_all(&jobs.record, peer)),
+        jobs.members.ask(host, ReadClock {}, ASK_TIMEOUT)
+    );
+    // Release 2059bc71 does not tell its time.
+    is_pulled == Ok(true) && clock.is_none_or(|it| it.abs_diff(unix_millis()) < MAX_SKEW_MS)
+}

@@ -1,0 +1,70 @@
+//! Who owns the name of a share, and which versions it keeps.
+
+use dfnode_tests::wait::wait_until;
+
+use crate::fixture::{Cluster, Node};
+
+const NAME: &str = "dfnode://team/model";
+
+/// Shares `content` under the name, and returns its address.
+fn share(node: &Node, content: &str) -> String {
+    std::fs::write(node.path(content), content).unwrap();
+    node.ok(&["share", content, "--name", "team/model"])
+        .trim()
+        .to_owned()
+}
+
+/// Lets a host whose clock is a day behind claim the name before it joins. Returns the address of its share.
+fn claim_from_the_past(node: &Node) -> String {
+    node.set_clock(-86_400);
+    node.cut_off();
+    node.start();
+    let address = share(node, "second");
+    node.reconnect();
+    address
+}
+
+#[test]
+fn a_wrong_clock_takes_no_name() {
+    let cluster = Cluster::prepare(&[""; 3]);
+    let [owner, _, late] = cluster.each();
+    cluster.start_first(2);
+    let addresses = [share(owner, "first"), claim_from_the_past(late)];
+    for node in &cluster.nodes {
+        for address in &addresses {
+            node.wait_for_line(&["shares"], &[address]);
+        }
+        assert_eq!(node.get(NAME), b"first");
+    }
+}
+
+#[test]
+fn two_claims_without_witnesses_are_disputed() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [owner, late] = cluster.each();
+    cluster.start_first(1);
+    let addresses = [share(owner, "first"), claim_from_the_past(late)];
+    owner.wait_for_line(&["shares"], &[&addresses[1]]);
+    let done = owner.run(&["get", NAME, "-o", "-"]);
+    let names_both = addresses.iter().all(|it| done.stderr.contains(it));
+    assert!(done.code == Some(1) && names_both, "{done:#?}");
+    late.ok(&["unshare", NAME]);
+    wait_until("the owner's version", || {
+        owner.run(&["get", NAME, "-o", "-"]).stdout == "first"
+    });
+}
+
+#[test]
+fn a_jump_of_the_clock_ends_no_reservation() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [owner, ahead] = cluster.each();
+    ahead.wait_for_line(&["shares"], &[&share(owner, "first")]);
+    ahead.set_clock(400 * 86_400);
+    // Root may move the name, which stays its owner's.
+    share(ahead, "second");
+    let shown = ahead.json(&["shares", NAME]);
+    assert!(
+        shown[0]["owner"].as_str().unwrap().ends_with(owner.name()),
+        "{shown}"
+    );
+}
