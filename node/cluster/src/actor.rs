@@ -140,6 +140,10 @@ impl Actor {
         self.key.as_ref().map(Signer::public) == Some(entry.author)
     }
 
+    pub(crate) fn has_role(&self, record: &RecordStore, role: Role) -> bool {
+        self.check(&record.lock(), role, "").is_ok()
+    }
+
     /// Checks that the actor has `role`. A refusal of `what` goes into the audit log.
     pub(crate) fn require(
         &self,

@@ -68,3 +68,16 @@ fn a_jump_of_the_clock_ends_no_reservation() {
         "{shown}"
     );
 }
+
+#[test]
+fn a_dropped_version_does_not_return() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [owner, other] = cluster.each();
+    let dropped = share(owner, "0");
+    other.wait_for_line(&["shares"], &[&dropped]);
+    owner.stop();
+    let [.., newest] = ["1", "2", "3"].map(|content| share(other, content));
+    other.ok(&["unshare", &newest]);
+    let left = other.json(&["shares", NAME]);
+    assert_eq!(left.as_array().unwrap().len(), 2, "{left}");
+}

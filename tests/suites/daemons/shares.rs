@@ -250,6 +250,33 @@ fn discarding_a_key_undoes_its_moves() {
 }
 
 #[test]
+fn discarding_a_key_revives_no_dropped_version() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [owner, other] = cluster.each();
+    let (admin, token) = start_with_operator(&cluster);
+    move_name(owner, other, &token);
+    for file in ["2", "3"] {
+        fs::write(other.path(file), file).unwrap();
+        share(
+            other,
+            &[file, "--name", "team/model", "--access-key", &token],
+        );
+    }
+    wait_until("the removal of the owner's files", || owner.tasks() == 0);
+    owner.ok(&[
+        "access",
+        "revoke",
+        "bob",
+        "--discard",
+        "--access-key",
+        &admin,
+    ]);
+    wait_until("the end of all versions", || {
+        owner.run(&["shares", NAME]).code == NOT_FOUND
+    });
+}
+
+#[test]
 fn a_reader_on_the_sharers_host_takes_no_cache() {
     for size in ["4M", "100M"] {
         let cluster = Cluster::start(&[format!("cache-size = '{size}'").as_str()]);

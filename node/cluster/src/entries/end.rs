@@ -1,10 +1,11 @@
 //! Finds the signed evidence that a pin or share has ended. It reads no clock.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dfnode_record::{Entry, Record, SHARE_PREFIX};
+use dfnode_record::{Draft, Entry, Record, SHARE_PREFIX};
 
-use super::share::{KEPT_VERSIONS, Share, among};
+use super::share::{KEPT_VERSIONS, Share, among, in_effect};
 
 /// Whether the job `id`, whose entry had this key and number, has ended. A missing entry is no evidence.
 pub(crate) fn has_ended(record: &Record, key: &str, number: u64, id: u32) -> bool {
@@ -15,6 +16,27 @@ pub(crate) fn has_ended(record: &Record, key: &str, number: u64, id: u32) -> boo
         .value::<Share>()
         .filter(|_| key.starts_with(SHARE_PREFIX));
     entry.body.value.is_none() || share.is_some_and(|it| it.id != id || is_dropped(record, &it))
+}
+
+/// The missing ends of the dropped versions that `takes` accepts. Without its end, a version would return when a later
+/// one is ended, although its files are gone.
+pub(crate) fn of_dropped(
+    record: &Record,
+    unix_ms: u64,
+    takes: impl Fn(&Entry, &Share) -> bool,
+) -> Vec<Draft> {
+    let kept: BTreeSet<_> = in_effect(record, unix_ms)
+        .iter()
+        .map(|(_, it)| it.id)
+        .collect();
+    let mut ends = Vec::new();
+    for (entry, share) in among(record.starting_with(SHARE_PREFIX)) {
+        let is_hidden = unix_ms < share.expires && !kept.contains(&share.id);
+        if is_hidden && takes(entry, &share) && is_dropped(record, &share) {
+            ends.push(share.end(entry));
+        }
+    }
+    ends
 }
 
 /// Whether the share's name has so many later versions that this one is dropped. A signed end may be missing, because a

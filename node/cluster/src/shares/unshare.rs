@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::manage::{check_owner, is_owner, visible};
 use crate::actor::Actor;
+use crate::entries::end;
 use crate::entries::share::{Share, remembered};
 use crate::error::Error;
 use crate::jobs::Jobs;
@@ -46,7 +47,7 @@ pub(crate) async fn unshare(
     let (record, via) = (&jobs.record, actor.via(&jobs.cx));
     let here = shares_of(&record.identity.public());
     let ends = found.iter().map(|(entry, share)| share.end(entry));
-    let (own, others): (Vec<_>, _) = ends.partition(|end| end.key.starts_with(&here));
+    let (own, mut others): (Vec<_>, _) = ends.partition(|end| end.key.starts_with(&here));
     let is_logged = !others.is_empty();
     // If the cluster has an admin key, no member accepts this host's signature for another host's share.
     if is_logged && !record.lock().admins().is_empty() {
@@ -56,6 +57,12 @@ pub(crate) async fn unshare(
                 "nothing was ended, because an operator has shared a version on another host; to end that, {why}"
             ))
         })?;
+    }
+    // The host of a dropped version ends it too, but may be down.
+    if actor.has_role(record, Role::Operator) {
+        others.extend(end::of_dropped(&record.lock(), unix_millis(), |_, old| {
+            old.name == found[0].1.name && found.iter().all(|(_, it)| it.id != old.id)
+        }));
     }
     let ends = [
         record.sign(&record.identity, &via, own),

@@ -6,16 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::{Caller, RemoveError, RemoveRequest, TaskName};
 use dfnode_node::hooks::HoldKind;
 use dfnode_node::store::Store;
-use dfnode_record::SHARE_PREFIX;
+use dfnode_record::{SHARE_PREFIX, Signer as _, shares_of};
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::Shares;
+use crate::entries::end;
 use crate::entries::share::check_blocks;
 use crate::jobs::Jobs;
 use crate::jobs::ending::unwanted_files;
@@ -50,6 +52,7 @@ async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
     );
     let mut offered = BTreeSet::new();
     while let Some(store) = hooks.store() {
+        end_dropped(jobs);
         // An offer ends after its share is listed, so the jobs must be no older than the offers.
         let waiting = shares.offers.tasks();
         offered.extend(&waiting);
@@ -74,6 +77,21 @@ async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
             () = shares.offers.changed.notified() => {}
             () = sleep(PERIOD), if has_shares || !known.is_empty() => jobs.refresh(),
         }
+    }
+}
+
+/// Ends this host's versions that those of other hosts have displaced.
+fn end_dropped(jobs: &Jobs) {
+    let here = shares_of(&jobs.record.identity.public());
+    if jobs.record.lock().starting_with(&here).next().is_none() {
+        return;
+    }
+    let ends = end::of_dropped(&jobs.record.lock(), unix_millis(), |entry, _| {
+        entry.body.key.starts_with(&here)
+    });
+    if !ends.is_empty() {
+        // After a failure, the next round finds the same versions.
+        let _ = jobs.record.write(ends);
     }
 }
 
