@@ -134,6 +134,10 @@ fn content_text(list: &ContentList) -> String {
             let gap = if holders.is_empty() { "" } else { "; " };
             let _ = write!(holders, "{gap}partly: {}", item.partial.list(NAMED_HOLDERS));
         }
+        if let Some(old) = &item.uncounted {
+            let gap = if holders.is_empty() { "" } else { "; " };
+            let _ = write!(holders, "{gap}some or all: {}", old.list(NAMED_HOLDERS));
+        }
         [
             item.name.to_string(),
             item.kind.as_str().to_owned(),

@@ -278,10 +278,16 @@ pub(crate) async fn content(
         after: request.after.into(),
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
     };
+    let roster = view.members.roster();
     let gathered = Asker::new(view, actor)?
         .ask(Question::Content(query), only, TIME_LIMIT)
         .await;
-    let (content, next, private) = gathered.summary.content.finish();
+    let (mut content, next, private) = gathered.summary.content.finish();
+    let old_hosts = roster.all().filter(|host| host.needs_lists_in_record());
+    let old_hosts = old_hosts.map(|host| Text::from(host.name())).collect();
+    for item in &mut content {
+        item.doubt(&old_hosts);
+    }
     Ok(ContentList {
         asked: gathered.asked,
         next,

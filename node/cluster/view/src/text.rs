@@ -118,6 +118,7 @@ impl Names {
         let named: Vec<&str> = self.names.iter().take(most).map(|name| &**name).collect();
         match self.count.saturating_sub(named.len() as u64) {
             0 => named.join(", "),
+            all if named.is_empty() => counted(all, "host"),
             more => format!("{} and {more} more", named.join(", ")),
         }
     }

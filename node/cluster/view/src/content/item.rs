@@ -1,5 +1,7 @@
 //! What the list shows of one name, and how the hosts' copies of it add up.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -57,9 +59,27 @@ pub struct Item {
     pub holders: Names,
     /// The hosts that have less.
     pub partial: Names,
+    /// The hosts that have some or all of it, and are too old to say which.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncounted: Option<Names>,
 }
 
 impl Item {
+    /// Takes back the verdict that these hosts have less. Release 2059bc71 counts only the parts of an image as later
+    /// ones do.
+    pub fn doubt(&mut self, old_hosts: &BTreeSet<Text>) {
+        if self.kind == Kind::Image {
+            return;
+        }
+        let old: Names = self
+            .partial
+            .names
+            .extract_if(.., |it| old_hosts.contains(it))
+            .collect();
+        self.partial.count = self.partial.count.saturating_sub(old.count);
+        self.uncounted = (old.count > 0).then_some(old);
+    }
+
     pub(super) fn key(&self) -> (&Text, bool) {
         (&self.name, self.is_private)
     }

@@ -208,6 +208,23 @@ mod tests {
     }
 
     #[test]
+    fn an_old_hosts_smaller_count_proves_nothing() {
+        let files = [1, 2].map(|query| File {
+            variant: Some([query; 8]),
+            ..file("data", 0, false)
+        });
+        let query = Query::default();
+        let mut merged = page("whole", &files, &query, &[]);
+        for host in ["new", "old"] {
+            merged.merge(page(host, &files[..1], &query, &[]));
+        }
+        let mut item = merged.finish().0.remove(0);
+        item.doubt(&["old".into()].into());
+        let lists = [item.holders, item.partial, item.uncounted.unwrap()];
+        assert_eq!(lists.map(|it| it.list(3)), ["whole", "new", "old"]);
+    }
+
+    #[test]
     fn pages_cover_all_names_with_exact_holders() {
         // Folder N has N files, and the host `b` has the even folders.
         let all: Vec<_> = (1..10)

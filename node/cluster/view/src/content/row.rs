@@ -47,6 +47,7 @@ impl Row {
             is_pinned: files.iter().all(|it| it.is_pinned),
             holders,
             partial,
+            uncounted: None,
         };
         let is_listed = kind != Kind::File && files.iter().all(|it| it.is_group_whole.is_some());
         let is_small = kind == Kind::Folder && files.len() <= FEW_FILES;

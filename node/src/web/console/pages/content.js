@@ -71,8 +71,9 @@ function marksOf({ kind, is_private, is_pinned }) {
 }
 
 /** @param {Api.Item} item */
-function holdersOf({ holders, partial }) {
+function holdersOf({ holders, partial, uncounted }) {
   const parts = [holders.count > 0 && some(holders), partial.count > 0 && `partly ${some(partial)}`];
+  if (uncounted) parts.push(`some or all ${some(uncounted)}`);
   return [count(holders.count, "host"), h("small", null, parts.filter(Boolean).join("; "))];
 }
 
