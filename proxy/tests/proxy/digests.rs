@@ -245,3 +245,25 @@ async fn a_page_behind_a_redirect_is_no_model() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_wrong_length_breaks_no_pull() {
+    let world = impatient_world(1).await;
+    let registry = world
+        .registry(Kind {
+            to_nodes: ToNodes::Failing,
+            ..Kind::default()
+        })
+        .await;
+    let real = content(72, LENGTH);
+    let url = registry.blob_url("a", &digest_of(&real));
+    let pull = || collect(world.host(0).client().get(&url));
+    registry.put_as("a", &digest_of(&real), &content(72, LENGTH + 100));
+    assert!(pull().await.is_err());
+    registry.put("a", &real);
+    // Pulls that begin together share one check.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let checks = registry.counts().access_checks.load(SeqCst);
+    assert!(pull().await.unwrap().body == real);
+    assert!(registry.counts().access_checks.load(SeqCst) > checks);
+}

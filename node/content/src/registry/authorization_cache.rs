@@ -1,5 +1,7 @@
 //! A short-lived cache of registries' authorizations.
 
+use std::time::Duration;
+
 use dfnode_base::metrics::Metrics;
 use dfnode_http::origin::Origin;
 use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Recent};
@@ -61,9 +63,10 @@ impl AuthorizationCache {
         self.lengths.remove(&key);
     }
 
-    /// Returns the blob's length if the authorization needs no new check.
-    pub(crate) fn fresh(&self, key: Key) -> Option<u64> {
-        self.lengths.younger_than(AUTHORIZATION_TTL, &key)
+    /// Returns the blob's length if the authorization needs no new check, and is younger than `max_age`.
+    pub(crate) fn fresh(&self, key: Key, max_age: Duration) -> Option<u64> {
+        self.lengths
+            .younger_than(max_age.min(AUTHORIZATION_TTL), &key)
     }
 
     /// Returns the blob's length if the authorization is still valid during a registry outage.
@@ -101,7 +104,7 @@ mod tests {
             "alice",
         );
         authorizations.add(alice, 5);
-        assert_eq!(authorizations.fresh(alice), Some(5));
+        assert_eq!(authorizations.fresh(alice, Duration::MAX), Some(5));
         for (origin, target, who) in [
             ("https://r.example/", "/v2/a/x?ns=a", "bob"),
             ("https://r.example/", "/v2/b/x?ns=a", "alice"),
@@ -125,7 +128,10 @@ mod tests {
         authorizations.add(key, 5);
         tokio::time::advance(AUTHORIZATION_TTL).await;
         assert_eq!(
-            (authorizations.fresh(key), authorizations.known(key)),
+            (
+                authorizations.fresh(key, Duration::MAX),
+                authorizations.known(key)
+            ),
             (None, Some(5))
         );
         tokio::time::advance(AUTHORIZATION_TTL_SOURCE_DOWN).await;

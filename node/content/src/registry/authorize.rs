@@ -1,9 +1,12 @@
 //! Checks with the registry that a client is authorized to read a blob.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, copy, drain};
+use dfnode_http::{AUTHORIZATION_TTL, Body, copy, drain};
+use dfnode_tracker::TaskId;
+use hyper::header::RANGE;
 use hyper::{Request, Response, StatusCode};
 use tokio::time::{Instant, timeout};
 use tracing::debug;
@@ -13,7 +16,10 @@ use super::outage::{self, Asked, HasAlternative, WasAuthorized};
 use super::patience::Came;
 use super::{ContentPath, Registries, question, witness};
 use crate::upstream::redirect::{self, FinalResponse};
-use crate::upstream::{Event, UpstreamError, is_unavailable, strip};
+use crate::upstream::{Event, UpstreamError, is_unavailable, strip, url_of};
+
+/// Pulls that begin within this time share one check.
+const TOGETHER: Duration = Duration::from_millis(500);
 
 /// The result of an authorization check.
 pub enum Verdict {
@@ -45,14 +51,18 @@ pub async fn check(
     path: ContentPath<'_>,
     key: Key,
 ) -> Verdict {
-    if let Some(length) = registries.authorizations.fresh(key) {
+    let max_age = max_age(registries, origin, request, path);
+    if let Some(length) = registries.authorizations.fresh(key, max_age) {
         return Verdict::Allowed { length };
     }
     let deadline = question::busy_deadline();
     let came = Came(Instant::now());
     let turn = registries.authorizing.enter(key);
     let _turn = timeout(registries.client.config.turn_timeout, turn).await;
-    if let Some(length) = registries.authorizations.fresh(key) {
+    if let Some(length) = registries
+        .authorizations
+        .fresh(key, max_age + came.0.elapsed())
+    {
         return Verdict::Allowed { length };
     }
     registries.client.report(Event::AuthorizationCheck);
@@ -95,6 +105,30 @@ pub async fn check(
         // A slow registry may still answer the original request. The client would wait without a proxy too.
         (Err(UpstreamError::Silent(_)), None) => Verdict::Unclear,
         (Err(error), None) => Verdict::Failed(error),
+    }
+}
+
+/// How old an authorization may be. It includes the blob's length, which the registry may have given wrongly. So a pull
+/// of a whole blob asks again, unless the cache has all of it and the two lengths can be compared.
+fn max_age(
+    registries: &Registries,
+    origin: &Origin,
+    request: &Request<()>,
+    path: ContentPath<'_>,
+) -> Duration {
+    let store = registries.client.node.hooks().store();
+    let (Some(store), Some(digest), Some(url)) = (store, path.digest(), url_of(origin, request))
+    else {
+        return AUTHORIZATION_TTL;
+    };
+    let headers = request.headers();
+    if headers.contains_key(RANGE)
+        || store.has_all(TaskId::of_digest(&digest))
+        || store.has_all(path.content(digest, &url, headers).own_task())
+    {
+        AUTHORIZATION_TTL
+    } else {
+        TOGETHER
     }
 }
 
