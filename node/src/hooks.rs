@@ -18,17 +18,19 @@ pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use dfnode_store::notes::Note;
 use dfnode_store::notes::book::Book;
 pub use dfnode_store::notes::book::JobNote;
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{TaskId, VersionId};
 use dfnode_transport::requests;
+use tokio::sync::futures::Notified;
 use url::Url;
 
 use crate::driver::Command;
+pub use crate::holders::{Holders, OfferedVersion, WantedVersion};
 pub use crate::journal::{Journal, Record, Request as RecordedRequest, STALLED_AFTER};
 pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
-pub use crate::replica::{Replica, ReplicaName};
+pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
 pub use crate::web::pages::RefreshMetrics;
 use crate::{Handle, Warning};
 
@@ -70,7 +72,7 @@ impl<'a> Hooks<'a> {
     /// Makes or replaces a hold, and returns when it is on the disk. It checks no quota.
     ///
     /// # Errors
-    /// If it cannot be written. This process still does not evict its tasks, until the id is put again or ended.
+    /// If it cannot be written.
     pub async fn put_hold(self, hold: Hold) -> Result<(), HoldError> {
         self.running_store()?.put_hold(hold).await
     }
@@ -89,6 +91,34 @@ impl<'a> Hooks<'a> {
     /// If one is incomplete, or the disk is full or fails.
     pub async fn secure(self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
         Box::pin(self.running_store()?.secure(tasks, how)).await
+    }
+
+    /// Tells the node whom to ask for held versions. Only the first call has an effect.
+    pub fn set_holders(self, holders: Box<dyn Holders>) {
+        let _ = self.0.ops.news.holders.set(holders);
+    }
+
+    /// Offers peers a whole version under its own id. Returns `false` if it is missing, or callers are in its task.
+    pub async fn offer_version(self, task: TaskId, version: VersionId) -> bool {
+        let command = |reply| Command::OfferVersion(task, version, reply);
+        self.0.ops.ask_driver(command).await.unwrap_or(false)
+    }
+
+    /// Ends when, after this call, the successor of a held version has become whole.
+    pub fn next_successor(self) -> Notified<'a> {
+        self.0.ops.news.successors.notified()
+    }
+
+    /// Removes the earlier versions of these tasks that have a whole successor and no hold.
+    pub async fn retire_earlier(self, tasks: &[TaskId]) {
+        for &task in tasks {
+            if self
+                .store()
+                .is_some_and(|it| !it.versions_aside(task).is_empty())
+            {
+                self.send(Command::RetireEarlier(task)).await;
+            }
+        }
     }
 
     fn running_store(self) -> io::Result<Store> {

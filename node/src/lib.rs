@@ -13,6 +13,7 @@ mod full_disk;
 pub mod fuzzing;
 mod handle;
 mod here;
+mod holders;
 #[doc(hidden)]
 pub mod hooks;
 mod journal;

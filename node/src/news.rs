@@ -1,12 +1,13 @@
 //! What the driver's loop tells the rest of the program.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use dfnode_gossip::PeerId;
 use dfnode_http::Incidents;
 use tokio::sync::{Mutex, Notify, mpsc};
 
+use crate::holders::Holders;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
 use crate::names::Names;
@@ -18,6 +19,9 @@ const MAX_WAITING_HINTS: usize = 256;
 #[derive(Debug)]
 pub(crate) struct News {
     pub(crate) members: Notify,
+    /// Signals that a version is whole while an earlier one is held.
+    pub(crate) successors: Notify,
+    pub(crate) holders: OnceLock<Box<dyn Holders>>,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
     pub(crate) incidents: Arc<Incidents>,
@@ -31,6 +35,8 @@ impl News {
         let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
         Self {
             members: Notify::new(),
+            successors: Notify::new(),
+            holders: OnceLock::new(),
             names: Names::default(),
             journal: Journal::default(),
             incidents,

@@ -337,11 +337,13 @@ impl Resources {
         folder::make_trusted(&config.data, FOLDER_MODE).map_err(unusable(config.data.clone()))?;
         // The store's lock comes first: two nodes must not share a folder, a key or a generation.
         let cache = config.data.join(CACHE_FOLDER);
-        let (Opened { store, events, .. }, stored) =
+        let (Opened { store, events, .. }, mut stored) =
             Store::open_lazily(&cache, config.store.clone(), has_record(&config.data))?;
         let identity = Identity::load_or_create(&config.data)?;
         let me = identity.peer();
-        store.begin_evicting(|task| previous_id(me, task));
+        let sign = |bytes: &[u8]| identity.sign(bytes);
+        store.adopt_previous(&mut stored, |task| previous_id(me, task), me, sign);
+        store.begin_evicting();
         let path = config.data.join(GENERATION_FILE);
         let generation = next_generation(&path).map_err(unusable(path))?;
         let source = Source::with_routes(&config.source, &options.routes)?;

@@ -1,7 +1,17 @@
 //! The request to copy a file from peers for no caller.
 
+use std::time::Duration;
+
+use dfnode_api::get::GetError;
+use dfnode_store::version_id;
 use dfnode_tracker::{Digest, TaskId, VersionId};
 use url::Url;
+
+/// The error of a job's download that could only have a version which the source has not confirmed.
+pub fn unconfirmed_for_job() -> GetError {
+    let what = "it is down, so it cannot confirm the cached version".to_owned();
+    GetError::SourceFailed { what }
+}
 
 /// A file to copy from peers.
 #[derive(Debug, Clone)]
@@ -14,6 +24,8 @@ pub struct Replica {
     pub url: Url,
     /// Whether this node has a version that may be outdated.
     pub wants_newest: bool,
+    /// If a holder offers the version under its own id: how long ago the source confirmed it.
+    pub offered: Option<Duration>,
     /// The task of its probable predecessor. If this node has all of that, peers send only the differences.
     pub base: Option<TaskId>,
 }
@@ -39,7 +51,10 @@ impl ReplicaName {
 
 impl Replica {
     pub(crate) fn task(&self) -> TaskId {
-        self.name.task()
+        match self.offered {
+            Some(_) => version_id(self.name.task(), self.version),
+            None => self.name.task(),
+        }
     }
 
     pub(crate) fn digest(&self) -> Option<Digest> {

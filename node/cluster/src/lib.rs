@@ -26,6 +26,7 @@ pub mod commands;
 mod context;
 mod entries;
 mod error;
+mod fetch;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 pub mod jobs;

@@ -10,7 +10,7 @@ use dfnode_api::names::Confidential;
 use dfnode_api::principal::Principal;
 use dfnode_gossip::{EventKind, Member, Now, PeerId, PublishError, Subject};
 use dfnode_store::outside::{HashedFile, OfferError};
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{TaskId, VersionId};
 use dfnode_transport::Transport;
 use tokio::sync::oneshot;
 
@@ -54,6 +54,10 @@ pub(crate) enum Command {
     SendHint(PeerId, Bytes),
     /// Copy a task from peers.
     Replicate(Box<Replica>, oneshot::Sender<Result<(), GetError>>),
+    /// Offer peers a version under its own id.
+    OfferVersion(TaskId, VersionId, oneshot::Sender<bool>),
+    /// Remove the earlier versions of a task that are not needed.
+    RetireEarlier(TaskId),
     /// Fail the downloads that the policy blocks.
     EndBlocked,
     /// Find the task of a name.
@@ -114,6 +118,16 @@ impl Driver {
             Command::Offer(file, reply) => {
                 drop(reply.send(self.tasks.offer(now, &mut self.machines, *file)));
             }
+            Command::OfferVersion(task, version, reply) => {
+                let _ =
+                    reply.send(
+                        self.tasks
+                            .offer_version(now, &mut self.machines, task, version),
+                    );
+            }
+            Command::RetireEarlier(task) => {
+                self.tasks.retire_earlier(now, &mut self.machines, task)
+            }
             Command::EndBlocked => self.callers.end_blocked(&mut self.machines),
             Command::Name(name, reply) => drop(reply.send(self.named(&name))),
             Command::MaySee(who, tasks, reply) => {
@@ -165,7 +179,8 @@ impl Driver {
         if is_hidden || !was_here && !cluster {
             return Err(RemoveError::NotFound);
         }
-        if self.tasks.has_callers(task) || self.context.store.is_kept(task) {
+        let store = &self.context.store;
+        if self.tasks.has_callers(task) || store.ids_of(task).any(|id| store.is_kept(id)) {
             return Err(RemoveError::InUse);
         }
         if cluster {

@@ -78,14 +78,12 @@ impl Driver {
                 }
                 AccessOutput::Prove(caller, meta) => {
                     // A sample may fall anywhere in the file.
-                    self.callers
-                        .register_whole(now, &mut self.machines, &self.tasks, caller);
+                    self.callers.register_whole(now, &mut self.machines, caller);
                     self.reads
                         .ask_for_proof(now, &mut self.machines, caller, meta);
                 }
                 AccessOutput::Revalidate(caller) => {
-                    self.callers
-                        .revalidate(now, &mut self.machines, &self.tasks, caller);
+                    self.callers.revalidate(now, &mut self.machines, caller);
                 }
                 AccessOutput::KeepAuthority(task, authority) => {
                     self.context.store.update_about(task, |about| {
@@ -187,7 +185,7 @@ impl Driver {
             TaskEvent::Current => callers.admit(now, machines, tasks, task),
             TaskEvent::Complete => tasks.handle_complete(now, machines, task),
             TaskEvent::Failed(failure) => {
-                callers.fall_back_to_previous(now, machines, tasks, task, &failure);
+                callers.fall_back(now, machines, tasks, task, &failure);
                 // Sessions run on other threads, and must see their move before the failure.
                 self.drain_access(now);
                 self.tasks
@@ -213,7 +211,7 @@ impl Driver {
         match event {
             StoreEvent::Evicted { task } => {
                 tasks.handle_evicted(now, machines, task);
-                callers.register_again(now, machines, tasks, task);
+                callers.register_again(now, machines, task);
             }
             StoreEvent::Failed { task, failure } => {
                 warn!(url = %tasks.url(task), error = %failure, task = %task.short(), "cannot write a file to the cache");

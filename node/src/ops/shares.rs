@@ -14,7 +14,7 @@ use dfnode_source::share::{Address, Key};
 use dfnode_store::holds::Keeping;
 use dfnode_store::outside::{HashedFile, OfferError, ShareName};
 use dfnode_store::whole_digest::Algorithm;
-use dfnode_store::{Pin, Store};
+use dfnode_store::{Against, Store, UnsavedHold};
 use dfnode_tracker::{Digest, TaskId};
 use rustix::fs::{Access, MemfdFlags, access, memfd_create};
 use tokio::sync::oneshot;
@@ -42,7 +42,7 @@ pub struct Offered {
     /// Whether the node would still have it after a restart.
     pub is_lasting: bool,
     /// Keeps it from eviction.
-    pub pin: Pin,
+    pub pin: UnsavedHold,
 }
 
 pub(crate) async fn offer(
@@ -80,7 +80,7 @@ pub(crate) async fn offer(
         url: plain(&url),
         is_public: key.is_none(),
     });
-    let pin = store.shield(task);
+    let pin = UnsavedHold::of(store, task, Against::Removal);
     let must_copy = must_copy || !store.has_spare_references();
     let is_copied = Box::pin(keep(node, store, hashed, must_copy)).await?;
     Ok(Offered {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_base::ambient::unless_future;
 use dfnode_tracker::Digest;
 
 /// The limit on authorities per task.
@@ -19,21 +18,16 @@ pub struct About {
     pub credentialed: bool,
     /// Each `scheme://host:port` that served the content or proved that it holds it.
     pub authorities: BTreeSet<String>,
-    /// When the source last confirmed the version, in milliseconds since 1970.
+    /// When the source last confirmed the version, in milliseconds since 1970. A node ignores the steps of the wall clock
+    /// since the cache was made.
     pub validated_at_ms: u64,
 }
 
 impl About {
-    /// When the source last confirmed the version, or 0 if that is unknown.
-    #[doc(hidden)]
-    pub fn confirmed_ms(&self) -> u64 {
-        unless_future(self.validated_at_ms)
-    }
-
-    /// Notes a confirmation, unless its time is unknown. A time in the future stays until then, since the clock may be behind.
+    /// Notes a confirmation, unless its time is unknown.
     pub(super) fn confirm(&mut self, unix_ms: u64) {
         if unix_ms > 0 {
-            self.validated_at_ms = self.confirmed_ms().max(unix_ms);
+            self.validated_at_ms = unix_ms;
         }
     }
 
@@ -57,21 +51,6 @@ impl About {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_confirmation_in_the_future_is_none() {
-        let at = |validated_at_ms| About {
-            validated_at_ms,
-            ..About::default()
-        };
-        let now = dfnode_base::ambient::unix_millis();
-        let mut about = at(now + 3_600_000);
-        assert_eq!(about.confirmed_ms(), 0);
-        about.merge(at(0));
-        assert!(about.validated_at_ms > now);
-        about.merge(at(now));
-        assert_eq!(about.confirmed_ms(), now);
-    }
 
     #[test]
     fn the_authorities_of_a_task_are_bounded() {

@@ -3,6 +3,7 @@
 //! They lie encoded in one buffer, which shrinks as they are taken. As separate values they would take several times
 //! the memory of the running node, and the allocator could not give it back.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use dfnode_tracker::{Holds, TaskId};
@@ -83,13 +84,21 @@ impl Backlog {
 }
 
 /// The tasks that were found on disk, in id order.
-pub struct StoredTasks(pub(super) Backlog);
+pub struct StoredTasks {
+    pub(super) found: Backlog,
+    /// Those that have got another id since, by their ids on disk.
+    pub(super) moved: BTreeMap<TaskId, StoredTask>,
+}
 
 impl Iterator for StoredTasks {
     type Item = StoredTask;
 
     fn next(&mut self) -> Option<StoredTask> {
-        self.0.pop().map(|found| StoredTask {
+        let found = self.found.pop()?;
+        if let Some(moved) = self.moved.remove(&found.task) {
+            return Some(moved);
+        }
+        Some(StoredTask {
             task: found.task,
             meta: found.record.meta,
             about: found.record.about,
@@ -101,7 +110,7 @@ impl Iterator for StoredTasks {
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.0.tasks, Some(self.0.tasks))
+        (self.found.tasks, Some(self.found.tasks))
     }
 }
 

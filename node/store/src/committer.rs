@@ -188,12 +188,10 @@ pub(super) fn run(inner: &Inner) {
 
 fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
     simulated::check_write(0)?;
+    inner.clock.save(&inner.folder);
     let mut taken = Vec::new();
     for entry in work.dirty.values() {
-        let is_pinned = {
-            let catalog = inner.catalog();
-            catalog.is_pinned(entry.task) || catalog.has_held_previous(entry.task)
-        };
+        let is_pinned = inner.catalog().is_pinned(entry.task);
         let Some(snapshot) = entry.snapshot(work.is_requested(), is_pinned) else {
             continue;
         };

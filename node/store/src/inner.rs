@@ -17,6 +17,7 @@ use tracing::{debug, info, warn};
 
 use super::about::About;
 use super::catalog::Catalog;
+use super::clock::SteadyClock;
 use super::committer::Committer;
 use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
@@ -42,6 +43,7 @@ pub(super) struct Inner {
     pub(super) index: Index,
     pub(super) spare_index: Index,
     pub(super) holds: Ledger,
+    pub(super) clock: SteadyClock,
     pub(super) outside: Registry,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
@@ -63,6 +65,7 @@ impl Inner {
         Self {
             spare_index: Index::spare(&folder),
             holds: Ledger::default(),
+            clock: SteadyClock::load(&folder),
             folder,
             config: Mutex::new(config),
             share_space: Mutex::new(DEFAULT_SHARE_SPACE),

@@ -15,6 +15,7 @@ mod about;
 mod backlog;
 mod budget;
 mod catalog;
+mod clock;
 mod committer;
 mod config;
 pub mod containerd;
@@ -42,7 +43,6 @@ mod reserve;
 mod room;
 mod search;
 mod set_aside;
-mod shields;
 mod space_watch;
 mod span;
 #[cfg(test)]
@@ -80,12 +80,12 @@ pub use self::portion::{DEFAULT_SHARE_SPACE, Portion};
 pub use self::progress::{Progress, WriteFailure};
 pub use self::reopen::{clear, remove_oldest_file};
 pub use self::reserve::Pin;
-#[doc(hidden)]
-pub use self::shields::Shields;
 pub use self::space_watch::{Returns, SpaceWatch, SpaceWatches, WORTH_BYTES};
 pub use self::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
 #[doc(hidden)]
 pub use self::wanted::Wanted;
+#[doc(hidden)]
+pub use self::{clock::SteadyClock, holds::unsaved::UnsavedHold, set_aside::version_id};
 
 /// A cheaply cloneable handle to the store.
 ///
@@ -174,11 +174,16 @@ impl Store {
         Ok((opened, tasks))
     }
 
-    /// Evicts what exceeds the quota, except for held tasks and their previous versions.
+    /// Evicts what exceeds the quota, except for held tasks.
     #[doc(hidden)]
-    pub fn begin_evicting(&self, previous_of: impl Fn(TaskId) -> TaskId) {
-        self.inner().catalog().hold_all_previous(previous_of);
+    pub fn begin_evicting(&self) {
         self.inner().enforce_quota();
+    }
+
+    /// The clock of [`About::validated_at_ms`].
+    #[doc(hidden)]
+    pub fn clock(&self) -> SteadyClock {
+        self.inner().clock
     }
 
     fn inner(&self) -> &Arc<Inner> {

@@ -81,7 +81,7 @@ fn record_holder(path: &Path, has_holds: bool) -> io::Result<()> {
     private_file::write_in_place(&private_file::open(path)?, text.as_bytes())
 }
 
-fn boot_id() -> String {
+pub(super) fn boot_id() -> String {
     let id = fs::read_to_string(BOOT_ID).unwrap_or_default();
     id.trim().to_owned()
 }

@@ -106,7 +106,11 @@ pub(super) fn reopen(
         restore_from_spare(&inner, *task, &mut tasks);
     }
     sort_out_other_files(&inner, &loaded.newer).map_err(failed)?;
-    Ok((inner, lock, StoredTasks(tasks)))
+    let stored = StoredTasks {
+        found: tasks,
+        moved: BTreeMap::new(),
+    };
+    Ok((inner, lock, stored))
 }
 
 /// Whether the digests of all blocks are there.

@@ -6,7 +6,6 @@ use dfnode_base::ambient;
 use dfnode_tracker::{Meta, TaskId};
 use tokio::task::spawn_blocking;
 
-use super::catalog::Against;
 use super::entry::Opening;
 use super::inner::Inner;
 use super::{About, Portion, ReserveError, SpaceWatches, Store, Wanted, disk_bytes};
@@ -92,18 +91,8 @@ impl Store {
         self.new_pin(task, Purpose::Upload)
     }
 
-    /// Like [`hold`](Self::hold), for many tasks or a long time: the task's file is closed while nobody reads it.
-    /// The task counts as [promised](Self::is_promised).
-    #[doc(hidden)]
-    pub fn shield(&self, task: TaskId) -> Pin {
-        self.new_pin(task, Purpose::Shield)
-    }
-
     fn new_pin(&self, task: TaskId, purpose: Purpose) -> Pin {
-        match purpose {
-            Purpose::Use | Purpose::Upload => self.inner().catalog().pin(task),
-            Purpose::Shield => self.inner().catalog().shield(task, Against::Removal),
-        }
+        self.inner().catalog().pin(task);
         Pin {
             inner: Arc::clone(self.inner()),
             task,
@@ -158,7 +147,6 @@ pub struct Pin {
 enum Purpose {
     Use,
     Upload,
-    Shield,
 }
 
 impl std::fmt::Debug for Pin {
@@ -174,7 +162,6 @@ impl Drop for Pin {
         match self.purpose {
             Purpose::Use => self.inner.touch(self.task),
             Purpose::Upload => {}
-            Purpose::Shield => return self.inner.catalog().unshield(self.task, Against::Removal),
         }
         self.inner.unpin(self.task);
     }

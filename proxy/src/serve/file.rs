@@ -241,7 +241,7 @@ async fn without_source(
             let task = hooks.task_of(what.clone()).await;
             if task
                 .zip(hooks.store())
-                .is_some_and(|(task, store)| store.is_held(task))
+                .is_some_and(|(task, store)| store.ids_of(task).any(|id| store.is_held(id)))
             {
                 // The node makes a pinned file private if the source refuses it without this client's headers too.
                 let mut plain = get.clone();

@@ -183,6 +183,7 @@ async fn a_replica_takes_deltas_against_its_base() {
         version: view.version.unwrap(),
         url: origin.url("/new"),
         wants_newest: false,
+        offered: None,
         base: Some(base),
     };
     cluster.node(1).hooks().replicate(replica).await.unwrap();

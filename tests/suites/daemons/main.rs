@@ -13,6 +13,7 @@ mod catalogue;
 mod fixture;
 mod freshness;
 mod held;
+mod held_versions;
 mod holds;
 mod keeping;
 mod outages;

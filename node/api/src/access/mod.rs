@@ -29,6 +29,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_gossip::Now;
 use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
@@ -79,6 +80,17 @@ pub enum Dismissal {
     Moved(Destination),
     /// The cached response has no validator and is not for this caller, which downloads directly.
     Direct,
+    /// The task has no version for the caller, which may get an earlier one.
+    Unavailable(Box<Unavailable>),
+}
+
+/// Why a task has no version for a caller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unavailable {
+    /// The caller's error if there is no earlier version either.
+    pub error: GetError,
+    /// The task's version, if that is private. A host that has not heard so must not stand in with it.
+    pub private: Option<VersionId>,
 }
 
 /// The task that a moved caller belongs to.
@@ -88,8 +100,8 @@ pub enum Destination {
     Private,
     /// The task with this host's marker.
     ThisHost,
-    /// The previous version of its task.
-    Previous,
+    /// An earlier version of its task, which the source confirmed so long ago.
+    Earlier(VersionId, Duration),
     /// The task that only its own authority supplies.
     OwnAuthority(Separation),
 }

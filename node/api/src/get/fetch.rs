@@ -12,7 +12,7 @@ use dfnode_http::Allowlist;
 use dfnode_source::hubs::{Expected, File, Place};
 use dfnode_source::supply::Supply;
 use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
-use dfnode_tracker::{Extent, TaskId};
+use dfnode_tracker::{Extent, TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use url::{Position, Url};
@@ -56,6 +56,8 @@ pub struct Fetch {
     /// Like `after`. Users can list task ids, so this proves no right and cannot be set over the control socket.
     #[serde(skip)]
     after_task: Option<TaskId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    version: Option<Box<VersionId>>,
 }
 
 /// Whether the caller can be asked for the draft of its output.
@@ -198,7 +200,22 @@ impl Fetch {
     /// Whether the notes have named the version, and not the source.
     #[doc(hidden)]
     pub const fn is_unconfirmed(&self) -> bool {
-        self.is_unconfirmed
+        self.is_unconfirmed || self.version.is_some()
+    }
+
+    /// Asks the cluster for one version of a file that is named by its URL, even if there is a newer one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn at_version(mut self, version: VersionId) -> Self {
+        self.version = Some(Box::new(version));
+        self.request.source = SourcePolicy::Never;
+        self
+    }
+
+    /// The only version that the caller accepts, if it names one.
+    #[doc(hidden)]
+    pub fn version(&self) -> Option<VersionId> {
+        self.version.as_deref().copied()
     }
 
     /// Says that the authority of its content has proved to a member that it holds the bytes of that digest.
@@ -400,6 +417,7 @@ impl Fetch {
             supplied: None,
             after: None,
             after_task: None,
+            version: None,
         } = self
         else {
             return None;
@@ -434,6 +452,7 @@ impl From<GetRequest> for Fetch {
             supplied: None,
             after: None,
             after_task: None,
+            version: None,
         }
     }
 }

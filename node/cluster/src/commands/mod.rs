@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use dfnode_node::hooks::OfferedVersion;
 use dfnode_node::ops::row::Row;
 use dfnode_node::ops::{Removed, own_rows};
 use dfnode_record::Page;
@@ -41,7 +42,8 @@ use self::wishes::{Applied, Apply, StartWishedPin};
 use crate::api::{self, harbor, openapi};
 use crate::error::Error;
 use crate::jobs::{
-    self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, ReadClock, ShowJob, StartJob,
+    self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, OfferVersion, ReadClock,
+    ShowJob, StartJob,
 };
 use crate::members::declined::{self, ListDeclined};
 use crate::members::label_set::LabelSet;
@@ -110,6 +112,7 @@ dfnode_node::operations! {
         "pull-record":  PullRecord      => Page,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
         "pull-labels":  PullLabels      => Vec<Arc<LabelSet>>,  Member, label_sync::sets;
+        "offer-version": OfferVersion   => Option<OfferedVersion>, Member, jobs::offer_version;
         "jobs-here":    JobsHere        => BTreeMap<u32, Here>, Member, jobs::jobs_here;
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
         "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;

@@ -78,7 +78,7 @@ pub(crate) struct Selector {
 
 impl Spec {
     /// What the job's files are safe from while it runs. A preheat promises nothing, so `rm` may remove them.
-    pub(crate) const fn shield(&self) -> Against {
+    pub(crate) const fn protection(&self) -> Against {
         if self.is_pin {
             Against::Removal
         } else {

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
 use dfnode_node::get::GetError;
-use dfnode_node::hooks::{HoldError, Keeping, Replica, ReplicaName};
-use dfnode_node::store::{Store, TaskSummary};
-use dfnode_source::share::Address;
-use dfnode_tracker::TaskId;
+use dfnode_node::hooks::{HoldError, Keeping, OfferedVersion, Replica, WantedVersion};
+use dfnode_node::store::{Against, TaskSummary, UnsavedHold, version_id};
+use dfnode_tracker::{TaskId, VersionId};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, TryFutureExt as _};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::Jobs;
 use super::progress::Problem;
+use super::versions::{Held, can_change, follows};
+use super::{Jobs, holders};
 use crate::entries::job::{File, Job};
 
 /// How many files of a job a host transfers at once.
@@ -55,51 +55,6 @@ pub(super) fn report(jobs: &Jobs, job: &Job, problem: Option<Problem>) {
     }
 }
 
-/// How much of a file this host has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Held {
-    All,
-    Bytes(u64),
-    /// A version that the source has not confirmed since the job began.
-    Older,
-}
-
-pub(super) fn held(store: &Store, began_ms: u64, file: &File, changed: &BTreeSet<TaskId>) -> Held {
-    // Every node can make an empty share by itself, and any other empty file may have no holder to copy it from.
-    if file.length == 0 && (changed.contains(&file.task) || file.url.parse::<Address>().is_ok()) {
-        return Held::All;
-    }
-    if previous_stands_in(store, began_ms, file) {
-        return Held::All;
-    }
-    let Some(stored) = store.summary(file.task) else {
-        return Held::Bytes(0);
-    };
-    let is_right = is_of_job(&stored, began_ms, file)
-        || matches!(file.name, ReplicaName::Content(_))
-        || changed.contains(&file.task);
-    if !is_right {
-        Held::Older
-    } else if stored.is_whole() {
-        Held::All
-    } else {
-        Held::Bytes(stored.bytes.min(file.length))
-    }
-}
-
-/// Whether a stored version is the job's, or one that the source has confirmed since the job began.
-fn is_of_job(stored: &TaskSummary, began_ms: u64, file: &File) -> bool {
-    stored.meta.version == file.version || stored.about.confirmed_ms() >= began_ms
-}
-
-/// Whether the job's copy of a file is set aside for a newer version, which has not arrived and may never do so.
-fn previous_stands_in(store: &Store, began_ms: u64, file: &File) -> bool {
-    let previous = store
-        .secured_previous(file.task)
-        .and_then(|it| store.summary(it));
-    previous.is_some_and(|it| is_of_job(&it, began_ms, file))
-}
-
 /// Copies the files as they are listed. It ends when this host has all of a preheat. The job `is_new` unless this host
 /// has its hold already.
 pub(super) async fn run(
@@ -113,6 +68,7 @@ pub(super) async fn run(
     jobs.record.removals.finished().await;
     // The plan ends this task. A job that leaves the record may be back before the plan has noticed.
     while changes.wait_for(|all| all.contains_key(&id)).await.is_ok() {
+        let successor = jobs.cx.node.hooks().next_successor();
         let Some((job, mut problem)) = Box::pin(pass(&jobs, id)).await else {
             continue;
         };
@@ -142,13 +98,96 @@ pub(super) async fn run(
             return;
         }
         failed_passes = if has_failed { failed_passes + 1 } else { 0 };
-        sleep(if has_failed {
-            BACKOFF.delay(ATTEMPTS.saturating_add(failed_passes))
-        } else {
-            CHECK_PERIOD
-        })
-        .await;
+        if has_failed {
+            sleep(BACKOFF.delay(ATTEMPTS.saturating_add(failed_passes))).await;
+            continue;
+        }
+        let is_eager = job.files.len() <= MAX_EXACT_FILES && job.files.iter().any(can_change);
+        tokio::select! {
+            () = sleep(CHECK_PERIOD) => {}
+            // The pause lets the writers finish, and lets one pass serve many files.
+            () = successor, if is_eager => sleep(BACKOFF.delay(0)).await,
+        }
     }
+}
+
+/// Makes `version` the one that this host keeps of a file, and has the job's hold saved again.
+fn keep(jobs: &Jobs, job: &Job, file: &File, version: VersionId) {
+    let Some(store) = jobs.cx.node.hooks().store() else {
+        return;
+    };
+    let mut all = jobs.local.lock();
+    let local = all.entry(job.id).or_default();
+    local.versions.set(file, version);
+    if job.spec.is_pin {
+        let hold = local
+            .next_hold
+            .get_or_insert_with(|| UnsavedHold::new(Against::Removal));
+        hold.add(&store, version_id(file.task, version));
+    }
+}
+
+/// Lets a pin follow the files that have changed. Its hold moves only to a version that is secured.
+async fn follow(jobs: &Jobs, job: &Job) {
+    let hooks = jobs.cx.node.hooks();
+    for file in &job.files {
+        if hooks
+            .store()
+            .is_none_or(|it| it.versions_aside(file.task).is_empty())
+        {
+            continue;
+        }
+        let successor = || {
+            let store = hooks.store()?;
+            jobs.local
+                .lock()
+                .get(&job.id)?
+                .versions
+                .successor(&store, file)
+        };
+        if follows(job, file)
+            && let Some(next) = successor()
+            && hooks.secure(&[file.task], Keeping::OwnCopy).await.is_ok()
+            && successor() == Some(next)
+        {
+            keep(jobs, job, file, next);
+        } else {
+            // The version stays, but may lie under another id than the hold expects.
+            let same = jobs
+                .local
+                .lock()
+                .entry(job.id)
+                .or_default()
+                .versions
+                .of(file);
+            keep(jobs, job, file, same);
+        }
+    }
+    if jobs
+        .local
+        .lock()
+        .get(&job.id)
+        .is_some_and(|it| it.next_hold.is_some())
+    {
+        jobs.needs_plan.notify_one();
+    }
+}
+
+/// The ids under which a job's files lie.
+fn places(jobs: &Jobs, job: &Job) -> Option<Vec<TaskId>> {
+    let store = jobs.cx.node.hooks().store()?;
+    let versions = jobs
+        .local
+        .lock()
+        .entry(job.id)
+        .or_default()
+        .versions
+        .clone();
+    let stored = job.files.iter().filter_map(|file| {
+        let place = versions.place(&store, file);
+        (file.length > 0 || store.has_all(place)).then_some(place)
+    });
+    Some(stored.collect())
 }
 
 /// Makes a pin's files this node's own, verified and synced copies. Only a sharer's may stay in the user's files.
@@ -160,25 +199,14 @@ async fn secure(jobs: &Jobs, job: &Job, is_new: bool) -> Result<(), Problem> {
     } else {
         Keeping::MayRefer
     };
-    let began_ms = jobs.began_ms(job);
-    // A previous version stands in only if it is secured.
-    let is_stored = |file: &&File| {
-        hooks.store().is_none_or(|store| {
-            (file.length > 0 || store.has_all(file.task))
-                && !previous_stands_in(&store, began_ms, file)
-        })
-    };
-    let tasks: Vec<_> = job
-        .files
-        .iter()
-        .filter(is_stored)
-        .map(|it| it.task)
-        .collect();
+    follow(jobs, job).await;
+    // Without a store, securing fails whatever the list is.
+    let tasks = || places(jobs, job).unwrap_or_default();
     if is_new && let Some(store) = hooks.store() {
         // An earlier job may have secured them long ago.
-        store.verify_copies(&tasks).await;
+        store.verify_copies(&tasks()).await;
     }
-    let mut outcome = hooks.secure(&tasks, how).await;
+    let mut outcome = hooks.secure(&tasks(), how).await;
     for attempt in 0..ATTEMPTS {
         // A user has changed the output in which a file lay.
         if !matches!(outcome, Err(HoldError::Missing(_))) {
@@ -188,7 +216,7 @@ async fn secure(jobs: &Jobs, job: &Job, is_new: bool) -> Result<(), Problem> {
         if let Some((_, Some(problem))) = Box::pin(pass(jobs, job.id)).await {
             return Err(problem);
         }
-        outcome = hooks.secure(&tasks, how).await;
+        outcome = hooks.secure(&tasks(), how).await;
     }
     outcome.map_err(|error| Problem::of_store(&error))
 }
@@ -233,59 +261,46 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
     }
 }
 
+fn held(jobs: &Jobs, job: &Job, file: &File) -> Option<Held> {
+    let (store, mut all) = (jobs.cx.node.hooks().store()?, jobs.local.lock());
+    let local = all.entry(job.id).or_default();
+    if local.is_secured
+        && job.files.len() > MAX_EXACT_FILES
+        && store.has_all(local.versions.place(&store, file))
+    {
+        return Some(Held::All);
+    }
+    Some(local.versions.held(&store, file))
+}
+
 async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
-    let (hooks, file) = (jobs.cx.node.hooks(), &job.files[index]);
-    let held_now = || {
-        let (store, mut all) = (hooks.store()?, jobs.local.lock());
-        let local = all.entry(job.id).or_default();
-        if local.is_secured && job.files.len() > MAX_EXACT_FILES && store.has_all(file.task) {
-            return Some(Held::All);
-        }
-        Some(held(&store, jobs.began_ms(&job), file, &local.changed))
-    };
+    let file = &job.files[index];
     let mut attempt = 0;
-    while let Some(before) = held_now().filter(|held| *held != Held::All) {
+    while held(jobs, &job, file).is_some_and(|held| held != Held::All) {
         jobs.local.lock().entry(job.id).or_default().is_secured = false;
-        let url = file
-            .url
-            .parse()
-            .map_err(|_| Problem::Other("cannot read the job's list".to_owned()))?;
-        let replica = Replica {
-            name: file.name.clone(),
-            version: file.version,
-            url,
-            wants_newest: before == Held::Older,
-            base: file.base.map(|base| base.task()),
-        };
-        let permit = jobs.copies.acquire().await;
-        let bytes = || match held_now()? {
-            Held::All => None,
-            Held::Bytes(bytes) => Some(bytes),
-            Held::Older => Some(0),
-        };
-        let outcome = jobs
-            .stalls
-            .watch(job.id, bytes, Box::pin(hooks.replicate(replica)))
-            .await;
-        drop(permit);
         attempt += 1;
-        match outcome {
-            Ok(()) => {
-                if held_now() == Some(Held::Older) {
-                    jobs.local
-                        .lock()
-                        .entry(job.id)
-                        .or_default()
-                        .changed
-                        .insert(file.task);
-                }
-                break;
+        let mut outcome = replicate(jobs, &job, file, None).await;
+        let is_elsewhere = match &outcome {
+            Ok(()) => held(jobs, &job, file) != Some(Held::All),
+            Err(GetError::NoSource | GetError::SourceFailed { .. }) => {
+                job.is_listed && attempt > 1 && file.length > 0
             }
+            Err(_) => false,
+        };
+        if is_elsewhere && can_change(file) {
+            outcome = Box::pin(copy_displaced(jobs, &job, file, outcome.is_ok())).await;
+        }
+        match outcome {
+            Ok(()) => break,
             Err(GetError::NoSpace) => return Err(Problem::no_space()),
             Err(_) if attempt < ATTEMPTS => sleep(BACKOFF.delay(attempt - 1)).await,
             Err(GetError::NoSource) if file.length == 0 => {
                 let mut all = jobs.local.lock();
-                all.entry(job.id).or_default().changed.insert(file.task);
+                all.entry(job.id)
+                    .or_default()
+                    .versions
+                    .empty
+                    .insert(file.task);
             }
             Err(GetError::NoSource | GetError::SourceFailed { .. }) => return Err(Problem::NoCopy),
             Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),
@@ -294,4 +309,78 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
     // Yield, so that a long pass does not starve the other tasks of the process.
     tokio::task::consume_budget().await;
     Ok(())
+}
+
+/// Gets a file whose task gives another version than the job's, or none. It takes the version of the pin's holders,
+/// unless the job accepts the task's version and that is newer. That version `is_current` if a copy has just ended.
+async fn copy_displaced(
+    jobs: &Jobs,
+    job: &Job,
+    file: &File,
+    is_current: bool,
+) -> Result<(), GetError> {
+    let store = jobs.cx.node.hooks().store().ok_or(GetError::Cancelled)?;
+    let (clock, follows) = (store.clock(), follows(job, file));
+    // A file that has changed while the job read it is listed with both versions.
+    let is_listed = |version| {
+        job.files
+            .iter()
+            .any(|it| it.task == file.task && it.version == version)
+    };
+    let is_accepted = |it: &TaskSummary| {
+        is_listed(it.meta.version) || follows && is_current && it.task == file.task
+    };
+    let own = store
+        .whole_versions(file.task)
+        .into_iter()
+        .find(is_accepted);
+    drop(store);
+    let wanted = WantedVersion {
+        task: file.task,
+        only: (!follows).then_some(file.version),
+        except: own.as_ref().map(|it| it.meta.version),
+        may_be_private: true,
+    };
+    let offered = if job.spec.is_pin {
+        holders::ask(jobs, job, wanted).await
+    } else {
+        None
+    };
+    if let Some(own) = own
+        && offered
+            .is_none_or(|it| own.meta.public && clock.age_of(own.about.validated_at_ms) <= it.age)
+    {
+        keep(jobs, job, file, own.meta.version);
+        return Ok(());
+    }
+    keep(jobs, job, file, offered.ok_or(GetError::NoSource)?.version);
+    replicate(jobs, job, file, offered).await
+}
+
+/// Copies the version that a holder has `offered`, or else the one that the file's task stands for.
+async fn replicate(
+    jobs: &Jobs,
+    job: &Job,
+    file: &File,
+    offered: Option<OfferedVersion>,
+) -> Result<(), GetError> {
+    let unreadable = |_| GetError::Usage {
+        what: "it cannot read the job's list".to_owned(),
+    };
+    let replica = Replica {
+        name: file.name.clone(),
+        version: offered.map_or(file.version, |it| it.version),
+        url: file.url.parse().map_err(unreadable)?,
+        wants_newest: held(jobs, job, file) == Some(Held::Other),
+        offered: offered.map(|it| it.age),
+        base: file.base.map(|base| base.task()),
+    };
+    let _permit = jobs.copies.acquire().await;
+    let bytes = || match held(jobs, job, file)? {
+        Held::All => None,
+        Held::Bytes(bytes) => Some(bytes),
+        Held::Other => Some(jobs.cx.node.hooks().store()?.summary(file.task)?.bytes),
+    };
+    let copying = Box::pin(jobs.cx.node.hooks().replicate(replica));
+    jobs.stalls.watch(job.id, bytes, copying).await
 }

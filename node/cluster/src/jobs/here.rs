@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Jobs;
-use super::copy::{Held, MAX_EXACT_FILES, held};
+use super::copy::MAX_EXACT_FILES;
 use super::progress::{Here, Problem};
+use super::versions::Held;
 use crate::entries::job::Job;
 use crate::record::sync::pull_all;
 
@@ -103,28 +104,27 @@ fn count(jobs: &Jobs, job: &Job, needs_versions: bool) -> Here {
         .local
         .lock()
         .get(&job.id)
-        .map(|it| (it.problem.clone(), it.changed.clone(), it.is_secured));
-    let (problem, changed, is_secured) = local.unwrap_or_default();
+        .map(|it| (it.problem.clone(), it.versions.clone(), it.is_secured));
+    let (problem, versions, is_secured) = local.unwrap_or_default();
     let mut here = Here {
         is_ready: job.is_listed,
         problem,
         ..Here::default()
     };
-    let began_ms = jobs.began_ms(job);
     let is_estimate =
         (!needs_versions || !job.is_listed || is_secured) && job.files.len() > MAX_EXACT_FILES;
     for file in &job.files {
         let held = if is_estimate && store.has_all(file.task) {
             Held::All
         } else {
-            held(&store, began_ms, file, &changed)
+            versions.held(&store, file)
         };
         here.is_ready &= held == Held::All;
         here.lacks_files |= file.length > 0 && matches!(held, Held::Bytes(_));
         here.bytes = here.bytes.saturating_add(match held {
             Held::All => file.length,
             Held::Bytes(bytes) => bytes,
-            Held::Older => 0,
+            Held::Other => 0,
         });
     }
     here

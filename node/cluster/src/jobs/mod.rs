@@ -5,9 +5,10 @@
 //!
 //! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
 //! - `request` checks a new job, `resolve` finds its files, `describe` their versions, `source` reads them, and
-//!   `listing` writes their list. `reading` begins one file, and `retries` says when it is read again.
+//!   `listing` writes their list. `reading` has the state of one file, and `retries` says when it is read again.
 //! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
 //! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
+//!   `versions` says which version of a file a job keeps, and `holders` gets that from the hosts that hold it.
 //! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
 //!   up, with a `forecast`. `findings` has what the list of problems says of jobs, such as their `stalls`.
 
@@ -20,6 +21,7 @@ pub(crate) mod findings;
 mod follow;
 mod forecast;
 mod here;
+mod holders;
 pub(crate) mod keeping;
 pub(crate) mod listing;
 mod manage;
@@ -38,12 +40,14 @@ mod stalls;
 mod state;
 mod survey;
 mod variant;
+mod versions;
 mod view;
 
 use std::sync::Arc;
 
 pub(crate) use self::catalogue::enter_jobs;
 pub(crate) use self::here::{JobsHere, jobs_here};
+pub(crate) use self::holders::{OfferVersion, offer_version};
 pub(crate) use self::keeping::{ReadClock, check_clock, own_problem, read_clock};
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
@@ -96,6 +100,7 @@ pub(crate) fn start(record: &Arc<RecordStore>) -> Arc<Jobs> {
     keeping::restore_entries(&jobs);
     jobs.restore();
     jobs.cx.spawn(follow::run(Arc::clone(&jobs)));
+    holders::start(&jobs);
     catalogue::start(&jobs);
     source::resume(&jobs);
     jobs.cx

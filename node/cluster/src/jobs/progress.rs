@@ -1,16 +1,17 @@
 //! How far a job is: on this host, and as other hosts have reported.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
 use dfnode_node::hooks::HoldError;
-use dfnode_tracker::TaskId;
+use dfnode_node::store::UnsavedHold;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::forecast::History;
+use super::versions::Versions;
 use crate::error::printable;
 
 /// The beginnings of the problems about room. Other hosts get only a problem's words, so these must not change.
@@ -26,8 +27,9 @@ pub(crate) fn is_lack_of_room(problem: &str) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Local {
     pub(super) problem: Option<Problem>,
-    /// The files of which the cluster has another version than the listed one, and empty ones that no member offers.
-    pub(super) changed: BTreeSet<TaskId>,
+    pub(super) versions: Versions,
+    /// Present if the hold must be saved again. It holds the new versions until then.
+    pub(super) next_hold: Option<UnsavedHold>,
     /// Whether the files, the entry and the hold of a pin are on the disk.
     pub(super) is_secured: bool,
     /// Whether this host only waits for the chosen hosts to have it, and whether they do.

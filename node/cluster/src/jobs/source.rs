@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::names::url_for_replicas;
+use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::{Resolved, notes};
-use dfnode_node::get::{Caller, GetError, GetEvent, Started};
-use dfnode_node::hooks::{JobNote, ReplicaName};
-use dfnode_node::store::Shields;
+use dfnode_node::get::{Caller, GetError};
+use dfnode_node::hooks::{JobNote, ReplicaName, unconfirmed_for_job};
+use dfnode_node::store::{UnsavedHold, version_id};
 use dfnode_record::Draft;
 use dfnode_source::is_web;
 use dfnode_source::share::Address;
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{TaskId, VersionId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,18 +25,21 @@ use tracing::{info, warn};
 use super::copy::FILES_AT_ONCE;
 use super::keeping::source_error;
 use super::listing::{Listing, write_notes};
-use super::reading::{Begun, Reading, begin, start_of};
+use super::reading::Reading;
 use super::retries::Retries;
 use super::{Jobs, ending, survey};
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, Job, feed_key, key_of};
 use crate::error::Error;
+use crate::fetch::{self, Begun, Step, Watcher};
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_LIST_PAUSE: Duration = Duration::from_secs(3);
 /// Up to this many files, a job notes for each that its source holds the content.
 const MAX_PROVED: usize = 1000;
+/// The limit on the length of a listed URL.
+const MAX_URL_BYTES: usize = 2048;
 /// How often the hosts are asked whether they are ready.
 const SURVEY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -49,6 +53,9 @@ pub(super) struct JobSource {
     resolved: Vec<Resolved>,
     caller: Caller,
     known: Mutex<Known>,
+    is_pin: bool,
+    /// The files stay here until the hosts have them.
+    hold: Mutex<UnsavedHold>,
 }
 
 /// What the reads have found.
@@ -57,8 +64,6 @@ struct Known {
     unlisted: Vec<File>,
     listing: Listing,
     notes: Vec<JobNote>,
-    /// The files stay here until the hosts have them.
-    shields: Shields,
 }
 
 impl JobSource {
@@ -72,25 +77,28 @@ impl JobSource {
         let first = files
             .first()
             .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
-        let reading = Mutex::default();
-        let mut begun = begin(jobs, caller, first, &reading).await;
+        let mut begun = begin(jobs, caller, first, &|_| {}).await;
         if waits_out(first, begun.as_ref().err()).await {
-            begun = begin(jobs, caller, first, &reading).await;
+            begun = begin(jobs, caller, first, &|_| {}).await;
         }
         let lengths = files.iter().filter_map(|file| file.entry.length);
         let bytes = lengths.fold(0, u64::saturating_add);
         let first = match begun {
-            Ok(begun) => begun,
+            Ok(begun) => Some(begun),
+            // The cluster knows the file, so its name is right. The job waits for the source.
+            Err(error) if error == unconfirmed_for_job() => None,
             Err(error) => return Err(source_error(jobs, first.name(), bytes, error).await),
         };
         Ok(Self {
-            first: Some(first),
+            first,
             count: files.len(),
             bytes,
             files,
             resolved,
             caller,
             known: Mutex::default(),
+            is_pin: false,
+            hold: Mutex::default(),
         })
     }
 
@@ -98,6 +106,7 @@ impl JobSource {
         Feed {
             bytes: self.bytes,
             files: self.count,
+            keeps_versions: self.is_pin,
             ..Feed::default()
         }
     }
@@ -106,8 +115,10 @@ impl JobSource {
         let (first, mut changes) = (self.first.take(), jobs.subscribe());
         // The files carry the credentials, so they are taken out here and dropped when the reads end.
         let files = std::mem::take(&mut self.files);
-        let against = jobs.get(id).map(|job| job.spec.shield());
-        self.known.get_mut().shields = Shields::new(against.unwrap_or_default());
+        if let Some(job) = jobs.get(id) {
+            self.is_pin = job.spec.is_pin;
+            self.hold = Mutex::new(UnsavedHold::new(job.spec.protection()));
+        }
         let outcome = tokio::select! {
             outcome = Box::pin(self.read_all(&jobs, id, files, first)) => outcome,
             error = self.keep_listing(&jobs, id) => Err(error),
@@ -125,8 +136,7 @@ impl JobSource {
         }
         conclude(&jobs, id, &feed);
         jobs.reading.lock().remove(&id);
-        // The plan protects a listed pin, for as long as this host should keep it.
-        self.known.get_mut().shields.allow_removal();
+        // This returns at once for a pin, which the plan holds for as long as this host should keep it.
         supervise(jobs, id).await;
     }
 
@@ -178,20 +188,13 @@ impl JobSource {
         wanted: Wanted,
         mut begun: Option<Begun>,
     ) -> Result<(), Error> {
-        let is_pin = jobs.get(id).is_some_and(|job| job.spec.is_pin);
-        let mut retries = Retries::new(is_pin, wanted.part().is_some());
+        let mut retries = Retries::new(self.is_pin, wanted.part().is_some());
         let reading = Mutex::new(Reading::default());
         let attempts = async {
-            let (mut was_uncached, mut was_logged) = (false, false);
+            let mut was_logged = false;
             loop {
-                let error = match self.read_once(jobs, &wanted, begun.take(), &reading).await {
-                    // A download that has fallen back to a plain request leaves nothing for the hosts to copy.
-                    Ok(false) if !was_uncached => {
-                        was_uncached = true;
-                        continue;
-                    }
-                    Ok(_) => return Ok(()),
-                    Err(error) => error,
+                let Err(error) = self.read_once(jobs, &wanted, begun.take(), &reading).await else {
+                    return Ok(());
                 };
                 let attempt = reading.lock().end_attempt();
                 let pause = retries.next(Instant::now(), &error, attempt);
@@ -214,106 +217,75 @@ impl JobSource {
         jobs.stalls.watch(id, bytes, Box::pin(attempts)).await
     }
 
-    /// Returns whether the cache has the file afterwards.
     async fn read_once(
         &self,
         jobs: &Jobs,
         wanted: &Wanted,
         begun: Option<Begun>,
         reading: &Mutex<Reading>,
-    ) -> Result<bool, GetError> {
-        let Begun {
-            mut download,
-            started,
-            url,
-        } = match begun {
-            Some(begun) => begun,
-            None => begin(jobs, self.caller, wanted, reading).await?,
-        };
-        reading.lock().wait = Some(download.wait_reason());
-        let mut started = match started {
-            Some(started) => started,
-            None => start_of(&mut download).await?,
-        };
-        // While the source is down, a retry may get an earlier version. Only its end tells that, so it is listed then.
-        let Reading {
-            is_retry, bytes, ..
-        } = *reading.lock();
-        let early_length = |started: &Started| started.length.filter(|_| !is_retry);
-        let listed = (url.as_str(), wanted.base);
-        self.note(jobs, &started, early_length(&started), listed, reading)?;
-        loop {
-            match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
-                GetEvent::Started(again) => {
-                    started = again;
-                    self.note(jobs, &started, early_length(&started), listed, reading)?;
-                }
-                GetEvent::Done(summary) if is_retry && summary.is_unconfirmed() => {
-                    reading.lock().bytes = bytes;
-                    let what = "it is down, so it cannot confirm the cached version".to_owned();
-                    return Err(GetError::SourceFailed { what });
-                }
-                GetEvent::Done(summary) => {
-                    // Hosts often have a layer from another registry, so they need a note that this source holds it
-                    // too. A data set has too many files for a note on each.
-                    let with_supplier = wanted.part().is_some() || self.count <= MAX_PROVED;
-                    let proofs = jobs
-                        .cx
-                        .node
-                        .hooks()
-                        .proofs(started.task, with_supplier)
-                        .await;
-                    self.known.lock().notes.extend(proofs);
-                    self.note(jobs, &started, Some(summary.bytes), listed, reading)?;
-                    let store = jobs.cx.node.hooks().store();
-                    return Ok(
-                        summary.bytes == 0 || store.is_some_and(|it| it.has_all(started.task))
-                    );
-                }
-                GetEvent::Progress(progress) => reading.lock().advance(progress.done_bytes),
-                GetEvent::Restarted => {}
-            }
-        }
-    }
-
-    /// Has a file listed, once its length is known.
-    fn note(
-        &self,
-        jobs: &Jobs,
-        started: &Started,
-        length: Option<u64>,
-        (url, base): (&str, Option<Address>),
-        reading: &Mutex<Reading>,
     ) -> Result<(), GetError> {
-        let (store, task) = (
-            jobs.cx.node.hooks().store().ok_or(GetError::Cancelled)?,
-            started.task,
-        );
-        let mut known = self.known.lock();
-        known.shields.add(&store, task);
-        let stored = store
-            .summary(task)
-            .filter(|stored| stored.meta.version == started.version);
+        let record = |step: Step<'_>| match step {
+            Step::Requested(wait) => reading.lock().wait = Some(wait),
+            Step::Started(_) => {}
+            Step::Progress(bytes, _) => reading.lock().advance(bytes),
+        };
+        let begun = match begun {
+            Some(begun) => begun,
+            None => begin(jobs, self.caller, wanted, &record).await?,
+        };
+        let mut url = plain(&begun.request.url);
+        url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
+        let list = |version, length| self.note(jobs, version, length, (&url, wanted.base), reading);
+        let watch = |step: Step<'_>| {
+            if let Step::Started(started) = &step
+                && let Some(length) = started.length
+            {
+                list((started.task, started.version), length);
+            }
+            record(step);
+        };
         let unshared = || GetError::Usage {
             what: "the source's response cannot be shared between hosts".to_owned(),
         };
-        let stored = stored.ok_or_else(unshared)?;
+        let fetched = begun.finish(&jobs.cx.node, &self.hold, &watch).await?;
+        let fetched = fetched.ok_or_else(unshared)?;
+        // Hosts often have a layer from another registry, so they need a note that this source holds it too. A data set
+        // has too many files for a note on each.
+        let with_supplier = wanted.part().is_some() || self.count <= MAX_PROVED;
+        let proofs = jobs
+            .cx
+            .node
+            .hooks()
+            .proofs(fetched.task, with_supplier)
+            .await;
+        self.known.lock().notes.extend(proofs);
+        list((fetched.task, fetched.version), fetched.length).ok_or_else(unshared)
+    }
+
+    /// Has a version listed. Returns `None` if the cache does not have it.
+    fn note(
+        &self,
+        jobs: &Jobs,
+        (task, version): (TaskId, VersionId),
+        length: u64,
+        (url, base): (&str, Option<Address>),
+        reading: &Mutex<Reading>,
+    ) -> Option<()> {
+        let store = jobs.cx.node.hooks().store()?;
+        let current = store.summary(task).filter(|it| it.meta.version == version);
+        let stored = current.or_else(|| store.summary(version_id(task, version)))?;
         let url = url_for_replicas(url, &stored);
         let digest = stored
             .about
             .digest
             .filter(|digest| TaskId::of_digest(digest) == task);
         let name = digest.map_or(ReplicaName::Task(task), ReplicaName::Content);
-        let (mut reading, version) = (reading.lock(), started.version);
-        if let Some(length) = length
-            && reading.listed != Some((task, version))
-        {
-            reading.listed = Some((task, version));
-            known
-                .unlisted
-                .push(File::new(name, version, length, url, base));
+        let before = reading.lock().listed.replace((task, version));
+        if before != Some((task, version)) {
+            let file = File::new(name, version, length, url, base);
+            self.known.lock().unlisted.push(file);
         }
-        Ok(())
+        Some(())
     }
 
     async fn keep_listing(&self, jobs: &Jobs, id: u32) -> Error {
@@ -338,6 +310,16 @@ impl JobSource {
         }
         Ok(())
     }
+}
+
+async fn begin(
+    jobs: &Jobs,
+    caller: Caller,
+    wanted: &Wanted,
+    watch: Watcher<'_>,
+) -> Result<Begun, GetError> {
+    let request = wanted.request().await?.in_background();
+    Box::pin(fetch::begin(&jobs.cx.node, caller, request, watch)).await
 }
 
 /// Waits if a store or hub has asked for a long pause. Returns whether it has.

@@ -28,8 +28,6 @@ pub(crate) struct Jobs {
     pub(crate) record: Arc<RecordStore>,
     pub(super) notes: Arc<Notes>,
     all: watch::Sender<Arc<AllJobs>>,
-    /// When each job that came after the start has arrived, by this host's clock.
-    arrivals: Mutex<BTreeMap<u32, u64>>,
     pub(super) local: Mutex<BTreeMap<u32, Local>>,
     /// Signals that a new plan is needed although no job has changed.
     pub(super) needs_plan: Notify,
@@ -59,7 +57,6 @@ impl Jobs {
             members: Arc::clone(&record.members),
             record: Arc::clone(record),
             all: watch::Sender::default(),
-            arrivals: Mutex::default(),
             local: Mutex::default(),
             needs_plan: Notify::new(),
             unaccepted: Mutex::default(),
@@ -91,13 +88,6 @@ impl Jobs {
         let mut pairs = all.values().zip(before.values());
         if all.len() != before.len() || pairs.any(|(new, old)| !Arc::ptr_eq(new, old)) {
             self.carry_notes(&before, &all, are_news);
-            let (mut arrivals, new) = (
-                self.arrivals.lock(),
-                all.keys().filter(|id| are_news && !before.contains_key(id)),
-            );
-            arrivals.retain(|id, _| all.contains_key(id));
-            arrivals.extend(new.map(|id| (*id, unix_millis())));
-            drop(arrivals);
             self.all.send_replace(Arc::new(all));
         }
     }
@@ -118,12 +108,6 @@ impl Jobs {
         for job in after.values().filter(|job| lacks(before, job)) {
             book.carry(job.id, job.notes(), are_news);
         }
-    }
-
-    /// A time at which a job had begun, even if the asking host's clock is behind this host's.
-    pub(super) fn began_ms(&self, job: &Job) -> u64 {
-        let arrival = self.arrivals.lock().get(&job.id).copied();
-        arrival.unwrap_or(0).max(job.spec.created)
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<AllJobs>> {

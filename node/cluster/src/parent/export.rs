@@ -51,6 +51,7 @@ pub(super) async fn open(jobs: &Jobs, file: File, wanted: &Wanted) -> Result<Sup
         version: file.version,
         url: wanted.url.clone(),
         wants_newest: false,
+        offered: None,
         base: None,
     };
     let copy = async move { node.hooks().replicate(replica).await };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_base::descriptor::{Descriptor, run_aside};
 use dfnode_node::hooks::{Keeping, Offered};
 use dfnode_node::ops::{OpError, Principal};
-use dfnode_node::store::Pin;
+use dfnode_node::store::UnsavedHold;
 use dfnode_source::share::{Address, Key, Name};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
@@ -107,7 +107,7 @@ struct Offer {
     at: Instant,
     /// What it takes of the cache.
     copied_bytes: u64,
-    pin: Option<Pin>,
+    pin: Option<UnsavedHold>,
 }
 
 impl Waiting {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::os::unix::fs::MetadataExt as _;
 
 use dfnode_api::get::WaitReasonCell;
 use dfnode_api::policy::plain;
 use dfnode_node::Handle;
-use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent};
+use dfnode_node::get::{Caller, Fetch, GetError};
+use dfnode_node::store::{Against, UnsavedHold};
 use dfnode_view::{counted, size};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use super::layout::Cached;
 use super::room::ROOM_ADVICE;
 use crate::error::{Error, printable};
+use crate::fetch::{self, Step};
 
 const FILES_AT_ONCE: usize = 8;
 
@@ -85,63 +86,32 @@ async fn one(
     progress: &Progress,
     index: usize,
 ) -> Result<Cached, GetError> {
-    // A download that has fallen back to a plain request leaves nothing in the cache, but the next one may.
-    for _ in 0..2 {
-        let download = Box::pin(node.fetch(Caller::POD, request.clone())).await?;
-        let waits = download.wait_reason();
-        progress.0.lock().running.insert(index, waits);
-        let report = |bytes, all: Option<u64>| {
-            progress.0.lock().files[index] = (bytes, all.or(*length));
-        };
-        if let Some(cached) = follow(node, download, report).await? {
-            report(cached.length, Some(cached.length));
-            let mut counts = progress.0.lock();
-            counts.running.remove(&index);
-            counts.done += 1;
-            let is_as_listed = length.is_none_or(|it| it == cached.length);
-            return is_as_listed.then_some(cached).ok_or(GetError::Changed);
-        }
+    let watch = |step: Step<'_>| match step {
+        Step::Requested(waits) => drop(progress.0.lock().running.insert(index, waits)),
+        Step::Started(_) => {}
+        Step::Progress(bytes, all) => progress.0.lock().files[index] = (bytes, all.or(*length)),
+    };
+    let hold = Mutex::new(UnsavedHold::new(Against::Removal));
+    let begun = fetch::begin(node, Caller::POD, request.clone(), &watch).await?;
+    let Some(fetched) = begun.finish(node, &hold, &watch).await? else {
+        let what = format!(
+            "a volume needs its files in the cache, but the source's response cannot be cached, or there is no space; for space, {ROOM_ADVICE}"
+        );
+        return Err(GetError::Internal { what });
+    };
+    let bytes = fetched.length;
+    let mut counts = progress.0.lock();
+    counts.files[index] = (bytes, Some(bytes));
+    counts.running.remove(&index);
+    counts.done += 1;
+    if length.is_some_and(|listed| listed != bytes) {
+        return Err(GetError::Changed);
     }
-    let what = format!(
-        "a volume needs its files in the cache, but the source's response cannot be cached, or there is no space; for space, {ROOM_ADVICE}"
-    );
-    Err(GetError::Internal { what })
-}
-
-/// Waits for the end of a download. Returns `None` if it has bypassed the cache.
-async fn follow(
-    node: &Handle,
-    mut download: Download,
-    report: impl Fn(u64, Option<u64>),
-) -> Result<Option<Cached>, GetError> {
-    let mut begun = None;
-    loop {
-        match download.next().await.unwrap_or(Err(GetError::Cancelled))? {
-            GetEvent::Started(started) => {
-                let store = node.hooks().store().ok_or(GetError::Cancelled)?;
-                let found = started.file.0.metadata().ok();
-                let inode = found.filter(|it| it.nlink() > 0).map(|it| it.ino());
-                if inode.is_none() && started.length != Some(0) {
-                    return Ok(None);
-                }
-                begun = Some((
-                    started.task,
-                    started.version,
-                    inode,
-                    store.shield(started.task),
-                ));
-            }
-            GetEvent::Progress(so_far) => report(so_far.done_bytes, so_far.length),
-            GetEvent::Restarted => report(0, None),
-            GetEvent::Done(summary) => {
-                return Ok(begun.map(|(task, version, inode, shield)| Cached {
-                    task,
-                    version,
-                    inode,
-                    length: summary.bytes,
-                    _shield: shield,
-                }));
-            }
-        }
-    }
+    Ok(Cached {
+        task: fetched.task,
+        version: fetched.version,
+        inode: fetched.inode,
+        length: bytes,
+        _hold: hold.into_inner(),
+    })
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use dfnode_node::hooks::HoldError;
-use dfnode_node::store::{Pin, Store};
+use dfnode_node::store::{Store, UnsavedHold};
 use dfnode_tracker::{TaskId, VersionId};
 
 /// The folders of a tree that are mounted. The second is empty, because a read-only overlay needs two.
@@ -27,7 +27,7 @@ pub(super) struct Cached {
     /// The file that was verified for this pod. An older tree may have the same version in one that the cache has given up.
     pub(super) inode: Option<u64>,
     pub(super) length: u64,
-    pub(super) _shield: Pin,
+    pub(super) _hold: UnsavedHold,
 }
 
 /// The content of a volume.

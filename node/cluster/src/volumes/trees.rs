@@ -55,13 +55,11 @@ impl Trees {
             payload: Vec::new(),
             tasks: tasks.as_slice().into(),
         };
-        let (id, tree) = (hold.id.clone(), self.folder.join(&name));
+        let tree = self.folder.join(&name);
         let is_new = !tree.join(USERS).try_exists()?;
         if let Err(error) = hooks.put_hold(hold).await
             && is_new
         {
-            // The store keeps even the files of a hold that it could not write.
-            let _ = hooks.end_hold(&id).await;
             return Err(error);
         }
         if is_new {

@@ -238,7 +238,9 @@ pub(super) fn holder(store: &Store, entry: &Entry, item: &Item) -> Option<TaskId
     let is_current = |task, outdated| {
         let stored = store.summary(task);
         stored.is_some_and(|it| {
-            it.meta.version != outdated || it.about.confirmed_ms() >= entry.unix_ms
+            let age = store.clock().age_of(it.about.validated_at_ms);
+            let listed = dfnode_base::ambient::unix_millis().saturating_sub(entry.unix_ms);
+            it.meta.version != outdated || age.as_millis() <= u128::from(listed)
         })
     };
     let mut tasks = item.tasks.iter().copied();

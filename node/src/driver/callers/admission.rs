@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use dfnode_api::access::{Decision, Destination, Dismissal};
+use dfnode_api::access::{Decision, Dismissal, Unavailable};
 use dfnode_api::get::{GetError, NO_VALIDATOR, SourcePolicy};
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, Need, Ruling, SourceFailure, TaskFailure, TaskId, VersionId};
-use tracing::{info, warn};
+use tracing::info;
 
 use super::session::Admission;
 use super::{Callers, Waiting};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
+use crate::replica::unconfirmed_for_job;
 
 /// A confirmation that is younger than this when the caller comes is as good as one that was made for it.
 const MIN_TOLD_AGE: Duration = Duration::from_secs(1);
@@ -37,14 +38,30 @@ impl Callers {
                 .meta(task)
                 .filter(|meta| Some(meta.version) == version);
             let is_dismissed = matches!(*waiting.decision.borrow(), Decision::Dismissed(_));
-            let is_confirmed = ruling == Ruling::Confirmed && !tasks.is_previous(task);
+            let is_confirmed = ruling == Ruling::Confirmed && waiting.earlier.is_none();
+            let only = waiting.earlier.or_else(|| waiting.request.version());
             let goes_back = || {
                 let last = self.bypassed.last(waiting.asked_for);
                 last.is_some_and(|(other, age)| tracker.may_precede(now, &task, other, age))
             };
             match (ruling, meta) {
+                (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta))
+                    if only.is_some_and(|only| only != meta.version) =>
+                {
+                    let why = match waiting.earlier {
+                        Some(_) => Dismissal::Failed(GetError::NoSource),
+                        None => unavailable(tasks, task, GetError::NoSource),
+                    };
+                    access.dismiss(caller, why);
+                }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(_))
-                    if !is_confirmed && goes_back() =>
+                    if waiting.request.is_background()
+                        && (!is_confirmed || waiting.request.is_unconfirmed()) =>
+                {
+                    access.dismiss(caller, Dismissal::Failed(unconfirmed_for_job()));
+                }
+                (Ruling::Confirmed | Ruling::Unconfirmed, Some(_))
+                    if !is_confirmed && waiting.request.version().is_none() && goes_back() =>
                 {
                     info!(url = %tasks.url(task), task = %task.short(), "the cached version is older than one that a direct download delivered");
                     let why = match waiting.request.source {
@@ -136,9 +153,9 @@ impl Callers {
         }
     }
 
-    /// Moves the callers of a task whose source is down to its previous version, if that is public. A caller stays if
+    /// Lets the callers of a task whose source is down look for an earlier version. A caller stays if
     /// the source has confirmed the task's current version since the caller came.
-    pub(in crate::driver) fn fall_back_to_previous(
+    pub(in crate::driver) fn fall_back(
         &self,
         now: Now,
         machines: &mut Machines,
@@ -146,28 +163,38 @@ impl Callers {
         task: TaskId,
         failure: &TaskFailure,
     ) {
-        let is_down = matches!(
-            failure,
-            TaskFailure::NoSource
-                | TaskFailure::Source(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })
-        );
-        if !is_down
-            || tasks
-                .meta(tasks.previous_of(task))
-                .is_none_or(|it| !it.public)
-        {
-            return;
-        }
+        let error = match failure {
+            TaskFailure::NoSource => GetError::NoSource,
+            TaskFailure::Source(
+                down @ (SourceFailure::Transient { .. } | SourceFailure::Busy { .. }),
+            ) => down.clone().into(),
+            TaskFailure::Source(_) | TaskFailure::WrongDigest | TaskFailure::KeepsChanging => {
+                return;
+            }
+        };
         let age = machines.tracker.confirmation_age(now, &task);
         for (caller, waiting) in self.callers_of(task) {
-            if age.is_none_or(|age| age > now - waiting.came) {
-                warn!(url = %tasks.url(task), task = %task.short(), "cannot get the newest version; serving the previous one");
+            let request = &waiting.request;
+            let is_dismissed = matches!(*waiting.decision.borrow(), Decision::Dismissed(_));
+            let has_one_version = request.content.is_some() || waiting.earlier.is_some();
+            if is_dismissed || has_one_version || request.is_background() {
+                continue;
+            }
+            if request.version().is_some() || age.is_none_or(|age| age > now - waiting.came) {
                 machines
                     .access
-                    .dismiss(caller, Dismissal::Moved(Destination::Previous));
+                    .dismiss(caller, unavailable(tasks, task, error.clone()));
             }
         }
     }
+}
+
+fn unavailable(tasks: &Tasks, task: TaskId, error: GetError) -> Dismissal {
+    let private = tasks
+        .meta(task)
+        .filter(|it| !it.public)
+        .map(|it| it.version);
+    Dismissal::Unavailable(Box::new(Unavailable { error, private }))
 }
 
 /// How old the task's confirmation was when the caller came. Content that a digest names does not age.

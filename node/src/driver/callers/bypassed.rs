@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dfnode_base::ambient::unix_millis;
 use dfnode_base::private_file;
+use dfnode_store::SteadyClock;
 use dfnode_tracker::{TaskId, VersionId};
 use tokio::time::Instant;
 use tracing::warn;
@@ -16,28 +16,30 @@ const FILE: &str = "direct";
 const MAX_TASKS: usize = 4096;
 const MAX_FILE_BYTES: u64 = 512 * MAX_TASKS as u64;
 
-/// A task, its version, and when the source named that, in milliseconds since 1970.
+/// A task, its version, and when the source named that, by the store's clock.
 type Saved = (TaskId, VersionId, u64);
 
 /// The last version of each task that a direct download delivered, and when the source named it.
 pub(super) struct Bypassed {
     path: PathBuf,
+    clock: SteadyClock,
     versions: BTreeMap<TaskId, (VersionId, Instant)>,
     is_saved: bool,
 }
 
 impl Bypassed {
     /// Reads the list from the data folder. A missing or damaged file counts as empty. Blocking.
-    pub(super) fn load(data: &Path) -> Self {
+    pub(super) fn load(data: &Path, clock: SteadyClock) -> Self {
         let path = data.join(FILE);
         let text = private_file::read(&path, MAX_FILE_BYTES).unwrap_or_default();
         let saved: Vec<Saved> = serde_json::from_str(&text).unwrap_or_default();
-        let versions = saved.into_iter().filter_map(|(task, version, unix_ms)| {
-            let age = Duration::from_millis(unix_millis().saturating_sub(unix_ms));
+        let versions = saved.into_iter().filter_map(|(task, version, time)| {
+            let age = clock.age_of(time);
             Some((task, (version, Instant::now().checked_sub(age)?)))
         });
         Self {
             path,
+            clock,
             versions: versions.take(MAX_TASKS).collect(),
             is_saved: true,
         }
@@ -48,10 +50,10 @@ impl Bypassed {
         if self.is_saved {
             return;
         }
-        let saved = self.versions.iter().map(|(task, (version, named))| {
-            let age = u64::try_from(named.elapsed().as_millis()).unwrap_or(u64::MAX);
-            (*task, *version, unix_millis().saturating_sub(age))
-        });
+        let saved = self
+            .versions
+            .iter()
+            .map(|(task, (version, named))| (*task, *version, self.clock.before(named.elapsed())));
         let text = serde_json::to_vec(&saved.collect::<Vec<Saved>>()).map_err(Into::into);
         if let Err(error) = text.and_then(|text| private_file::replace(&self.path, &text)) {
             warn!(path = %self.path.display(), %error, "cannot save the versions of direct downloads");
@@ -94,12 +96,13 @@ mod tests {
             VersionId::from_bytes([255; 32]),
         );
         let (minute, now) = (Duration::from_mins(1), Instant::now());
-        let mut bypassed = Bypassed::load(data.path());
+        let clock = SteadyClock::load(data.path());
+        let mut bypassed = Bypassed::load(data.path(), clock);
         bypassed.add(task(0), old, now - 2 * minute);
         (1..=MAX_TASKS).for_each(|number| bypassed.add(task(number), new, now - minute));
         bypassed.add(task(1), old, now - 2 * minute);
         bypassed.save();
-        let loaded = Bypassed::load(data.path());
+        let loaded = Bypassed::load(data.path(), clock);
         assert_eq!(loaded.versions.len(), MAX_TASKS);
         assert_eq!(loaded.last(task(0)), None);
         let (version, age) = loaded.last(task(1)).unwrap();

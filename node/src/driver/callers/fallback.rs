@@ -45,6 +45,10 @@ impl Session {
                 self.announce_restart()?;
                 Exit::Direct(Bypass::Unshareable, None)
             }
+            Dismissal::Unavailable(why) => Exit::Unavailable {
+                why,
+                has_started: self.reported.started.is_some(),
+            },
             Dismissal::Moved(to) => {
                 self.restart(state)?;
                 Exit::Moved(to)

@@ -69,7 +69,7 @@ impl Callers {
             return;
         };
         if let Some(caller) = needs_whole {
-            self.register_whole(now, machines, tasks, caller);
+            self.register_whole(now, machines, caller);
         }
         let reader = machines.access.reader_of(task, Some(meta));
         let content = reader.and_then(|(_, reader)| reader.request.content.as_ref());

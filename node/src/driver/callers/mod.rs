@@ -4,6 +4,7 @@ mod admission;
 mod audit;
 mod bypassed;
 mod direct;
+mod earlier;
 mod fallback;
 mod from_peers;
 mod guests;
@@ -32,7 +33,7 @@ use dfnode_api::access::{CallerId, Decision};
 use dfnode_api::claims::{ClaimRequest, OpenClaims};
 use dfnode_api::get::{Fetch, WaitReasonCell};
 use dfnode_gossip::Now;
-use dfnode_tracker::{LocalTracker, TaskId};
+use dfnode_tracker::{LocalTracker, TaskId, VersionId};
 use tokio::sync::watch;
 
 use self::bypassed::Bypassed;
@@ -68,8 +69,10 @@ pub(super) struct Callers {
 /// A caller that waits for a task.
 struct Waiting {
     request: Arc<Fetch>,
-    /// The task that it asks for. It may wait for the previous version of that.
+    /// The task that it asks for.
     asked_for: TaskId,
+    /// The earlier version of that task, if it waits for one.
+    earlier: Option<VersionId>,
     has_secrets: bool,
     /// When the caller came, for the rule for versions.
     came: Now,
@@ -91,7 +94,7 @@ impl Callers {
             }
         });
         Self {
-            bypassed: Bypassed::load(&context.data),
+            bypassed: Bypassed::load(&context.data, context.store.clock()),
             context,
             waiting: BTreeMap::new(),
             replicas: BTreeMap::new(),

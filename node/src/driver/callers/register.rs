@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{Callers, Waiting};
 use crate::driver::context::Machines;
-use crate::driver::tasks::{Tasks, part_of};
+use crate::driver::tasks::part_of;
 
 /// Maximum age at which [`GetRequest::seen`] counts as current.
 const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
@@ -22,19 +22,17 @@ impl Callers {
         &self,
         now: Now,
         machines: &mut Machines,
-        tasks: &Tasks,
         task: TaskId,
         waiting: &Waiting,
         part: Option<Part>,
     ) {
-        let (request, is_previous) = (&waiting.request, tasks.is_previous(task));
-        // A previous version cannot change, so it is requested like content that is named by its digest.
-        let previous = tasks.meta(task).filter(|_| is_previous);
+        let request = &waiting.request;
         let named = request.content.as_ref().map(ContentName::version);
         let download = DownloadRequest {
-            can_read: request.source != SourcePolicy::Never && !is_previous,
+            can_read: request.source != SourcePolicy::Never && waiting.earlier.is_none(),
             credentialed: waiting.has_secrets,
-            named: named.or_else(|| previous.map(|meta| meta.version)),
+            // An earlier version cannot change, so it is requested like content that is named by its digest.
+            named: named.or(waiting.earlier),
             seen: just_seen(request).map(|(version, _)| version),
             max_age: request
                 .max_age
@@ -51,19 +49,11 @@ impl Callers {
         &self,
         now: Now,
         machines: &mut Machines,
-        tasks: &Tasks,
         task: TaskId,
     ) {
         self.register_replicas(now, &mut machines.tracker, task);
         for (_, waiting) in self.callers_of(task) {
-            self.register(
-                now,
-                machines,
-                tasks,
-                task,
-                waiting,
-                part_of(&waiting.request),
-            );
+            self.register(now, machines, task, waiting, part_of(&waiting.request));
         }
     }
 
@@ -72,12 +62,11 @@ impl Callers {
         &self,
         now: Now,
         machines: &mut Machines,
-        tasks: &Tasks,
         caller: CallerId,
     ) {
         let waiting = self.waiting.get(&caller);
         if let Some(waiting) = waiting.filter(|waiting| waiting.request.range.is_some()) {
-            self.register(now, machines, tasks, caller.task, waiting, None);
+            self.register(now, machines, caller.task, waiting, None);
         }
     }
 
@@ -86,7 +75,6 @@ impl Callers {
         &mut self,
         now: Now,
         machines: &mut Machines,
-        tasks: &Tasks,
         caller: CallerId,
     ) {
         if let Some(waiting) = self.waiting.get_mut(&caller) {
@@ -97,7 +85,6 @@ impl Callers {
             self.register(
                 now,
                 machines,
-                tasks,
                 caller.task,
                 waiting,
                 part_of(&waiting.request),

@@ -74,7 +74,11 @@ impl Callers {
 }
 
 fn register(now: Now, tracker: &mut LocalTracker, replica: &Replica) {
+    if let Some(age) = replica.offered {
+        tracker.restore_confirmation(now, replica.task(), replica.version, age);
+    }
     let has_one_version = replica.digest().is_some()
+        || replica.offered.is_some()
         || is_share(&replica.url)
         || replica.task() == TaskId::of_authority(replica.version);
     let named = has_one_version.then_some(replica.version);

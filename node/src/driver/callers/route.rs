@@ -7,7 +7,8 @@ use dfnode_api::get::{Claim, GetError, GetRequest, SourcePolicy};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_source::Redacted;
-use dfnode_tracker::TaskId;
+use dfnode_store::version_id;
+use dfnode_tracker::{TaskId, VersionId};
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -92,7 +93,7 @@ impl Callers {
         }
         let credential = Credential::of(&job.request, &self.context.credential_key);
         let owner = machines.access.owner_of(&job.request, credential);
-        let (task, owner) = match moved {
+        let (asked_for, owner) = match moved {
             None | Some((_, Destination::ThisHost)) => {
                 let task = task_of(&job.request, owner);
                 (guests::first_task(tasks, &job.request, task), owner)
@@ -105,11 +106,17 @@ impl Callers {
                 let owner = owner.or_else(|| Some(credential.as_owner()));
                 (task_of(&job.request, owner), owner)
             }
-            Some((from, Destination::Previous)) => match tasks.open_previous(from) {
-                Some(previous) => (previous, None),
-                None => return Stage::Failed(GetError::NoSource),
-            },
+            Some((from, Destination::Earlier(..))) => (from, None),
         };
+        let earlier = if let Some((_, Destination::Earlier(version, age))) = moved {
+            let id = version_id(asked_for, version);
+            machines.tracker.restore_confirmation(now, id, version, age);
+            Some(version)
+        } else {
+            let is_aside = |it: &VersionId| self.context.store.has_all(version_id(asked_for, *it));
+            job.request.version().filter(is_aside)
+        };
+        let task = earlier.map_or(asked_for, |version| version_id(asked_for, version));
         self.last_number += 1;
         let caller = CallerId {
             task,
@@ -128,11 +135,8 @@ impl Callers {
         }
         let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
         machines.access.enter(caller, applicant, owner);
-        let asked_for = match moved {
-            Some((from, Destination::Previous)) => from,
-            Some(_) | None => task,
-        };
-        let session = self.join(now, machines, tasks, (caller, asked_for), credential, job);
+        let place = (caller, asked_for, earlier);
+        let session = self.join(now, machines, tasks, place, credential, job);
         Stage::Cached(Box::new(session))
     }
 
@@ -142,7 +146,7 @@ impl Callers {
         now: Now,
         machines: &mut Machines,
         tasks: &mut Tasks,
-        (caller, asked_for): (CallerId, TaskId),
+        (caller, asked_for, earlier): (CallerId, TaskId, Option<VersionId>),
         credential: Credential,
         job: DownloadJob,
     ) -> Session {
@@ -172,6 +176,7 @@ impl Callers {
         let waiting = Waiting {
             request: Arc::clone(request),
             asked_for,
+            earlier,
             has_secrets: credential.is_secret(),
             came: came.map_or(now, |came| Clock::at(came).min(now)),
             admission: admit,
@@ -179,7 +184,7 @@ impl Callers {
             wait_reason: job.sender.wait_reason(),
             patience: guests::patience_of(now, request, task),
         };
-        self.register(now, machines, tasks, task, &waiting, part_of(request));
+        self.register(now, machines, task, &waiting, part_of(request));
         tasks.report_limit(now, &mut machines.tracker, &task);
         self.waiting.insert(caller, waiting);
         self.active

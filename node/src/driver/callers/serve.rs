@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::CallerId;
-use dfnode_api::get::GetError;
+use dfnode_api::access::{CallerId, Unavailable};
+use dfnode_api::get::{GetError, GetEvent};
 use dfnode_store::Returns;
 use dfnode_tracker::WaitReason;
 use tokio::time::sleep;
@@ -12,8 +12,9 @@ use tracing::{Instrument as _, debug, debug_span};
 
 use super::report::{Context, Report, Stage};
 use super::session::{Exit, Session};
-use super::{DownloadJob, direct, hub_check, referenced};
+use super::{DownloadJob, direct, earlier, hub_check, referenced};
 use crate::driver::tasks::{part_of, wanted};
+use crate::holders::WantedVersion;
 
 /// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
 /// pays because a direct download costs the source another full copy.
@@ -112,6 +113,9 @@ impl Serving {
                 error,
                 is_from_source,
             } => return self.leave_wrong_copy(caller, error, is_from_source).await,
+            Exit::Unavailable { why, has_started } => {
+                return Box::pin(self.leave_for_earlier(caller, *why, has_started)).await;
+            }
             Exit::Moved(to) => Some(Stage::Route(Some((caller.task, to)))),
             Exit::NoSpace(length) => Some(Stage::WaitForSpace(length)),
             Exit::Direct(why, reached) => {
@@ -130,6 +134,32 @@ impl Serving {
         };
         self.context.report(Report::Left(caller)).await;
         next
+    }
+
+    async fn leave_for_earlier(
+        &self,
+        caller: CallerId,
+        why: Unavailable,
+        has_started: bool,
+    ) -> Option<Stage> {
+        self.context.report(Report::Left(caller)).await;
+        let wanted = WantedVersion {
+            task: caller.task,
+            only: self.job.request.version(),
+            except: why.private,
+            may_be_private: false,
+        };
+        let Some(to) = earlier::find(&self.context, wanted).await else {
+            return Some(Stage::Failed(why.error));
+        };
+        if wanted.only.is_none() {
+            let url = dfnode_source::Redacted(&self.job.request.url);
+            tracing::warn!(%url, task = %caller.task.short(), "cannot get the newest version; serving the previous one");
+        }
+        if has_started {
+            self.job.sender.send(GetEvent::Restarted).ok()?;
+        }
+        Some(Stage::Route(Some((caller.task, to))))
     }
 
     async fn leave_wrong_copy(

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Decision, Destination};
+use dfnode_api::access::{CallerId, Decision, Destination, Unavailable};
 use dfnode_api::get::{
     CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone, Started,
     UNCONFIRMED_NOTE,
@@ -65,6 +65,11 @@ pub(super) enum Exit {
     Ended,
     /// It belongs to another task.
     Moved(Destination),
+    /// The task has no version for it. It has not been told so, nor to discard what it has received.
+    Unavailable {
+        why: Box<Unavailable>,
+        has_started: bool,
+    },
     /// It continues with a direct download. If it may return to the cache later, it had received so many bytes.
     Direct(Bypass, Option<u64>),
     /// It waits for free space for a file of this length (0 if unknown), and tries again.

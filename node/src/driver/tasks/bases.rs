@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dfnode_api::get::Fetch;
 use dfnode_gossip::Now;
 use dfnode_source::hubs::Place;
-use dfnode_store::TaskSummary;
+use dfnode_store::{TaskSummary, version_id};
 use dfnode_tracker::{BlockIndex, BlockSet, MAX_SMALL_FILE_BYTES, Meta, TaskId, Want};
 use dfnode_transport::compression::{Base, DeltaRequest, Reach};
 use tracing::debug;
@@ -105,7 +105,7 @@ impl Tasks {
         let at_hub = self.hub_files.last(&first.url);
         let candidates = [
             named.map(|other| (other, other)),
-            Some((task, self.previous_of(task))),
+            self.newest_earlier(task).map(|it| (task, it.task)),
             Some((task, self.superseded_of(task))),
             at_hub.map(|other| (other, other)),
         ];
@@ -166,7 +166,7 @@ impl Tasks {
     pub(in crate::driver) fn find_base(&self, base: Base) -> Option<TaskId> {
         let ids = [
             base.task,
-            self.previous_of(base.task),
+            version_id(base.task, base.version),
             self.superseded_of(base.task),
         ];
         let is_stored = |id: &TaskId| self.context.store.length_of(*id, base.version).is_some();

@@ -166,7 +166,10 @@ impl Tasks {
         self.matched.extend(entry.has_matched().then_some(task));
         self.hub_files.note(task, entry);
         self.context.store.complete(task);
-        self.retire_previous(now, machines, task);
+        self.retire_earlier(now, machines, task);
+        if !self.context.store.versions_aside(task).is_empty() {
+            self.context.news.successors.notify_waiters();
+        }
     }
 
     /// Handles a block that the store dropped as damaged.

@@ -23,8 +23,6 @@ pub(super) type EarlyHash = AbortOnDropHandle<Option<Vec<Digest>>>;
 
 /// One task.
 pub(super) struct Entry {
-    /// Whether callers were moved here because this is the previous version of their task.
-    pub(super) is_previous: bool,
     pub(super) url: TaskUrl,
     /// Whether `url` comes only from the member that asked for a copy, and not from a local caller.
     pub(super) is_hearsay: bool,
@@ -79,7 +77,6 @@ impl Entry {
     /// Creates an entry without a version or callers.
     pub(super) fn new(url: TaskUrl, limit: Option<ByteRate>) -> Self {
         Self {
-            is_previous: false,
             url,
             is_hearsay: false,
             named: None,

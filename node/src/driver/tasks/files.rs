@@ -8,14 +8,13 @@ use dfnode_api::get::GetError;
 use dfnode_api::wanted::checks_git_digest;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
-use dfnode_store::{About, PutError, ReserveError, Wanted};
+use dfnode_store::{About, Against, PutError, ReserveError, UnsavedHold, Wanted};
 use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
 };
 use tracing::{debug, warn};
 
 use super::entry::{Completion, FileState};
-use super::previous::confirmed_unix_ms;
 use super::{Context, Ready, Report, ReservedFile, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
 use crate::traces::Flow;
@@ -41,7 +40,7 @@ impl Tasks {
         meta: Meta,
     ) -> News {
         if self.meta(task).is_some_and(|it| !it.is_same_version(&meta))
-            && self.context.store.is_held(task)
+            && self.context.store.is_kept(task)
         {
             self.set_aside(now, machines, task);
         }
@@ -76,7 +75,7 @@ impl Tasks {
 
     /// Reserves space for a task whose version is known, unless that is done or in progress.
     pub(super) fn ensure_file(&mut self, now: Now, machines: &Machines, task: TaskId) {
-        let validated_at_ms = confirmed_unix_ms(now, &machines.tracker, task);
+        let validated_at_ms = self.confirmed_at(now, &machines.tracker, task);
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };
@@ -102,7 +101,7 @@ impl Tasks {
         entry.url.note_supplier(&about, &meta);
         // A job learns its task only after the reservation, for which the file must count as kept already.
         let is_for_job = entry.requests.values().any(|it| it.is_background());
-        let kept = is_for_job.then(|| self.context.store.shield(task));
+        let kept = is_for_job.then(|| UnsavedHold::of(&self.context.store, task, Against::Removal));
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
         let needed = self.needed_space(task, &meta);
         let reserved = self.context.store.reserve_for(task, &meta, about, needed);

@@ -2,11 +2,11 @@
 
 mod bases;
 mod completion;
+mod earlier;
 mod entry;
 mod failures;
 mod files;
 mod packed;
-mod previous;
 mod removal;
 mod state;
 mod streaming;
@@ -31,9 +31,9 @@ use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, Tracker as 
 use tokio::sync::watch;
 
 use self::bases::HubFiles;
+pub(crate) use self::earlier::previous_id;
 use self::entry::{Entry, FileState};
 pub(super) use self::files::News;
-pub(crate) use self::previous::previous_id;
 pub(super) use self::state::{Ready, TaskState};
 use self::superseded::Superseded;
 use super::context::Machines;
@@ -155,7 +155,7 @@ impl Tasks {
         self.report_priority(now, &mut machines.tracker, task);
         self.choose_base(now, machines, task);
         self.ensure_file(now, machines, task);
-        self.recall_previous(now, &mut machines.tracker, task);
+        self.recall_earlier(now, &mut machines.tracker, task);
         state
     }
 

@@ -13,7 +13,6 @@ pub(super) struct PackedEntry {
     pub(super) last_used_unix_ms: u64,
     pub(super) is_public: bool,
     pub(super) privacy: Privacy,
-    is_previous: bool,
     named: Option<Digest>,
     digests: Vec<Digest>,
     compression_saved: u64,
@@ -33,7 +32,6 @@ impl Tasks {
                 last_used_unix_ms: entry.last_used_unix_ms,
                 is_public: entry.is_public(),
                 privacy: entry.url.privacy().clone(),
-                is_previous: entry.is_previous,
                 named: entry.named.clone(),
                 digests: entry.state.borrow().digests.clone(),
                 compression_saved: entry.compression_saved,
@@ -56,7 +54,7 @@ impl Pack for Entry {
                 .state
                 .send_modify(|state| state.digests = packed.digests);
         }
-        (entry.is_previous, entry.named) = (packed.is_previous, packed.named);
+        entry.named = packed.named;
         entry.last_used_unix_ms = packed.last_used_unix_ms;
         entry.compression_saved = packed.compression_saved;
         entry

@@ -9,13 +9,12 @@ use tracing::info;
 
 use super::Tasks;
 use super::entry::{Completion, Entry};
-use super::previous::restore_confirmation;
 use crate::driver::context::Machines;
 
 impl Tasks {
-    /// Whether this node has the task or its previous version.
+    /// Whether this node has the task or an earlier version of it.
     pub(in crate::driver) fn has_any_version(&self, task: TaskId) -> bool {
-        self.contains(task) || self.contains(self.previous_of(task))
+        self.context.store.ids_of(task).any(|id| self.contains(id))
     }
 
     pub(in crate::driver) fn has_callers(&self, task: TaskId) -> bool {
@@ -38,7 +37,7 @@ impl Tasks {
     }
 
     fn remove_even_if_held(&mut self, now: Now, machines: &mut Machines, task: TaskId) -> u64 {
-        let mut freed = self.drop_previous(now, machines, task).unwrap_or(0);
+        let mut freed = self.drop_earlier(now, machines, task);
         freed += self.drop_superseded(now, machines, task);
         if !self.has_callers(task) {
             // Even without an entry, the store may have a file that only a newer release can read.
@@ -171,12 +170,9 @@ impl Tasks {
         *self.entry(task) = entry;
         let version = meta.version;
         machines.tracker.restore(now, task, meta, have, batches);
-        restore_confirmation(
-            now,
-            &mut machines.tracker,
-            task,
-            version,
-            about.validated_at_ms,
-        );
+        let age = self.context.store.clock().age_of(about.validated_at_ms);
+        machines
+            .tracker
+            .restore_confirmation(now, task, version, age);
     }
 }

@@ -9,7 +9,7 @@ use dfnode_tracker::TaskId;
 
 use super::Tasks;
 use super::bases::has_deltas;
-use super::previous::local_id;
+use super::earlier::local_id;
 use crate::driver::context::Machines;
 
 /// A superseded version stays for this long after its successor has arrived, or a peer has asked for a delta.

@@ -37,8 +37,6 @@ pub(super) struct Catalog {
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
     protected: BTreeMap<TaskId, Protection>,
-    /// The ids of the previous versions of held tasks.
-    previous: BTreeMap<TaskId, TaskId>,
     used_bytes: u64,
     protected_bytes: u64,
     /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
@@ -117,7 +115,6 @@ impl Catalog {
             newer: BTreeMap::new(),
             pins: BTreeMap::new(),
             protected: BTreeMap::new(),
-            previous: BTreeMap::new(),
             used_bytes: 0,
             protected_bytes: 0,
             evictable: ByUse::default(),

@@ -1,10 +1,10 @@
-//! What keeps a task from eviction: pins while it is in use, and shields and holds, under which it stays closed and packed.
+//! What keeps a task from eviction: pins while it is in use, and holds, under which it stays closed and packed.
 
 use dfnode_tracker::TaskId;
 
 use super::Catalog;
 
-/// What a shield prevents.
+/// What an unsaved hold prevents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Against {
     /// Only eviction.
@@ -14,11 +14,11 @@ pub enum Against {
     Removal,
 }
 
-/// The shields and holds of a task that has some.
+/// The holds of a task that has some.
 #[derive(Default)]
 pub(super) struct Protection {
-    shields: u32,
-    /// How many of the shields stand in for a hold that is yet to be taken.
+    unsaved: u32,
+    /// How many of the unsaved holds prevent a removal.
     promises: u32,
     holds: u32,
     /// Whether the task's own file is whole, synced and in the spare index.
@@ -48,7 +48,7 @@ impl Catalog {
         self.pins.contains_key(&task)
     }
 
-    /// Whether a task has a shield or a hold.
+    /// Whether a task has a hold, saved or not.
     pub(crate) fn is_protected(&self, task: TaskId) -> bool {
         self.protected.contains_key(&task)
     }
@@ -71,16 +71,16 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn shield(&mut self, task: TaskId, against: Against) {
+    pub(crate) fn add_unsaved(&mut self, task: TaskId, against: Against) {
         self.protect(task, |it| {
-            it.shields += 1;
+            it.unsaved += 1;
             it.promises += u32::from(against == Against::Removal);
         });
     }
 
-    pub(crate) fn unshield(&mut self, task: TaskId, against: Against) {
+    pub(crate) fn remove_unsaved(&mut self, task: TaskId, against: Against) {
         self.protect(task, |it| {
-            it.shields -= 1;
+            it.unsaved -= 1;
             it.promises -= u32::from(against == Against::Removal);
         });
     }
@@ -93,41 +93,7 @@ impl Catalog {
         self.protect(task, |it| it.holds -= 1);
         if !self.is_held(task) {
             self.set_secured(task, false);
-            if let Some(previous) = self.previous.remove(&task) {
-                self.remove_hold(previous);
-            }
         }
-    }
-
-    /// Holds `previous` for as long as `task` is held.
-    pub(crate) fn hold_previous(&mut self, task: TaskId, previous: TaskId) {
-        if self.is_held(task) && !self.has_held_previous(task) {
-            self.previous.insert(task, previous);
-            self.add_hold(previous);
-        }
-    }
-
-    /// Calls `hold_previous` for each protected task whose previous version is in the store.
-    pub(crate) fn hold_all_previous(&mut self, previous_of: impl Fn(TaskId) -> TaskId) {
-        let pairs = self.protected.keys().map(|it| (*it, previous_of(*it)));
-        let here: Vec<_> = pairs.filter(|it| self.slots.contains_key(&it.1)).collect();
-        for (task, previous) in here {
-            self.hold_previous(task, previous);
-            // The previous version has survived a restart, so it is on the disk.
-            self.set_secured(previous, true);
-        }
-    }
-
-    /// Whether the task's version replaces one that was held.
-    pub(crate) fn has_held_previous(&self, task: TaskId) -> bool {
-        self.previous.contains_key(&task)
-    }
-
-    pub(crate) fn secured_previous(&self, task: TaskId) -> Option<TaskId> {
-        self.previous
-            .get(&task)
-            .copied()
-            .filter(|it| self.is_secured(*it))
     }
 
     fn protect(&mut self, task: TaskId, change: impl FnOnce(&mut Protection)) {
@@ -136,7 +102,7 @@ impl Catalog {
         }
         let protection = self.protected.entry(task).or_default();
         change(protection);
-        if (protection.shields, protection.holds) == (0, 0) {
+        if (protection.unsaved, protection.holds) == (0, 0) {
             self.recount(task, |it| it.protected.remove(&task));
         }
     }

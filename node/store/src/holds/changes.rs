@@ -9,7 +9,7 @@ use tracing::debug;
 
 use super::{Hold, HoldError, file};
 use crate::Store;
-use crate::catalog::{Against, Catalog};
+use crate::catalog::Catalog;
 use crate::index::Changes;
 use crate::inner::Inner;
 
@@ -30,7 +30,7 @@ impl Store {
         self.inner().catalog().is_held(task)
     }
 
-    /// Whether a pin, share or volume needs this task, and has yet to take its own hold.
+    /// Whether a pin, share or volume needs this task, and has yet to save its hold.
     pub fn is_promised(&self, task: TaskId) -> bool {
         self.inner().catalog().is_promised(task)
     }
@@ -41,16 +41,10 @@ impl Store {
         catalog.is_held(task) || catalog.is_promised(task)
     }
 
-    /// The id of the previous version of `task`, if that is held, whole and secured, and its successor is not whole yet.
-    pub fn secured_previous(&self, task: TaskId) -> Option<TaskId> {
-        let previous = self.inner().catalog().secured_previous(task)?;
-        (self.has_all(previous) && !self.has_all(task)).then_some(previous)
-    }
-
-    /// Makes or replaces a hold, and returns when it is on the disk.
+    /// Makes or replaces a hold, and returns when it is on the disk. Until then, the caller needs an unsaved one.
     ///
     /// # Errors
-    /// If it cannot be written. This process still does not evict its tasks, until the id is put again or ended.
+    /// If it cannot be written.
     pub async fn put_hold(&self, hold: Hold) -> Result<(), HoldError> {
         self.blocking(move |inner| Ok(inner.put_hold(hold)?)).await
     }
@@ -62,11 +56,6 @@ impl Store {
     pub async fn end_hold(&self, id: &str) -> Result<(), HoldError> {
         let id = id.to_owned();
         self.blocking(move |inner| Ok(inner.end_hold(&id)?)).await
-    }
-
-    /// Makes the holds of `task`, if it has any, cover the id under which its previous version is set aside.
-    pub fn hold_previous(&self, task: TaskId, previous: TaskId) {
-        self.inner().catalog().hold_previous(task, previous);
     }
 
     pub(super) async fn blocking<T: Send + 'static>(
@@ -81,32 +70,38 @@ impl Store {
 
 impl Inner {
     fn put_hold(&self, mut hold: Hold) -> io::Result<()> {
-        let mut unsaved = self.holds.unsaved();
+        let _changing = self.holds.changing();
         hold.tasks = self.holds.list_of(&hold.tasks);
         let (old, count) = {
             let saved = self.holds.saved();
             (saved.get(&hold.id).cloned(), saved.len())
         };
-        if old.as_ref() == Some(&hold) && !unsaved.contains_key(&hold.id) {
+        if old.as_ref() == Some(&hold) {
             return Ok(());
         }
         if old.is_none() && count >= MAX_HOLDS {
             return Err(io::Error::other("it keeps too many pins and shares"));
         }
-        self.for_each(&hold.tasks, |catalog, task| {
-            catalog.shield(task, Against::Eviction);
-        });
-        let earlier = unsaved.insert(hold.id.clone(), Arc::clone(&hold.tasks));
-        self.for_each(&earlier.unwrap_or_default(), |catalog, task| {
-            catalog.unshield(task, Against::Eviction);
-        });
         file::write(&self.folder, &hold)?;
-        let shielded = unsaved.remove(&hold.id).unwrap_or_default();
         self.enter_hold(hold);
-        self.for_each(&shielded, |catalog, task| {
-            catalog.unshield(task, Against::Eviction);
-        });
         Ok(())
+    }
+
+    /// Adds the second id of each pair to the holds of the first. If the disk fails, that lasts only for this process.
+    pub(crate) fn extend_holds(&self, pairs: &[(TaskId, TaskId)]) {
+        let holds: Vec<Hold> = self.holds.saved().values().cloned().collect();
+        for mut hold in holds {
+            let mut tasks = hold.tasks.to_vec();
+            for (task, further) in pairs {
+                if hold.tasks.binary_search(task).is_ok() {
+                    tasks.push(*further);
+                }
+            }
+            hold.tasks = self.holds.list_of(&tasks);
+            if self.put_hold(hold.clone()).is_err() {
+                self.enter_hold(hold);
+            }
+        }
     }
 
     /// Makes a hold count, in place of any with its id.
@@ -117,10 +112,7 @@ impl Inner {
     }
 
     fn end_hold(&self, id: &str) -> io::Result<()> {
-        let mut unsaved = self.holds.unsaved();
-        self.for_each(&unsaved.remove(id).unwrap_or_default(), |catalog, task| {
-            catalog.unshield(task, Against::Eviction);
-        });
+        let _changing = self.holds.changing();
         file::remove(&self.folder, id)?;
         let old = self.holds.saved().remove(id);
         self.release(old);

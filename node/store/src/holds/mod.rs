@@ -8,6 +8,7 @@ mod file;
 mod links;
 pub(crate) mod recovery;
 mod secure;
+pub(crate) mod unsaved;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,7 +32,8 @@ pub struct Hold {
     pub owner: u32,
     /// Up to 1 MiB that only the holder understands.
     pub payload: Vec<u8>,
-    /// The content, which need not be in the store yet. The store lists it in order.
+    /// The content, which need not be in the store yet. The store lists it in order. A task stands for whichever version
+    /// is current, and a [`version_id`](crate::version_id) keeps that version when another takes its place.
     pub tasks: Arc<[TaskId]>,
 }
 
@@ -84,15 +86,15 @@ impl From<io::Error> for HoldError {
 /// The holds of a store.
 #[derive(Default)]
 pub(crate) struct Ledger {
-    /// The tasks of the holds that could not be written. Locked first, and for the whole of a change on disk.
-    unsaved: Mutex<BTreeMap<String, Arc<[TaskId]>>>,
+    /// Locked first, and for the whole of a change on disk.
+    changing: Mutex<()>,
     /// No other lock is taken while this one is held.
     saved: Mutex<BTreeMap<String, Hold>>,
 }
 
 impl Ledger {
-    fn unsaved(&self) -> MutexGuard<'_, BTreeMap<String, Arc<[TaskId]>>> {
-        self.unsaved.lock().unwrap_or_else(PoisonError::into_inner)
+    fn changing(&self) -> MutexGuard<'_, ()> {
+        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn saved(&self) -> MutexGuard<'_, BTreeMap<String, Hold>> {

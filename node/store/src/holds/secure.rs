@@ -257,7 +257,7 @@ impl Inner {
 
     /// Copies the rows of the whole and held tasks among `entries` to the spare index. Blocking.
     fn list_in_spare(&self, entries: &[Arc<Entry>]) -> io::Result<()> {
-        let _no_hold_ends = self.holds.unsaved();
+        let _no_hold_ends = self.holds.changing();
         let (mut changes, mut listed) = (Changes::default(), Vec::new());
         for entry in entries {
             if is_whole(entry, Keeping::MayRefer) && self.catalog().is_held(entry.task) {

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use crate::outside::HashedFile;
+use crate::{Opened, version_id};
 
 struct Scene {
     store: Store,
@@ -24,6 +25,10 @@ fn hold(id: &str, tasks: &[TaskId]) -> Hold {
         payload: vec![9],
         tasks: tasks.into(),
     }
+}
+
+fn previous_of(task: TaskId) -> TaskId {
+    TaskId::from_bytes(blake3::hash(task.as_bytes()).into())
 }
 
 fn no_room() -> StoreConfig {
@@ -70,8 +75,15 @@ impl Scene {
         let done = shell.args(["-ec", script]).current_dir(&folder).status();
         assert!(done.unwrap().success());
         let opened = Store::open_lazily(&folder.path().join("cache"), no_room(), true);
-        let store = opened.unwrap().0.store;
-        store.begin_evicting(|_| task(200));
+        let (Opened { store, .. }, mut stored) = opened.unwrap();
+        store.adopt_previous(
+            &mut stored,
+            previous_of,
+            PeerId::from_bytes([8; 32]),
+            |_| [3; 64],
+        );
+        assert!(stored.all(|it| store.has_any(it.task)));
+        store.begin_evicting();
         store.tend_outside_once().await;
         store.inner().catalog().assert_totals();
         Self { store, folder }
@@ -317,14 +329,15 @@ async fn a_file_that_cannot_be_reached_is_not_secure() {
 }
 
 #[tokio::test]
-async fn a_hold_covers_the_previous_version() {
+async fn an_older_releases_previous_version_stays_held() {
     let scene = Scene::new();
     let held = scene.share("a", 1, Keeping::OwnCopy).await;
-    scene.store.hold_previous(held, task(200));
-    scene.store.set_aside(held, task(200)).unwrap();
-    assert!(!scene.store.inner().evict_one());
-    let scene = scene.restart("").await;
-    scene.assert_serves(task(200), 1).await;
+    let version = scene.store.summary(held).unwrap().meta.version;
+    scene.store.set_aside(held, previous_of(held)).unwrap();
+    let scene = scene.restart("").await.restart("").await;
+    let id = version_id(held, version);
+    assert_eq!(scene.store.versions_aside(held), [id]);
+    scene.assert_serves(id, 1).await;
     assert_eq!(scene.end("a").await, 0);
 }
 

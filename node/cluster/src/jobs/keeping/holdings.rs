@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::hooks::UNCLAIMED;
 use dfnode_node::metrics::Metric;
-use dfnode_node::store::{Shields, Space, Store};
+use dfnode_node::store::{Space, Store, UnsavedHold, version_id};
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -25,6 +25,7 @@ use crate::jobs::blocked::{first_block, is_any_blocked};
 use crate::jobs::copy::{self, HoldOutcome, report};
 use crate::jobs::placement::GRACE;
 use crate::jobs::progress::Problem;
+use crate::jobs::versions::{Versions, can_change};
 
 const PINS_MISSING: Metric =
     Metric::new("pins_missing", "Pins that this host should hold and cannot");
@@ -64,8 +65,8 @@ struct Holdings {
 struct Work {
     job: Arc<Job>,
     duty: Duty,
-    /// They protect the files of a preheat, and those of a pin until it has its hold.
-    shields: Shields,
+    /// Holds the files of a preheat, and those of a pin until its hold is saved.
+    unsaved: UnsavedHold,
     /// When the hold is to be written, and the outcome of the last attempt.
     write_at: Option<Instant>,
     written: watch::Sender<HoldOutcome>,
@@ -223,7 +224,7 @@ impl Holdings {
             past: &|id| self.past(id),
             standing: &|id| standings.get(&id).copied().unwrap_or(Standing::Open),
             block_of: &|id| self.blocked.get(&id)?.1.clone(),
-            is_cached: &|task| store.has_any(task),
+            is_cached: &|task| store.ids_of(task).any(|id| store.has_any(id)),
         };
         situation.plan(all)
     }
@@ -257,25 +258,34 @@ impl Holdings {
                     continue;
                 }
             };
+            if let Some(kept) = self.holds.kept.get(&job.id)
+                && before.get(&job.id).is_none_or(|it| !it.job.is_listed)
+            {
+                let versions = Versions::of_hold(store, job, &kept.tasks);
+                self.jobs.local.lock().entry(job.id).or_default().versions = versions;
+            }
             let is_same = before.get(&job.id).is_some_and(|it| it.duty == duty);
             let old = is_same.then(|| before.remove(&job.id)).flatten();
             let mut work = old.unwrap_or_else(|| self.begin(job, duty));
             if !is_same || !Arc::ptr_eq(&work.job, job) {
                 if !self.holds.kept.contains_key(&job.id) {
-                    let shielded = if work.shields.is_empty() {
+                    let known = if work.unsaved.is_empty() {
                         0
                     } else {
                         job.files.common_start(&work.job.files)
                     };
-                    for file in &job.files[shielded..] {
-                        work.shields.add(store, file.task);
+                    for file in &job.files[known..] {
+                        work.unsaved.add(store, file.task);
+                        if job.spec.is_pin && can_change(file) {
+                            work.unsaved.add(store, version_id(file.task, file.version));
+                        }
                     }
                 }
                 work.job = Arc::clone(job);
                 work.write_at = (job.spec.is_pin && job.is_listed).then(Instant::now);
             }
             if work.task.is_finished() {
-                work.shields.clear();
+                work.unsaved.clear();
             }
             self.duties.insert(job.id, work);
         }
@@ -293,8 +303,9 @@ impl Holdings {
         let (written, outcome) = watch::channel(None);
         let mut all = self.jobs.local.lock();
         let local = all.entry(id).or_default();
-        (local.problem, local.is_leaving, local.is_taken_over) =
-            (None, duty == Duty::HandOver, false);
+        local.problem = None;
+        local.is_leaving = duty == Duty::HandOver;
+        local.is_taken_over = false;
         drop(all);
         let is_new = !self.holds.kept.contains_key(&id);
         let ending = Arc::clone(&self.ending);
@@ -312,7 +323,7 @@ impl Holdings {
         Work {
             job: Arc::clone(job),
             duty,
-            shields: Shields::new(job.spec.shield()),
+            unsaved: UnsavedHold::new(job.spec.protection()),
             write_at: None,
             written,
             task: AbortOnDropHandle::new(task),
@@ -321,13 +332,24 @@ impl Holdings {
 
     async fn write_holds(&mut self) {
         for work in self.duties.values_mut() {
-            if work.write_at.is_none_or(|at| at > Instant::now()) {
+            if !work.job.is_listed || work.write_at.is_some_and(|at| at > Instant::now()) {
+                continue;
+            }
+            let id = work.job.id;
+            let next = self
+                .jobs
+                .local
+                .lock()
+                .get_mut(&id)
+                .and_then(|it| it.next_hold.take());
+            if work.write_at.is_none() && next.is_none() {
                 continue;
             }
             let outcome = self.holds.take(&work.job).await;
+            drop(next);
             work.write_at = outcome.is_err().then(|| Instant::now() + RETRY_PAUSE);
             match &outcome {
-                Ok(()) => work.shields.clear(),
+                Ok(()) => work.unsaved.clear(),
                 Err(why) if work.duty == Duty::Copy => {
                     report(&self.jobs, &work.job, Some(why.clone()));
                 }

@@ -57,8 +57,19 @@ impl Holds {
     pub(super) async fn take(&mut self, job: &Job) -> Result<(), Problem> {
         let (id, now, hooks) = (job.id, Instant::now(), self.jobs.cx.node.hooks());
         let (mut receipt, mut kept) = (Receipt::of(&self.jobs, job), Kept::of(job, now));
+        let versions = self
+            .jobs
+            .local
+            .lock()
+            .get(&id)
+            .map(|it| it.versions.clone());
+        let tasks = Arc::clone(&kept.tasks);
+        if let Some(store) = hooks.store() {
+            kept.tasks = versions.unwrap_or_default().ids(&store, job).into();
+        }
         let old = self.kept.get(&id).zip(self.receipts.get(&id));
         if old.is_some_and(|old| old.0.tasks == kept.tasks && old.1.is_like(&receipt)) {
+            hooks.retire_earlier(&tasks).await;
             return Ok(());
         }
         let saved = self.jobs.record.save().await;
@@ -69,13 +80,9 @@ impl Holds {
         if let Some(twin) = self.kept.values().find(|it| it.tasks == kept.tasks) {
             kept.tasks = Arc::clone(&twin.tasks);
         }
-        if let Err(error) = hooks.put_hold(receipt.stamp(id, &kept, now)).await {
-            if old.is_none() {
-                // The store would go on protecting the files in memory.
-                let _ = hooks.end_hold(&hold_id(id)).await;
-            }
-            return Err(Problem::of_store(&error));
-        }
+        let written = hooks.put_hold(receipt.stamp(id, &kept, now)).await;
+        written.map_err(|error| Problem::of_store(&error))?;
+        hooks.retire_earlier(&tasks).await;
         self.kept.insert(id, kept);
         self.receipts.insert(id, receipt);
         self.reported = None;
@@ -114,7 +121,13 @@ impl Holds {
             return false;
         }
         debug!(job = id, "this host gives up its hold, because {reason}");
-        self.kept.remove(&id);
+        let ended = self.kept.remove(&id);
+        // The pin that replaces this one has the tasks whose earlier versions this one has kept.
+        if ended.as_ref().is_some_and(|it| it.share.is_none()) {
+            for kept in ended.iter().chain(self.kept.values()) {
+                self.jobs.cx.node.hooks().retire_earlier(&kept.tasks).await;
+            }
+        }
         self.receipts.remove(&id);
         self.reported = None;
         true

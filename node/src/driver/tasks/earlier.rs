@@ -1,11 +1,11 @@
-//! Records when a version was confirmed, and keeps a complete version until its successor is here.
+//! Records when a version was confirmed, and keeps an earlier one while it is held or its successor is not whole.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use dfnode_api::access::is_denial;
-use dfnode_base::ambient::unix_millis;
+use dfnode_api::get::GetError;
 use dfnode_gossip::{Now, PeerId};
+use dfnode_store::{TaskSummary, version_id};
 use dfnode_tracker::{LocalTracker, TaskFailure, TaskId, VersionId};
 use tracing::{info, warn};
 
@@ -20,27 +20,14 @@ impl Tasks {
             let version = entry.meta.as_ref().map(|meta| meta.version);
             self.context
                 .store
-                .note_confirmed(task, version, confirmed_unix_ms(now, tracker, task));
+                .note_confirmed(task, version, self.confirmed_at(now, tracker, task));
         }
     }
 
-    /// The task under which this node keeps the previous version of `task`. No other node asks for it.
-    pub(in crate::driver) fn previous_of(&self, task: TaskId) -> TaskId {
-        previous_id(self.context.me, task)
-    }
-
-    /// Prepares the previous version of `task` for callers, and returns its task.
-    pub(in crate::driver) fn open_previous(&mut self, task: TaskId) -> Option<TaskId> {
-        let previous = self.previous_of(task);
-        self.entries.get_mut(&previous)?.is_previous = true;
-        Some(previous)
-    }
-
-    /// Whether callers were moved to this task because it is the previous version of theirs.
-    pub(in crate::driver) fn is_previous(&self, task: TaskId) -> bool {
-        self.entries
-            .get(&task)
-            .is_some_and(|entry| entry.is_previous)
+    /// When the source last confirmed the task's version, by the store's clock; 0 if that is unknown.
+    pub(super) fn confirmed_at(&self, now: Now, tracker: &LocalTracker, task: TaskId) -> u64 {
+        let age = tracker.confirmation_age(now, &task);
+        age.map_or(0, |age| self.context.store.clock().before(age))
     }
 
     /// The source has a newer version, or a response that cannot be validated has expired.
@@ -55,7 +42,7 @@ impl Tasks {
     ) {
         let entry = self.entries.get(&task).filter(|entry| !entry.is_content());
         let is_public = entry.map(Entry::is_public);
-        if is_public == Some(true) || self.context.store.is_held(task) {
+        if is_public == Some(true) || self.context.store.is_kept(task) {
             self.set_aside(now, machines, task);
         } else if is_public.is_some() {
             self.supersede(now, machines, task, task);
@@ -67,67 +54,106 @@ impl Tasks {
         }
     }
 
-    /// Makes the version of `task` its previous one, if it is complete.
+    /// Moves the version of `task` to its own id, if it is whole. It replaces the earlier ones that have no hold.
     pub(super) fn set_aside(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
-        if self.previous_outranks(task) {
+        let context = self.context.clone();
+        let Some(current) = context.store.summary(task).filter(TaskSummary::is_whole) else {
             return;
+        };
+        self.drop_earlier(now, machines, task);
+        let id = version_id(task, current.meta.version);
+        if context.store.has_all(id) {
+            let (version, time) = (current.meta.version, current.about.validated_at_ms);
+            return context.store.note_confirmed(id, Some(version), time);
         }
-        let previous = self.previous_of(task);
-        self.context.store.hold_previous(task, previous);
-        if let Some(stored) = self.context.store.set_aside(task, previous) {
+        let sign = |bytes: &[u8]| context.identity.sign(bytes);
+        if let Some(stored) = context.store.set_aside_signed(task, id, context.me, sign) {
             self.drop_superseded(now, machines, task);
-            self.forget(now, machines, previous);
+            // A download of this version from peers has just lost its file.
+            self.fail_task(now, machines, id, GetError::Changed);
+            self.forget(now, machines, id);
             self.restore(now, machines, stored);
         }
     }
 
-    /// Whether the previous version is held and public, and the current one is private. Such a version may be only what
-    /// the source shows to one login, and so replaces nothing.
-    fn previous_outranks(&self, task: TaskId) -> bool {
-        let previous = self.previous_of(task);
-        self.meta(task).is_some_and(|it| !it.public)
-            && self.meta(previous).is_some_and(|it| it.public)
-            && self.context.store.is_held(previous)
-    }
-
-    /// Keeps the tracker from adopting a version that is older than the previous one.
-    pub(super) fn recall_previous(&self, now: Now, tracker: &mut LocalTracker, task: TaskId) {
-        let previous = self.previous_of(task);
-        if let Some((meta, about)) = self.meta(previous).zip(self.context.store.about(previous)) {
-            restore_confirmation(now, tracker, task, meta.version, about.validated_at_ms);
-        }
-    }
-
-    /// Ends the previous version of a task that is complete. Peers may still ask for deltas against it.
-    pub(super) fn retire_previous(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
-        let previous = self.previous_of(task);
-        let mut requests = self
-            .entries
-            .get(&task)
-            .into_iter()
-            .flat_map(|it| it.requests.values());
-        // A job with a login has chosen the private version.
-        let is_for_job = requests.any(|request| request.is_background());
-        if !self.has_callers(previous) && (is_for_job || !self.previous_outranks(task)) {
-            self.supersede(now, machines, task, previous);
-            self.drop_previous(now, machines, task);
-        }
-    }
-
-    /// Removes the previous version of `task`, unless callers are reading it. Returns the bytes freed.
-    pub(super) fn drop_previous(
+    /// Offers peers a whole version under its own id, because the task stands for another one in the cluster.
+    pub(in crate::driver) fn offer_version(
         &mut self,
         now: Now,
         machines: &mut Machines,
         task: TaskId,
-    ) -> Option<u64> {
-        let previous = self.previous_of(task);
-        let entry = self.entries.get(&previous)?;
-        entry.requests.is_empty().then(|| {
-            let freed = self.context.store.remove(previous);
-            self.forget(now, machines, previous);
-            freed
-        })
+        version: VersionId,
+    ) -> bool {
+        let (store, id) = (self.context.store.clone(), version_id(task, version));
+        if store.find_version(task, version) == Some(task) && !self.has_callers(task) {
+            self.set_aside(now, machines, task);
+            if !store.has_any(task) {
+                self.forget(now, machines, task);
+            }
+        }
+        machines.tracker.register_held(now, &id);
+        store.has_all(id)
+    }
+
+    /// The last confirmed of the whole versions that lie aside.
+    pub(super) fn newest_earlier(&self, task: TaskId) -> Option<TaskSummary> {
+        let store = &self.context.store;
+        if store.versions_aside(task).is_empty() {
+            return None;
+        }
+        store
+            .whole_versions(task)
+            .into_iter()
+            .find(|it| it.task != task)
+    }
+
+    /// Keeps the tracker from adopting a version that is older than one that lies aside.
+    pub(super) fn recall_earlier(&self, now: Now, tracker: &mut LocalTracker, task: TaskId) {
+        if let Some(earlier) = self.newest_earlier(task) {
+            let age = self
+                .context
+                .store
+                .clock()
+                .age_of(earlier.about.validated_at_ms);
+            tracker.restore_confirmation(now, task, earlier.meta.version, age);
+        }
+    }
+
+    /// The earlier versions of `task` that neither a caller nor a hold needs.
+    fn unneeded(&self, task: TaskId) -> Vec<TaskId> {
+        let store = &self.context.store;
+        let mut ids = store.versions_aside(task);
+        ids.retain(|&id| {
+            !self.has_callers(id) && (!store.is_kept(id) || store.is_duplicate(task, id))
+        });
+        ids
+    }
+
+    /// Ends the unneeded versions of a task, if that is complete. Peers may still ask for deltas against one.
+    pub(in crate::driver) fn retire_earlier(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        task: TaskId,
+    ) {
+        if !self.is_complete(task) {
+            return;
+        }
+        for id in self.unneeded(task) {
+            self.supersede(now, machines, task, id);
+            self.context.store.remove(id);
+            self.forget(now, machines, id);
+        }
+    }
+
+    /// Removes the unneeded versions of `task`. Returns the bytes freed.
+    pub(super) fn drop_earlier(&mut self, now: Now, machines: &mut Machines, task: TaskId) -> u64 {
+        let mut freed = 0;
+        for id in self.unneeded(task) {
+            freed += self.context.store.remove(id);
+            self.forget(now, machines, id);
+        }
+        freed
     }
 
     /// Removes the complete public copies of a file that the source denies to a caller without credentials. Held
@@ -152,15 +178,17 @@ impl Tasks {
         {
             return;
         }
-        if self.context.store.is_held(task) {
+        let store = self.context.store.clone();
+        if store.ids_of(task).any(|id| store.is_held(id)) {
             // A refusal of headers that one user has chosen says nothing about the others.
             let is_for_all = machines.access.callers_of(task).any(|(_, caller)| {
                 let request = &caller.request;
                 !caller.credential.is_secret() && request.headers.is_empty()
             });
             if is_for_all {
-                self.make_private(now, machines, task);
-                self.make_private(now, machines, self.previous_of(task));
+                for id in store.ids_of(task) {
+                    self.make_private(now, machines, id);
+                }
                 self.drop_superseded(now, machines, task);
             }
             return;
@@ -171,7 +199,7 @@ impl Tasks {
             self.forget(now, machines, task);
             self.drop_superseded(now, machines, task);
         }
-        self.drop_previous(now, machines, task);
+        self.drop_earlier(now, machines, task);
     }
 
     /// Makes a public version private, and withdraws all grants for it.
@@ -192,13 +220,18 @@ impl Tasks {
         let version = stored.meta.version;
         tracker.forget(now, &task);
         tracker.restore(now, task, stored.meta, stored.have, stored.batches);
-        restore_confirmation(now, tracker, task, version, stored.about.validated_at_ms);
+        let age = self
+            .context
+            .store
+            .clock()
+            .age_of(stored.about.validated_at_ms);
+        tracker.restore_confirmation(now, task, version, age);
         // The coordinator would go on telling other hosts that the version is public.
         tracker.register_held(now, &task);
     }
 }
 
-/// The task under which the node `me` keeps the previous version of `task`.
+/// The task under which the node `me` keeps the previous version of `task` in releases up to 0.3.0.
 pub(crate) fn previous_id(me: PeerId, task: TaskId) -> TaskId {
     local_id("dfnode 1 previous version", me, task)
 }
@@ -207,23 +240,4 @@ pub(crate) fn previous_id(me: PeerId, task: TaskId) -> TaskId {
 pub(super) fn local_id(purpose: &str, me: PeerId, task: TaskId) -> TaskId {
     let both = [*task.as_bytes(), *me.as_bytes()];
     TaskId::from_bytes(blake3::derive_key(purpose, both.as_flattened()))
-}
-
-/// When the source last confirmed the task's version, for the store; 0 if that is unknown.
-pub(super) fn confirmed_unix_ms(now: Now, tracker: &LocalTracker, task: TaskId) -> u64 {
-    let age = tracker.confirmation_age(now, &task);
-    let age = age.and_then(|age| u64::try_from(age.as_millis()).ok());
-    age.map_or(0, |age| unix_millis().saturating_sub(age))
-}
-
-/// Tells the tracker what the store knows of a version's last confirmation.
-pub(super) fn restore_confirmation(
-    now: Now,
-    tracker: &mut LocalTracker,
-    task: TaskId,
-    version: VersionId,
-    unix_ms: u64,
-) {
-    let age = Duration::from_millis(unix_millis().saturating_sub(unix_ms));
-    tracker.restore_confirmation(now, task, version, age);
 }

@@ -1,0 +1,124 @@
+//! Says which version of each file this host keeps for a job, and under which ids.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dfnode_node::hooks::ReplicaName;
+use dfnode_node::store::{Store, TaskSummary, version_id};
+use dfnode_source::share::Address;
+use dfnode_tracker::{TaskId, VersionId};
+
+use crate::entries::job::{File, Job};
+
+/// How much of a file this host has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Held {
+    All,
+    Bytes(u64),
+    /// Only another version.
+    Other,
+}
+
+/// Where this host differs from a job's list.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Versions {
+    /// The versions that it keeps in the place of listed ones.
+    moved: BTreeMap<(TaskId, VersionId), VersionId>,
+    /// The empty files that no member offers.
+    pub(super) empty: BTreeSet<TaskId>,
+}
+
+/// Whether a file is named by its URL, so that its content can change.
+pub(super) fn can_change(file: &File) -> bool {
+    matches!(file.name, ReplicaName::Task(_))
+        && file.task != TaskId::of_authority(file.version)
+        && file.url.parse::<Address>().is_err()
+}
+
+/// Whether a newer version may take the place of the listed one. The files of a pinned folder belong together.
+pub(super) fn follows(job: &Job, file: &File) -> bool {
+    fn path(url: &str) -> &str {
+        url.split(['?', '#']).next().unwrap_or(url)
+    }
+    let names = || job.spec.names.iter().map(|name| path(name));
+    let has_folder = names().any(|name| name.ends_with('/'));
+    !job.feed.keeps_versions || !has_folder || names().any(|name| name == path(&file.url))
+}
+
+impl Versions {
+    /// Reads them from the sorted ids of the job's hold.
+    pub(super) fn of_hold(store: &Store, job: &Job, ids: &[TaskId]) -> Self {
+        let mut versions = Self::default();
+        for file in job.files.iter().filter(|file| can_change(file)) {
+            let is_held = |version| ids.binary_search(&version_id(file.task, version)).is_ok();
+            if !is_held(file.version) {
+                let mut whole = store.whole_versions(file.task).into_iter();
+                if let Some(stored) = whole.find(|it| is_held(it.meta.version)) {
+                    versions.set(file, stored.meta.version);
+                }
+            }
+        }
+        versions
+    }
+
+    pub(super) fn of(&self, file: &File) -> VersionId {
+        let moved = self.moved.get(&(file.task, file.version));
+        moved.copied().unwrap_or(file.version)
+    }
+
+    pub(super) fn set(&mut self, file: &File, version: VersionId) {
+        self.moved.insert((file.task, file.version), version);
+    }
+
+    /// The id under which the version lies, or will arrive.
+    pub(super) fn place(&self, store: &Store, file: &File) -> TaskId {
+        let version = self.of(file);
+        let aside = version_id(file.task, version);
+        if store.has_any(aside) {
+            store.find_version(file.task, version).unwrap_or(aside)
+        } else {
+            file.task
+        }
+    }
+
+    pub(super) fn held(&self, store: &Store, file: &File) -> Held {
+        // Every node can make an empty share by itself, and any other empty file may have no holder to copy it from.
+        if file.length == 0
+            && (self.empty.contains(&file.task) || file.url.parse::<Address>().is_ok())
+        {
+            return Held::All;
+        }
+        match store.summary(self.place(store, file)) {
+            None => Held::Bytes(0),
+            Some(stored) if stored.meta.version != self.of(file) && can_change(file) => Held::Other,
+            Some(stored) if stored.is_whole() => Held::All,
+            Some(stored) => Held::Bytes(stored.bytes.min(file.length)),
+        }
+    }
+
+    /// The whole version that has taken the place of the kept one. A private version may be only what the source shows
+    /// to one login, and so replaces no public one.
+    pub(super) fn successor(&self, store: &Store, file: &File) -> Option<VersionId> {
+        let kept = store.summary(version_id(file.task, self.of(file)))?;
+        let next = store.summary(file.task)?;
+        let age = |it: &TaskSummary| store.clock().age_of(it.about.validated_at_ms);
+        let is_fit = next.is_whole() && (next.meta.public || !kept.meta.public);
+        (is_fit && age(&next) <= age(&kept)).then_some(next.meta.version)
+    }
+
+    /// The sorted ids that the job's hold must have.
+    pub(super) fn ids(&self, store: &Store, job: &Job) -> Vec<TaskId> {
+        let mut ids = Vec::new();
+        for file in &job.files {
+            if can_change(file) {
+                ids.push(version_id(file.task, self.of(file)));
+            }
+            // The newer version of a folder's file is an ordinary cached file.
+            if self.place(store, file) == file.task || follows(job, file) {
+                ids.push(file.task);
+            }
+        }
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+}

@@ -1,0 +1,48 @@
+//! The seam at which a node asks the holders of a pin for a version whose place another has taken.
+
+use std::fmt::Debug;
+use std::pin::Pin;
+use std::time::Duration;
+
+use dfnode_tracker::{TaskId, VersionId};
+use serde::{Deserialize, Serialize};
+
+/// The versions of a file that would do.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct WantedVersion {
+    /// The file.
+    pub task: TaskId,
+    /// No other version would do.
+    pub only: Option<VersionId>,
+    /// This version would not do.
+    pub except: Option<VersionId>,
+    /// Whether a private version would do.
+    pub may_be_private: bool,
+}
+
+impl WantedVersion {
+    /// Whether `version` would do.
+    pub fn accepts(&self, version: VersionId, is_public: bool) -> bool {
+        self.only.is_none_or(|only| only == version)
+            && self.except != Some(version)
+            && (is_public || self.may_be_private)
+    }
+}
+
+/// A version that can be fetched under its own id.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct OfferedVersion {
+    /// The version.
+    pub version: VersionId,
+    /// How long ago the source last confirmed it.
+    pub age: Duration,
+}
+
+/// Knows the hosts that hold each pin.
+pub trait Holders: Debug + Send + Sync {
+    /// Has one of them offer the version that it holds.
+    fn ask(
+        &self,
+        wanted: WantedVersion,
+    ) -> Pin<Box<dyn Future<Output = Option<OfferedVersion>> + Send + '_>>;
+}

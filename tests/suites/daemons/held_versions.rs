@@ -1,0 +1,160 @@
+//! Which version of a file a pin holds when the source has moved on, and who can get it.
+
+use std::fs;
+
+use dfnode_node::control::{Client, SOCKET_NAME};
+use dfnode_node::get::{Fetch, GetEvent};
+use dfnode_tests::files::noise;
+use dfnode_tests::servers::counting::Resource;
+use dfnode_tests::wait::wait_until;
+use dfnode_tracker::VersionId;
+use tokio_util::sync::CancellationToken;
+
+use crate::fixture::{Cluster, Node};
+
+const LENGTH: usize = 1_000_000;
+
+fn refresh(node: &Node, url: &str) {
+    node.ok(&["get", url, "-o", "out", "--max-age", "0"]);
+}
+
+fn without_source(node: &Node, url: &str) -> Vec<u8> {
+    node.ok(&["get", url, "-o", "cached", "--no-source"]);
+    fs::read(node.path("cached")).unwrap()
+}
+
+/// The lengths of the files that a host has, whole or in part.
+fn lengths(node: &Node) -> Vec<u64> {
+    let tasks = node.json(&["tasks"]);
+    let begun = tasks
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|it| it["done"] != 0);
+    begun.filter_map(|it| it["length"].as_u64()).collect()
+}
+
+/// Downloads a file, and returns its version and length.
+fn fetch(node: &Node, request: Fetch) -> (VersionId, u64) {
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(&node.data().join(SOCKET_NAME))
+            .await
+            .unwrap();
+        let mut download = client.fetch(request).await.unwrap();
+        let mut version = None;
+        loop {
+            match download.next().await.unwrap().unwrap() {
+                GetEvent::Started(started) => version = Some(started.version),
+                GetEvent::Done(summary) => return (version.unwrap(), summary.bytes),
+                GetEvent::Progress(_) | GetEvent::Restarted => {}
+            }
+        }
+    })
+}
+
+#[test]
+fn a_failed_repin_strands_no_version() {
+    let cluster = Cluster::start(&["zone = 'z'", ""]);
+    let ([holder, other], old) = (cluster.each(), noise(1, LENGTH));
+    let url = cluster.source.publish("file", &old);
+    holder.ok(&["pin", &url, "--zone", "z", "--wait"]);
+    let halting = Resource {
+        halt: Some((LENGTH, CancellationToken::new())),
+        ..Resource::file(&noise(2, 2 * LENGTH))
+    };
+    cluster.source.put("file", &halting);
+    holder.ok(&["pin", &url, "--zone", "z"]);
+    wait_until("a part of the new version", || {
+        lengths(holder).contains(&2_000_000)
+    });
+    holder.stop();
+    cluster.source.stop();
+    holder.start();
+    other.wait_for_hosts(2);
+    assert!(other.get(&url) == old);
+}
+
+#[test]
+fn a_pin_follows_its_file_for_every_host() {
+    let cluster = Cluster::start(&["zone = 'z'", ""]);
+    let ([holder, other], second) = (cluster.each(), noise(2, 2 * LENGTH));
+    let url = cluster.source.publish("file", &noise(1, LENGTH));
+    holder.ok(&["pin", &url, "--zone", "z", "--wait"]);
+    cluster.source.publish("file", &second);
+    refresh(holder, &url);
+    wait_until("the end of the first version", || {
+        lengths(holder) == [2_000_000]
+    });
+    holder.stop();
+    holder.start();
+    other.wait_for_hosts(2);
+    // The holder does not hear of the third version, of which the cluster gets only a part.
+    cluster.source.publish("file", &noise(3, 20 * LENGTH));
+    other.ok(&["get", &url, "-o", "out", "--range", "0-9", "--max-age", "0"]);
+    assert!(without_source(other, &url) == second);
+    holder.run(&["rm", "--all"]);
+    assert_eq!(lengths(holder), [2_000_000]);
+    holder.wait_for_line(&["jobs"], &["ready", "1/1"]);
+}
+
+#[test]
+fn a_pinned_folder_keeps_its_versions() {
+    let cluster = Cluster::prepare(&["zone = 'z'", "", "zone = 'z'"]);
+    cluster.start_first(2);
+    let [holder, other, late] = cluster.each();
+    let page = Resource {
+        headers: vec![("content-type", "text/html".to_owned())],
+        ..Resource::file(br#"<a href="file">file</a>"#)
+    };
+    let folder = cluster.source.put("data/", &page);
+    let url = cluster.source.publish("data/file", &noise(1, LENGTH));
+    holder.ok(&["pin", "-r", &folder, "--zone", "z", "--wait"]);
+    let request = Fetch::new(url.parse().unwrap());
+    let pinned = fetch(holder, request.clone());
+    cluster.source.publish("data/file", &noise(2, 2 * LENGTH));
+    refresh(other, &url);
+    cluster.source.stop();
+    late.start();
+    holder.wait_for_line(&["jobs"], &["ready", "2/2"]);
+    holder.stop();
+    assert_eq!(fetch(other, request.at_version(pinned.0)), pinned);
+    assert!(without_source(other, &url) == noise(2, 2 * LENGTH));
+}
+
+#[test]
+fn no_wrong_clock_brings_a_version_back() {
+    // The clocks while the hosts read the old and the new version, and after their restarts.
+    for clocks in [[3600, 0, 0, 0], [0, -3600, 0, 0], [0, 0, -3600, 3600]] {
+        let cluster = Cluster::start(&["", ""]);
+        let hosts = cluster.each::<2>();
+        let mut url = String::new();
+        for (index, content) in ["old", "newer"].into_iter().enumerate() {
+            url = cluster.source.publish("file", content.as_bytes());
+            hosts[index].set_clock(clocks[index]);
+            refresh(&hosts[index], &url);
+        }
+        hosts.iter().for_each(Node::stop);
+        for (host, clock) in hosts.iter().zip(&clocks[2..]) {
+            host.set_clock(*clock);
+            host.start();
+        }
+        for host in hosts {
+            host.wait_for_hosts(2);
+            assert_eq!(without_source(host, &url), b"newer", "{clocks:?}");
+        }
+    }
+}
+
+#[test]
+fn a_new_pin_takes_no_unconfirmed_version() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let url = cluster.source.publish("file", b"old");
+    node.get(&url);
+    cluster.source.publish("file", b"newer");
+    cluster.source.set_reachable(false);
+    node.ok(&["pin", &url, "--hosts", "1"]);
+    cluster.source.set_reachable(true);
+    node.wait_for_line(&["jobs"], &["ready", "1/1"]);
+    assert_eq!(node.json(&["jobs"])[0]["bytes"], 5);
+}
