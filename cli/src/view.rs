@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_cluster::commands::view::{ExplainDownload, FindContent, FindHosts, ShowCluster};
+use dfnode_cluster::jobs::Has;
+use dfnode_content::image::RegistryLogin;
 use dfnode_view::content::MAX_ROWS;
 use dfnode_view::hosts::Host;
 use dfnode_view::problems::Severity;
@@ -24,7 +26,7 @@ use crate::args::{LsArgs, SteerArgs, ViewCommand};
 use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::list::table::table;
-use crate::{client, print, problems};
+use crate::{client, get, print, problems};
 
 /// How many hosts a row of `ls` names.
 const NAMED_HOLDERS: usize = 3;
@@ -35,11 +37,32 @@ pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
         ViewCommand::Ls(args) => Box::pin(ls(args)).await,
         ViewCommand::Why { name, host, common } => {
             let steer = Steer::of(&common).await?;
+            if host.is_none() {
+                Box::pin(say_meaning(&steer, &name)).await;
+            }
             steer
                 .show(ExplainDownload { name, host }, download::explanation)
                 .await
         }
         ViewCommand::Top(common) => Box::pin(top::run(&common)).await,
+    }
+}
+
+/// Says what `name` means during an outage, if that is not its latest version.
+async fn say_meaning(steer: &Steer, name: &str) {
+    let located = match name.parse() {
+        Ok(url) => get::prepare::locate(&url).await,
+        Err(_) => None,
+    };
+    let question = Has {
+        name: located.map_or_else(|| name.to_owned(), String::from),
+        login: RegistryLogin::default(),
+        is_offline: true,
+    };
+    if let Ok(reply) = steer.call(question).await
+        && let (Some(meaning), Some(_)) = (reply.meaning, reply.passed_over)
+    {
+        print::note(meaning);
     }
 }
 
@@ -92,6 +115,10 @@ pub(crate) async fn all_hosts(steer: &Steer) -> Vec<Host> {
 
 async fn ls(args: LsArgs) -> Result<Exit, Failure> {
     let steer = Steer::of(&args.common).await?;
+    let named = args.within.as_deref().or(args.search.as_deref());
+    // Any other text may be a part of the name of any model.
+    let named = named.filter(|it| it.contains("://") && !it.starts_with("hf://"));
+    Box::pin(get::prepare::try_login(&steer, named)).await;
     let is_local = args.host.is_none() && !args.all;
     let host = match args.host {
         None if is_local => Some(

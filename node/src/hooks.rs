@@ -219,6 +219,27 @@ impl<'a> Hooks<'a> {
         notes.into_iter().map(carried).collect()
     }
 
+    /// Says of each file whether a cache has all of one of its tasks. That is `None` if the file was not found, but some
+    /// members were not asked or are too old to tell.
+    pub async fn find_files(
+        self,
+        topic: &Url,
+        files: &[Vec<ops::Sought>],
+        asks_members: bool,
+    ) -> Vec<Option<bool>> {
+        let topic = if asks_members {
+            ops::Topic::of(&self.0.ops, topic).await
+        } else {
+            ops::Topic::here(&self.0.ops, topic).await
+        };
+        topic.find_files(files).await
+    }
+
+    /// Finds out which keepers of a topic are silent, so that the next searches for notes do not wait for them.
+    pub async fn find_silent(self, topic: &Url) {
+        ops::Topic::of(&self.0.ops, topic).await.find_silent().await;
+    }
+
     /// The notes of the authorities that hold the content of `task`, all of which the caller has just downloaded.
     pub async fn proofs(self, task: TaskId, with_supplier: bool) -> Vec<JobNote> {
         let stored = self.store().and_then(|store| store.summary(task));

@@ -197,6 +197,8 @@ impl Node {
                 Environment::of_process(Arc::clone(&options.routes), config.source.cacert.clone()),
             ),
             settings: settings.subscribe(),
+            store: Arc::downgrade(&store),
+            silent: ops::Silent::default(),
             notes: Arc::new(Book::new(
                 &config.data,
                 context.removals.url_keys.clone(),

@@ -10,8 +10,7 @@ use anyhow::{Context as _, anyhow};
 use dfnode_content::destination::Destination;
 use dfnode_content::{Selection, moved, stamp};
 use dfnode_node::ambient::Clock;
-use dfnode_node::get::{Fetch, SourcePolicy};
-use dfnode_tracker::{Selector, TaskId};
+use dfnode_node::get::SourcePolicy;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
@@ -163,6 +162,10 @@ async fn run(
         print_plan(&plan, manner, is_json)?;
         return tally.outcome(count);
     }
+    let checking = shared
+        .stop
+        .run_until_cancelled(plan.check_going_back().boxed());
+    checking.await.ok_or_else(interrupted)??;
     // A snapshot's folder is named by its commit.
     let model = args.folder.hub_cache.then(|| name::of_folder(&urls[0]));
     let label = model.as_ref().unwrap_or(&plan.folder);
@@ -323,21 +326,6 @@ impl Tally {
     }
 }
 
-/// Names the request's file, whatever its signature or a hub's revision.
-fn lasting_name(request: &Fetch, is_pinned: bool) -> TaskId {
-    let mut url = request.url.clone();
-    if is_pinned {
-        url.set_query(None);
-    }
-    TaskId::of_url(&Selector {
-        url: &url,
-        filter: &request.filter,
-        tag: "",
-        headers: &[],
-        credential: None,
-    })
-}
-
 /// Downloads one file, unless it is there already.
 async fn fetch<'a>(
     shared: &Shared,
@@ -362,7 +350,7 @@ async fn fetch<'a>(
         .as_ref()
         .filter(|_| item.is_pinned && is_hub_branch(&entry.url));
     request.digest = digest.and_then(|digest| format!("sha256:{digest}").parse().ok());
-    let name = lasting_name(&request, item.is_pinned);
+    let name = plan::lasting_name(&request, item.is_pinned);
     let mut is_wrong = if item.is_pinned {
         listed::is_wrong(path, entry).await
     } else {
@@ -382,7 +370,7 @@ async fn fetch<'a>(
         expected: listed.filter(|_| is_validated),
         pinned: listed.filter(|_| item.is_pinned),
     };
-    let mut session = Session::new(shared, request, path, progress);
+    let mut session = Session::new(shared, plan.bound(item, request), path, progress);
     session.keep = snapshot.is_none().then_some(keep);
     let is_there = if snapshot.is_some() || is_empty {
         fs::metadata(path).is_ok_and(|found| found.is_file() && Some(found.len()) == entry.length)

@@ -10,7 +10,8 @@ use anyhow::anyhow;
 use dfnode_content::catalogue::notes::is_of_nothing;
 use dfnode_content::destination::Destination;
 use dfnode_node::get::{Fetch, GetError, GetSummary};
-use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES};
+use dfnode_node::ops::Meaning;
+use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES, is_hash};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Entry, check_scheme};
 use tokio::task::spawn_blocking;
@@ -60,11 +61,42 @@ pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> b
     if fs::symlink_metadata(link).is_ok_and(|it| it.is_symlink() && time(&it) > time(&found)) {
         return false;
     }
+    lacks_digest(blob, &found, digest).await
+}
+
+/// Whether `path` is a file with other content than the hub's file `entry`.
+pub(super) async fn differs(path: &Path, entry: &Entry) -> bool {
+    let Some(found) = fs::metadata(path).ok().filter(fs::Metadata::is_file) else {
+        return false;
+    };
+    match &entry.tag {
+        Some(digest) if entry.length.is_none_or(|it| it == found.len()) => {
+            lacks_digest(path, &found, digest).await
+        }
+        Some(_) | None => true,
+    }
+}
+
+/// The refusal to replace `path`, which may be of the later version that `meaning` passes over.
+pub(super) fn not_overwritten(path: &Path, meaning: &Meaning) -> Failure {
+    let mut advice = "download to another place".to_owned();
+    if is_hash(&meaning.version) {
+        advice = format!("{advice}, or add --revision {}", meaning.version);
+    }
+    let what = anyhow!(
+        "{} differs from {} and may be newer, so nothing was overwritten; {advice}",
+        path.display(),
+        Meaning::shown(&meaning.version)
+    );
+    Failure::new(Exit::SourceFailed, what)
+}
+
+async fn lacks_digest(blob: &Path, found: &fs::Metadata, digest: &str) -> bool {
     let Ok(mut file) = fs::File::open(blob) else {
         return true;
     };
     // A short file may be one in git, if the repository uses SHA-256.
-    let kind = if found.len() <= MAX_GIT_BYTES {
+    let kind = if found.len() <= MAX_GIT_BYTES || digest.len() == SHA1_DIGITS {
         DigestKind::Git
     } else {
         DigestKind::Sha256

@@ -3,7 +3,7 @@
 use anyhow::anyhow;
 use dfnode_content::{Access, Selection, local};
 use dfnode_node::get::{Fetch, GetError};
-use dfnode_node::ops::{ListFolder, Page};
+use dfnode_node::ops::{ListFolder, Meaning, Page, Recall};
 use dfnode_source::hubs::Place;
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Pause, Redacted};
@@ -31,6 +31,8 @@ pub(super) struct Listing<'a> {
     pub(super) missing: Vec<(String, Failure)>,
     /// Whether the cluster has answered for the source.
     pub(super) is_unconfirmed: bool,
+    /// Why it has answered with this version.
+    pub(super) meaning: Option<Meaning>,
 }
 
 impl Access for Listing<'_> {
@@ -60,13 +62,21 @@ impl Access for Listing<'_> {
             Box::pin(page(self.shared, request, cursor)).await
         };
         match page {
-            Ok(page) => {
+            Ok(mut page) => {
                 if page.is_unconfirmed() {
                     self.is_unconfirmed = true;
                     let folder = Redacted(&self.base.url);
                     print::note(format!(
                         "the source of {folder} is down or busy; using the last listing that the cluster knows"
                     ));
+                    if path.is_empty()
+                        && let Some((selected, meaning)) =
+                            Box::pin(recall(self.shared, self.base, self.selection)).await
+                    {
+                        print::note(&meaning);
+                        page = selected;
+                        self.meaning = Some(meaning);
+                    }
                 }
                 Ok(Some(page))
             }
@@ -97,6 +107,23 @@ impl Listing<'_> {
         }
         Ok(page)
     }
+}
+
+/// Asks the node what a folder or a hub's file means while its source is down. An older node cannot tell.
+pub(super) async fn recall(
+    shared: &Shared,
+    request: &Fetch,
+    selection: &Selection,
+) -> Option<(Page, Meaning)> {
+    let opened = shared.opener.open(request.clone()).await.ok()?;
+    let errand = Recall {
+        request: opened.request.clone(),
+        filters: selection.filters(),
+    };
+    Box::pin(shared.finder.lock().await.run(&errand))
+        .await
+        .ok()?
+        .ok()?
 }
 
 /// Has the node or a helper list a page.

@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
-use dfnode_node::ops::{ListFolder, OpError, Operation, Principal, ShowReason};
+use dfnode_node::ops::{ListFolder, OpError, Operation, Principal, Recall, ShowReason};
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
 use rustix::fs::{Access, access};
@@ -88,37 +88,28 @@ impl Errand for Fetch {
     }
 }
 
-impl Errand for ListFolder {
-    type Reply = Result<<Self as Operation>::Reply, OpError>;
+/// Makes errands of operations that have a `request`.
+macro_rules! errands {
+    ($($operation:ty),*) => {$(
+        impl Errand for $operation {
+            type Reply = Result<<Self as Operation>::Reply, OpError>;
 
-    fn request(&self) -> &Fetch {
-        &self.request
-    }
+            fn request(&self) -> &Fetch {
+                &self.request
+            }
 
-    async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Self::Reply, GetError> {
-        Ok(node.call(Principal::Owner(caller), self.clone()).await)
-    }
+            async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Self::Reply, GetError> {
+                Ok(node.call(Principal::Owner(caller), self.clone()).await)
+            }
 
-    async fn over_socket(&self, mut client: Client) -> Result<Self::Reply, ClientError> {
-        client.call(self).await
-    }
+            async fn over_socket(&self, mut client: Client) -> Result<Self::Reply, ClientError> {
+                client.call(self).await
+            }
+        }
+    )*};
 }
 
-impl Errand for ShowReason {
-    type Reply = Result<<Self as Operation>::Reply, OpError>;
-
-    fn request(&self) -> &Fetch {
-        &self.request
-    }
-
-    async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Self::Reply, GetError> {
-        Ok(node.call(Principal::Owner(caller), self.clone()).await)
-    }
-
-    async fn over_socket(&self, mut client: Client) -> Result<Self::Reply, ClientError> {
-        client.call(self).await
-    }
-}
+errands!(ListFolder, Recall, ShowReason);
 
 /// A running download.
 #[derive(Debug)]

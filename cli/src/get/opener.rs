@@ -243,6 +243,14 @@ impl Opened {
                 let gap = if advice.is_empty() { "" } else { "; " };
                 anyhow!("{error:#}{said}{gap}{advice}")
             }
+            (Some(GetError::SourceFailed { what }), _)
+                if self.auth.is_some() && Place::of(url).is_some() =>
+            {
+                let what = format!(
+                    "{what}{said}; a gated or private model is not served during an outage, even if it is pinned"
+                );
+                GetError::SourceFailed { what }.into()
+            }
             (Some(GetError::SourceFailed { what }), _) if reason.is_some() => {
                 let what = format!("{what}{said}");
                 GetError::SourceFailed { what }.into()
@@ -257,6 +265,9 @@ impl Opened {
                 if self.request.source != SourcePolicy::Never && Place::of(url).is_some() =>
             {
                 anyhow!("no peer has it, and the hub is down or busy")
+            }
+            (Some(GetError::NoSource), _) if self.request.version().is_some() => {
+                anyhow!("no peer has the listed version, and the source is down or busy")
             }
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
                 anyhow!("{error:#}{said}; {}", not_found_advice(url))

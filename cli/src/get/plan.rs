@@ -6,16 +6,17 @@ use std::path::{Path, PathBuf};
 use anyhow::anyhow;
 use dfnode_content::destination::Destination;
 use dfnode_content::hub_cache::Snapshot;
-use dfnode_content::{Contents, File, Selection, Target, resolve};
+use dfnode_content::{Contents, File, Selection, Target, moved, resolve, stamp};
 use dfnode_node::get::Fetch;
-use dfnode_node::ops::Entry;
+use dfnode_node::ops::{Entry, Meaning};
 use dfnode_source::hubs::Place;
 use dfnode_source::{Redacted, file_names, is_web};
+use dfnode_tracker::{Selector, TaskId};
 use url::Url;
 
 use super::listing::Listing;
 use super::shared::Shared;
-use super::{hub_tree, name, request};
+use super::{hub_tree, listed, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 
@@ -44,6 +45,8 @@ pub(super) struct Plan {
     pub(super) missing: Vec<(usize, PathBuf, Failure)>,
     /// The indexes of the bases whose listing the source has not confirmed.
     pub(super) unconfirmed: Vec<usize>,
+    /// What those bases mean, if the node has told.
+    meanings: BTreeMap<usize, Meaning>,
     /// The folder that messages name to the user.
     pub(super) folder: PathBuf,
 }
@@ -135,6 +138,71 @@ fn no_file(exit: Exit) -> Failure {
     Failure::new(exit, what)
 }
 
+/// Names the request's file, whatever its signature or a hub's revision.
+pub(super) fn lasting_name(request: &Fetch, is_pinned: bool) -> TaskId {
+    let mut url = request.url.clone();
+    if is_pinned {
+        url.set_query(None);
+    }
+    TaskId::of_url(&Selector {
+        url: &url,
+        filter: &request.filter,
+        tag: "",
+        headers: &[],
+        credential: None,
+    })
+}
+
+impl Plan {
+    /// The request for an item. If the cluster has answered for a store, it is for the version that was listed.
+    pub(super) fn bound(&self, item: &Item, request: Fetch) -> Fetch {
+        let binds_files = self
+            .meanings
+            .get(&item.base)
+            .is_some_and(|it| it.binds_files);
+        match item.entry.version() {
+            Some(version) if binds_files && item.entry.length != Some(0) => {
+                request.at_version(version)
+            }
+            Some(_) | None => request,
+        }
+    }
+
+    /// Fails if a file would be replaced with a version that may be older.
+    pub(super) async fn check_going_back(&self) -> Result<(), Failure> {
+        for (path, item) in &self.items {
+            let Some(meaning) = self
+                .meanings
+                .get(&item.base)
+                .filter(|it| it.may_be_outdated)
+            else {
+                continue;
+            };
+            let (base, snapshot) = &self.bases[item.base];
+            if let Some(snapshot) = snapshot {
+                match snapshot.differing_ref() {
+                    Some(path) => return Err(listed::not_overwritten(&path, meaning)),
+                    None => continue,
+                }
+            }
+            let entry = &item.entry;
+            let name = lasting_name(&moved(base, entry.url.clone()), item.is_pinned);
+            let differs = match entry.version() {
+                Some(version) if stamp::has(path, name, version) => false,
+                _ if item.is_pinned => listed::differs(path, entry).await,
+                Some(_) if entry.length != Some(0) => path.is_file(),
+                Some(_) | None => path
+                    .metadata()
+                    .is_ok_and(|found| entry.length.is_some_and(|it| it != found.len())),
+            };
+            if differs {
+                return Err(listed::not_overwritten(path, meaning));
+            }
+        }
+        Ok(())
+    }
+}
+
 /// These methods add the files of one base, before that base is pushed to the plan.
 impl Plan {
     fn miss(&mut self, path: PathBuf, failure: Failure) {
@@ -150,7 +218,9 @@ impl Plan {
     ) -> Result<(), Failure> {
         check_is_no_file(&folder.path)?;
         let missed = self.missing.len();
-        let contents = self.list(shared, base, selection, &folder.path).await?;
+        let contents = self
+            .list(shared, base, [selection; 2], &folder.path)
+            .await?;
         if contents.files.is_empty() && self.missing.len() == missed && !contents.is_filtered {
             // A store has no empty folders.
             let is_there = is_web(&base.url);
@@ -237,7 +307,7 @@ impl Plan {
         folder.url = place.url().map_err(Failure::usage)?;
         let (missed, everything) = (self.missing.len(), Selection::default());
         let mut contents = self
-            .list(shared, &folder, &everything, Path::new(""))
+            .list(shared, &folder, [&everything, &selection], Path::new(""))
             .await?;
         let is_whole = place.path.is_empty() && self.missing.len() == missed;
         let all = is_whole.then(|| contents.files.iter().map(|it| it.entry.clone()).collect());
@@ -296,23 +366,27 @@ impl Plan {
     }
 
     /// Lists the folder at `base`, which is saved as `output`. A folder in it that cannot be listed is missing.
+    /// During an outage, the version is one of which the cluster has the `wanted` files.
     async fn list(
         &mut self,
         shared: &Shared,
         base: &Fetch,
-        selection: &Selection,
+        [selection, wanted]: [&Selection; 2],
         output: &Path,
     ) -> Result<Contents, Failure> {
         let mut listing = Listing {
             shared,
             base,
-            selection,
+            selection: wanted,
+            meaning: None,
             missing: Vec::new(),
             is_unconfirmed: false,
         };
         let contents = resolve(&Target::Folder(base.url.clone()), selection, &mut listing).await;
         self.unconfirmed
             .extend(listing.is_unconfirmed.then_some(self.bases.len()));
+        self.meanings
+            .extend(listing.meaning.map(|it| (self.bases.len(), it)));
         for (path, failure) in listing.missing {
             self.miss(output.join(path), failure);
         }

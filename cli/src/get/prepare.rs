@@ -1,5 +1,8 @@
 //! Prepares the requests of a preheat or pin as `get` would, so that they name the same tasks.
 
+use dfnode_cluster::jobs::TryLogin;
+use dfnode_node::get::Fetch;
+use dfnode_source::hubs::Place;
 use url::Url;
 
 use super::opener::Opened;
@@ -7,6 +10,7 @@ use super::opener::Opener;
 use super::request;
 use super::shared::{Shared, over_file};
 use crate::args::{EmbeddedArgs, GetOptions, JobArgs};
+use crate::client::Steer;
 use crate::exit::Failure;
 
 /// Returns the request for each URL, with this user's credential.
@@ -31,4 +35,22 @@ pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<Opened>
 pub(crate) async fn locate(url: &Url) -> Option<Url> {
     let located = Opener::default().locate(url).await;
     located.ok().filter(|located| located != url)
+}
+
+/// Has the node try this user's login for the model with this `name`, or without one for all models at Hugging Face.
+/// Returns `None` if there is nothing to try, or the node is too old.
+pub(crate) async fn try_login(steer: &Steer, name: Option<&str>) -> Option<()> {
+    let url: Url = name.unwrap_or("hf://any/model").parse().ok()?;
+    Place::of(&url)?.ok()?;
+    steer.check_trust().ok()?;
+    let opened = Opener::default().open(Fetch::new(url)).await.ok()?;
+    opened.request.auth()?;
+    let request = opened.request.clone();
+    steer
+        .call(TryLogin {
+            request,
+            is_for_all: name.is_none(),
+        })
+        .await
+        .ok()
 }

@@ -264,6 +264,7 @@ impl<'a> Session<'a> {
             }
             match event {
                 Ok(GetEvent::Done(summary)) => {
+                    Box::pin(self.check_going_back(&summary)).await?;
                     let doubt = Box::pin(self.check_listed_length(&summary)).await?;
                     self.verify(file, summary.bytes)
                         .await

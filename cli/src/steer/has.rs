@@ -17,6 +17,8 @@ use crate::{get, print};
 
 /// The pauses between the questions of `--wait`.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+/// While a version is passed over, the node asks its source only for every so many of them, because of its rate limit.
+const QUESTIONS_PER_PROBE: u32 = 15;
 
 pub(super) async fn command(
     name: String,
@@ -33,8 +35,12 @@ pub(super) async fn command(
     };
     let name = located.map_or(name, String::from);
     let (mut login, mut said, mut attempt) = (None, String::new(), 0_u32);
+    let mut is_passed_over = false;
     let reply = loop {
-        let why = match ask(&name, &mut login, common).await {
+        let is_offline = is_passed_over && !attempt.is_multiple_of(QUESTIONS_PER_PROBE);
+        let asked = Box::pin(ask(&name, &mut login, is_offline, common)).await;
+        is_passed_over = asked.as_ref().is_ok_and(|it| it.passed_over.is_some());
+        let why = match asked {
             Ok(reply) if reply.has || !waits => break reply,
             Err(failure) if !waits || matches!(failure.exit, Exit::Usage | Exit::Cluster) => {
                 return Err(failure);
@@ -53,6 +59,9 @@ pub(super) async fn command(
         print::json(&reply)?;
     } else {
         print::line(if reply.has { "yes" } else { "no" })?;
+        if let (Some(meaning), Some(_)) = (&reply.meaning, &reply.passed_over) {
+            print::note(meaning);
+        }
         if !reply.has && matches!(target, Target::File(_)) && stderr().is_terminal() {
             print::note("a download with --tag does not count, although `dfnode ls` lists it");
         }
@@ -64,6 +73,7 @@ pub(super) async fn command(
 async fn ask(
     name: &str,
     found: &mut Option<StoredLogin>,
+    is_offline: bool,
     common: &SteerArgs,
 ) -> Result<HasReply, Failure> {
     let (steer, none) = (Steer::of(common).await?, StoredLogin::default());
@@ -74,7 +84,14 @@ async fn ask(
         },
         Ok(_) | Err(_) => &none,
     };
+    Box::pin(get::prepare::try_login(&steer, Some(name))).await;
     let (name, login) = (name.to_owned(), stored.login.clone());
-    let reply = steer.call(Has { name, login }).await;
+    let reply = steer
+        .call(Has {
+            name,
+            login,
+            is_offline,
+        })
+        .await;
     reply.map_err(|failure| with_advice(failure, stored))
 }

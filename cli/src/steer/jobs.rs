@@ -4,7 +4,7 @@ use dfnode_cluster::Error;
 use dfnode_cluster::commands::WithKey;
 use dfnode_cluster::jobs::{CancelJob, JobView, ListJobs, ShowJob, StartJob};
 use dfnode_cluster::shares::ListShares;
-use dfnode_node::ops::Operation;
+use dfnode_node::ops::{Meaning, Operation};
 
 use super::format::{table_or, time};
 use super::logins::Logins;
@@ -62,6 +62,7 @@ where
         }
     };
     logins.warn();
+    print::warnings(&job.warnings);
     print::warnings(job.skipped.iter().map(|it| format!("skipped {it}")));
     if job.pin && job.wanted == 0 {
         print::warnings([format!(
@@ -166,7 +167,11 @@ fn list(jobs: &[JobView]) -> String {
             progress::kind(job).to_owned(),
             format!("{}/{}", job.ready, job.wanted),
         );
-        let what = format!("{} on {}", progress::name(job), job.place);
+        let version = job.names.first().and_then(|name| job.versions.get(name));
+        let version = version
+            .map(|it| format!(" ({})", Meaning::shown(it)))
+            .unwrap_or_default();
+        let what = format!("{} on {}{version}", progress::name(job), job.place);
         [
             job.id.to_string(),
             kind,

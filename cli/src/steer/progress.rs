@@ -125,7 +125,12 @@ pub(super) fn details(job: &JobView) -> String {
         ["HOST", "ADDRESS", "HAS", "STATE"],
         job.hosts.iter().map(row),
     );
-    let text = format!("{}, by {}\n{}\n{hosts}", heading(job), job.by, summary(job));
+    let mut lines = vec![format!("{}, by {}", heading(job), job.by), summary(job)];
+    for (name, version) in &job.versions {
+        lines.push(format!("{name} is at {version}"));
+    }
+    lines.push(hosts);
+    let text = lines.join("\n");
     format!("{}\n", text.trim_end())
 }
 

@@ -26,7 +26,7 @@ use self::retries::{Waiter, ask_or_recall};
 use crate::confinement::Confinement;
 use crate::get::{Caller, DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
-use crate::stand_in::{StandIn, Witness};
+use crate::stand_in::{Filters, Meaning, StandIn, Witness};
 
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
@@ -221,7 +221,7 @@ impl Sources {
         let waiter = Waiter::Within(request.timeout.unwrap_or(Duration::MAX));
         let named = self.direct(&settings, uid, &mut request, &waiter).await?;
         let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
-        let mut page = waiter
+        let page = waiter
             .retry(|failures| async move {
                 let _turn = self.listings.acquire().await;
                 if let Some(stand_in) = self.stand_in(request).filter(|_| cursor.is_none()) {
@@ -232,16 +232,28 @@ impl Sources {
                 self.source.list(&read, cursor).await
             })
             .await?;
-        // A caller gives its token only to the endpoint that it has named.
-        if let Some(Ok(named)) = named.as_ref().and_then(Place::of) {
-            for entry in &mut page.entries {
-                if let Some(Ok(place)) = Place::of(&entry.url) {
-                    let endpoint = named.endpoint.clone();
-                    entry.url = Place { endpoint, ..place }.url().map_err(usage)?;
-                }
-            }
-        }
-        Ok(page)
+        at_endpoint_of(named.as_ref(), page)
+    }
+
+    /// See [`StandIn::recall`].
+    pub async fn recall(
+        &self,
+        settings: SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+        filters: &Filters,
+    ) -> Option<(Page, Meaning)> {
+        let waiter = Waiter::Within(Duration::ZERO);
+        let named = self
+            .direct(&settings, uid, &mut request, &waiter)
+            .await
+            .ok()?;
+        let (page, meaning) = self
+            .stand_in(&request)?
+            .recall(&request, filters)
+            .await
+            .ok()?;
+        Some((at_endpoint_of(named.as_ref(), page).ok()?, meaning))
     }
 
     /// A request of the local user `uid` with the server and the credential that the node gives it.
@@ -378,6 +390,19 @@ impl Sources {
         }
         Ok(())
     }
+}
+
+/// Moves a hub's page to the endpoint that the caller has `named`, because the caller gives its token only to that.
+fn at_endpoint_of(named: Option<&Url>, mut page: Page) -> Result<Page, GetError> {
+    if let Some(Ok(named)) = named.and_then(Place::of) {
+        for entry in &mut page.entries {
+            if let Some(Ok(place)) = Place::of(&entry.url) {
+                let endpoint = named.endpoint.clone();
+                entry.url = Place { endpoint, ..place }.url().map_err(usage)?;
+            }
+        }
+    }
+    Ok(page)
 }
 
 /// Prepares the request for a shared file, or for the list of a shared folder.

@@ -1,11 +1,13 @@
 //! The seam at which a daemon's catalogue hears what hubs and folders say, and answers for them during an outage.
 
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use dfnode_source::Page;
-use dfnode_source::hubs::{File, Place, Question};
+use dfnode_source::hubs::{File, Place, Question, is_hash};
 use dfnode_tracker::SourceFailure;
+use serde::{Deserialize, Serialize};
 
 use crate::get::Fetch;
 
@@ -32,6 +34,79 @@ pub enum Witness {
     Notes,
 }
 
+/// A caller's selection of the files of a folder, as it travels to the node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Filters {
+    /// The patterns of `--include`.
+    pub include: Vec<String>,
+    /// The patterns of `--exclude`.
+    pub exclude: Vec<String>,
+    /// The limit on the levels of folders.
+    pub levels: Option<usize>,
+    /// The expression that URLs must match.
+    pub accept: Option<String>,
+    /// The expression that URLs must not match.
+    pub reject: Option<String>,
+}
+
+/// What a name means while its source is down. It prints the sentence that every command shows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Meaning {
+    /// The tag, branch or folder.
+    pub name: String,
+    /// The digest, the commit, or a short hash of the listing.
+    pub version: String,
+    /// Whether a pin has that version.
+    pub is_pinned: bool,
+    /// The latest version, if that is another.
+    pub passed_over: Option<String>,
+    /// How many wanted files the cluster lacks of the latest version. `None` if its files are unknown.
+    pub lacking: Option<usize>,
+    /// Whether each file of a folder must be fetched in the version that the listing names.
+    pub binds_files: bool,
+    /// Whether a caller on this host may have had a later version, whose files must not be overwritten.
+    pub may_be_outdated: bool,
+}
+
+impl Meaning {
+    /// A version as messages name it.
+    pub fn shown(version: &str) -> String {
+        let (kind, digits) = match version.strip_prefix("sha256:") {
+            Some(digits) => ("image sha256:", digits),
+            None if is_hash(version) => ("commit ", version),
+            None => ("listing ", version),
+        };
+        // A member may have written it.
+        let digits: String = digits
+            .chars()
+            .filter(char::is_ascii_hexdigit)
+            .take(12)
+            .collect();
+        format!("{kind}{digits}")
+    }
+}
+
+impl fmt::Display for Meaning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let version = Self::shown(&self.version);
+        let pinned = if self.is_pinned { " (pinned)" } else { "" };
+        write!(
+            f,
+            "without its source, {} means {version}{pinned}",
+            self.name
+        )?;
+        let Some(later) = self.passed_over.as_deref().map(Self::shown) else {
+            return Ok(());
+        };
+        match self.lacking {
+            None => write!(f, "; the files of the later {later} are unknown"),
+            Some(1) => write!(f, "; the later {later} lacks 1 file"),
+            Some(count) => write!(f, "; the later {later} lacks {count} files"),
+        }
+    }
+}
+
 /// Asks a source once. If that is down, it answers with what the source gave to anybody before.
 pub trait StandIn: Send + Sync {
     /// Describes a hub's file.
@@ -44,6 +119,13 @@ pub trait StandIn: Send + Sync {
 
     /// Lists the first page of a folder.
     fn first_page(self: Arc<Self>, attempt: Attempt<'_>) -> Answer<'_, Page>;
+
+    /// Says without the source what a folder or a hub's file means to a caller with these filters, and lists that version.
+    fn recall<'a>(
+        self: Arc<Self>,
+        request: &'a Fetch,
+        filters: &'a Filters,
+    ) -> Answer<'a, (Page, Meaning)>;
 
     /// Finds the owner that `place` lacks. If the request forbids the source, only the notes are asked.
     fn with_owner<'a>(

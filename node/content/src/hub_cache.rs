@@ -91,6 +91,12 @@ impl Snapshot {
         self.repository.join(format!("trees/{}.json", self.commit))
     }
 
+    /// The file that points the revision to another commit, if there is one.
+    pub fn differing_ref(&self) -> Option<PathBuf> {
+        let path = self.repository.join("refs").join(&self.revision);
+        (path.is_file() && fs::read_to_string(&path).ok()?.trim() != self.commit).then_some(path)
+    }
+
     /// Points the revision to this commit. Offline, programs then load it, so it must have all selected files.
     ///
     /// # Errors

@@ -189,13 +189,7 @@ async fn folder<A: Access>(
                 let what = "it is down or busy".to_owned();
                 return Err(access.failed(plain(&base.url), GetError::SourceFailed { what }));
             }
-            pages.add(&path, page, |path, url| {
-                if path.ends_with('/') {
-                    selection.enters(path, url)
-                } else {
-                    selection.takes(path, url)
-                }
-            });
+            pages.add(&path, page, |path, url| selection.wants(path, url));
         }
         match page {
             Some(page) => walk

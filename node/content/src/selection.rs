@@ -1,5 +1,6 @@
 //! Which files of a folder or an image are downloaded.
 
+use dfnode_api::stand_in::Filters;
 use glob::Pattern;
 use regex::Regex;
 use url::Url;
@@ -22,6 +23,43 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// The form in which it travels to a node.
+    pub fn filters(&self) -> Filters {
+        Filters {
+            include: self.include.iter().map(ToString::to_string).collect(),
+            exclude: self.exclude.iter().map(ToString::to_string).collect(),
+            levels: self.levels,
+            accept: self.accept.as_ref().map(ToString::to_string),
+            reject: self.reject.as_ref().map(ToString::to_string),
+        }
+    }
+
+    /// Returns `None` if a filter is malformed.
+    pub(crate) fn of(filters: &Filters) -> Option<Self> {
+        let patterns = |all: &[String]| {
+            all.iter()
+                .map(|it| it.parse().ok())
+                .collect::<Option<Vec<Pattern>>>()
+        };
+        Some(Self {
+            include: patterns(&filters.include)?,
+            exclude: patterns(&filters.exclude)?,
+            levels: filters.levels,
+            accept: filters.accept.as_deref().map(Regex::new).transpose().ok()?,
+            reject: filters.reject.as_deref().map(Regex::new).transpose().ok()?,
+            platforms: Vec::new(),
+        })
+    }
+
+    /// Whether it enters the folder `path`, or takes the file.
+    pub(crate) fn wants(&self, path: &str, url: &Url) -> bool {
+        if path.ends_with('/') {
+            self.enters(path, url)
+        } else {
+            self.takes(path, url)
+        }
+    }
+
     /// Whether to look into the folder `path`, which ends in `/`.
     pub fn enters(&self, path: &str, url: &Url) -> bool {
         self.levels

@@ -41,6 +41,8 @@ pub(crate) struct Operations {
     pub(crate) settings: watch::Receiver<Settings>,
     pub(crate) removals: Arc<Removals>,
     pub(crate) notes: Arc<Book>,
+    pub(crate) store: std::sync::Weak<dfnode_store::Store>,
+    pub(crate) silent: super::Silent,
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,
     pub(crate) news: Arc<News>,

@@ -1,9 +1,10 @@
-//! The operation that lists a folder of a source.
+//! The operations that list a folder of a source.
 
 use std::sync::Arc;
 
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
+use dfnode_api::stand_in::{Filters, Meaning};
 use dfnode_source::{Page, is_web};
 use serde::{Deserialize, Serialize};
 
@@ -19,16 +20,42 @@ pub struct ListFolder {
     pub cursor: Option<String>,
 }
 
+/// Asks what a folder or a hub's file means while its source is down, and for the listing of that version.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Recall {
+    /// The folder or file.
+    pub request: Fetch,
+    /// The files that the caller wants.
+    pub filters: Filters,
+}
+
+fn uid_of(who: Principal) -> u32 {
+    if let Principal::Owner(caller) | Principal::User(caller) = who {
+        caller.uid
+    } else {
+        rustix::process::getuid().as_raw()
+    }
+}
+
+pub(super) async fn recall(
+    node: Arc<Operations>,
+    who: Principal,
+    Recall { request, filters }: Recall,
+) -> Result<Option<(Page, Meaning)>, OpError> {
+    let settings = node.settings.borrow().of_sources();
+    Ok(Box::pin(
+        node.sources
+            .recall(settings, uid_of(who), request, &filters),
+    )
+    .await)
+}
+
 pub(super) async fn list(
     node: Arc<Operations>,
     who: Principal,
     ListFolder { request, cursor }: ListFolder,
 ) -> Result<Result<Page, GetError>, OpError> {
-    let uid = if let Principal::Owner(caller) | Principal::User(caller) = who {
-        caller.uid
-    } else {
-        rustix::process::getuid().as_raw()
-    };
+    let uid = uid_of(who);
     let settings = node.settings.borrow().of_sources();
     let listed =
         Box::pin(

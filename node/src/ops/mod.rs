@@ -31,12 +31,16 @@ pub use self::everywhere::RemoveCopies;
 pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::everywhere::{remove_by, remove_here};
 pub use self::folders::ListFolder;
+#[doc(hidden)]
+pub use self::folders::Recall;
 pub use self::layers::ShowLayers;
 pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
-pub(crate) use self::notes::Topic;
-use self::notes::{FindNotes, KeepNotes, SentNote};
+#[doc(hidden)]
+pub use self::notes::Sought;
+use self::notes::{FindFiles, FindNotes, KeepNotes, SentNote};
+pub(crate) use self::notes::{Silent, Topic};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 #[doc(hidden)]
 pub use self::reasons::ShowReason;
@@ -50,6 +54,8 @@ use crate::web::pages;
 #[doc(hidden)]
 pub use crate::web::pages::answer;
 pub use dfnode_api::principal::{Principal, Right};
+#[doc(hidden)]
+pub use dfnode_api::stand_in::{Filters, Meaning};
 pub use dfnode_source::{Entry, Page};
 pub use dfnode_store::containerd::Layers;
 
@@ -68,12 +74,14 @@ crate::operations! {
         "remove":            Remove           => Result<RemoveOutcome, RemoveError>,  Use,    removal::remove;
         "announce-removal":  AnnounceRemoval  => Result<RemoveOutcome, RemoveError>,  Manage, removal::announce;
         "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
+        "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
         "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
         "remove-copies":     RemoveCopies     => Removed,                             Member, everywhere::remove_copies;
         "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
         "keep-notes":        KeepNotes        => (),                                  Member, notes::keep_here;
+        "find-files":        FindFiles        => Vec<usize>,                          Member, notes::files_here;
         "trace-uploads":     TraceUploads     => (),                                  Member, traces::answer;
     }
     pages::page {
@@ -141,14 +149,27 @@ mod tests {
             user,
             [
                 &views[..],
-                &["checkup", "remove", "list-folder", "reason", "layers"]
+                &[
+                    "checkup",
+                    "remove",
+                    "list-folder",
+                    "recall",
+                    "reason",
+                    "layers"
+                ]
             ]
             .concat()
         );
         let peer = allowed(Principal::Peer(PeerId::from_bytes([1; 32])));
         assert_eq!(
             peer,
-            ["remove-copies", "find-notes", "keep-notes", "trace-uploads"]
+            [
+                "remove-copies",
+                "find-notes",
+                "keep-notes",
+                "find-files",
+                "trace-uploads"
+            ]
         );
     }
 

@@ -1,23 +1,25 @@
-//! Exchanges [notes](crate::notes) with members.
+//! Exchanges [notes](crate::notes) with members, and asks them which files they have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::principal::Principal;
-use dfnode_gossip::Member;
+use dfnode_gossip::{Member, PeerId};
 use dfnode_store::notes::book::{Name, from_hex, to_hex};
 use dfnode_store::notes::{Found, Note, Reach};
+use dfnode_tracker::{TaskId, VersionId};
 use dfnode_transport::Transport;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 use super::cluster::ask;
 use super::dispatch::Operations;
-use super::operation::{Call, OpError};
+use super::operation::{Call, OpError, OpErrorKind, Operation};
 use crate::driver::Command;
 
 /// How many members keep a topic's notes.
@@ -30,6 +32,42 @@ const MAX_BATCH: usize = 24;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the others have to reply with a younger note, once one of each name is found.
 const LATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a member has to reply after it has left a request unanswered, and for how long that holds.
+const SILENT_TIMEOUT: Duration = Duration::from_millis(50);
+const SILENT_AGE: Duration = Duration::from_secs(10);
+/// The limit on the tasks in one request, and on those of one search.
+const MAX_TASKS: usize = 192;
+const MAX_SEARCHED_TASKS: usize = 4096;
+
+/// The members that have lately left a request unanswered. One answer to a client takes several searches, and the client
+/// would give up if each of them waited for such a member.
+#[derive(Debug, Default)]
+pub(crate) struct Silent(Mutex<BTreeMap<PeerId, Instant>>);
+
+impl Silent {
+    fn has(&self, peer: PeerId) -> bool {
+        self.0
+            .lock()
+            .get(&peer)
+            .is_some_and(|it| it.elapsed() < SILENT_AGE)
+    }
+
+    fn set(&self, peer: PeerId, is_silent: bool) {
+        let mut all = self.0.lock();
+        all.retain(|other, since| *other != peer && since.elapsed() < SILENT_AGE);
+        if is_silent {
+            all.insert(peer, Instant::now());
+        }
+    }
+}
+
+/// A task, and the version that it must have, if any.
+pub type Sought = (TaskId, Option<VersionId>);
+
+/// Asks a member for the positions of the files that are whole in its cache.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FindFiles(Vec<Sought>);
 
 /// Asks a member for the notes with these ids.
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,6 +120,26 @@ pub(super) fn keep_here(
     let notes = notes.filter_map(|sent| Some((from_hex(&sent.id)?, sent.note())));
     notes.for_each(move |(id, note)| node.notes.keep(id, note));
     std::future::ready(Ok(()))
+}
+
+pub(super) fn files_here(
+    node: Arc<Operations>,
+    _: Principal,
+    FindFiles(files): FindFiles,
+) -> impl Future<Output = Result<Vec<usize>, OpError>> {
+    let files = files.into_iter().take(MAX_TASKS).enumerate();
+    let whole = files.filter(move |(_, file)| is_here(&node, *file));
+    std::future::ready(Ok(whole.map(|(at, _)| at).collect()))
+}
+
+fn is_here(node: &Operations, (task, version): Sought) -> bool {
+    let Some(store) = node.store.upgrade() else {
+        return false;
+    };
+    match version {
+        Some(version) => store.find_version(task, version).is_some(),
+        None => store.has_all(task),
+    }
 }
 
 /// The notes of one topic, and the members in its order.
@@ -144,28 +202,104 @@ impl<'a> Topic<'a> {
         found
     }
 
+    /// Asks a member, and gives it little time if it has lately been silent.
+    async fn ask<O: Operation>(&self, member: &Member, call: &Call) -> Result<O::Reply, OpError> {
+        let transport = self.transport.as_ref().ok_or_else(OpError::stopping)?;
+        let was_silent = self.node.silent.has(member.peer);
+        let deadline = Instant::now() + if was_silent { SILENT_TIMEOUT } else { TIMEOUT };
+        let reply = ask::<O>(transport, member.clone(), call, deadline)
+            .await
+            .reply;
+        if reply.is_ok() {
+            self.node.silent.set(member.peer, false);
+        } else if !was_silent && Instant::now() >= deadline {
+            self.node.silent.set(member.peer, true);
+        }
+        reply
+    }
+
+    /// Finds out which members are silent, so that the next searches do not wait for them.
+    pub(crate) async fn find_silent(&self) {
+        let (Some(transport), Ok(call)) = (&self.transport, Call::of(&FindNotes(Vec::new())))
+        else {
+            return;
+        };
+        let deadline = Instant::now() + TIMEOUT;
+        let mut asks = Vec::new();
+        for member in &self.members {
+            asks.push(ask::<FindNotes>(transport, member.clone(), &call, deadline).boxed());
+        }
+        let hosts = futures::future::join_all(asks).await;
+        for (member, host) in self.members.iter().zip(hosts) {
+            self.node.silent.set(member.peer, host.reply.is_err());
+        }
+    }
+
+    /// See [`Hooks::find_files`](crate::hooks::Hooks::find_files).
+    pub(crate) async fn find_files(&self, files: &[Vec<Sought>]) -> Vec<Option<bool>> {
+        let mut lacking = BTreeSet::new();
+        let mut sought = Vec::new();
+        for (at, tasks) in files.iter().enumerate() {
+            if !tasks.iter().any(|it| is_here(self.node, *it)) {
+                lacking.insert(at);
+                sought.extend(tasks.iter().map(|it| (at, *it)));
+            }
+        }
+        let mut is_sure = self.transport.is_some()
+            && self.members.len() < MAX_SEARCHED
+            && sought.len() <= MAX_SEARCHED_TASKS;
+        sought.truncate(MAX_SEARCHED_TASKS);
+        for batch in sought.chunks(MAX_TASKS) {
+            let Ok(call) = Call::of(&FindFiles(batch.iter().map(|it| it.1).collect())) else {
+                continue;
+            };
+            let mut replies = FuturesUnordered::new();
+            for member in &self.members {
+                replies.push(self.ask::<FindFiles>(member, &call).boxed());
+            }
+            while !lacking.is_empty()
+                && let Some(reply) = replies.next().await
+            {
+                is_sure &= !matches!(&reply, Err(error) if error.kind == OpErrorKind::TooOld);
+                for position in reply.unwrap_or_default() {
+                    if let Some((at, _)) = batch.get(position) {
+                        lacking.remove(at);
+                    }
+                }
+            }
+        }
+        let verdict = |at| {
+            if lacking.contains(&at) {
+                is_sure.then_some(false)
+            } else {
+                Some(true)
+            }
+        };
+        (0..files.len()).map(verdict).collect()
+    }
+
     async fn search(&self, members: &[Member], names: &[Name], found: &mut [Found]) {
         let mut places = BTreeMap::new();
         for (place, name) in names.iter().enumerate() {
             places.extend(self.node.notes.ids(name).map(|id| (to_hex(&id), place)));
         }
         let request = FindNotes(places.keys().cloned().collect());
-        let (Some(transport), Ok(call)) = (&self.transport, Call::of(&request)) else {
+        let Ok(call) = Call::of(&request) else {
             return;
         };
-        let mut deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Instant::now() + TIMEOUT + LATE_TIMEOUT;
         let mut replies = FuturesUnordered::new();
         for member in members {
-            replies.push(ask::<FindNotes>(transport, member.clone(), &call, deadline).boxed());
+            replies.push(self.ask::<FindNotes>(member, &call).boxed());
         }
         loop {
             if is_whole(found) {
                 deadline = deadline.min(Instant::now() + LATE_TIMEOUT);
             }
-            let Ok(Some(host)) = timeout_at(deadline, replies.next()).await else {
+            let Ok(Some(reply)) = timeout_at(deadline, replies.next()).await else {
                 return;
             };
-            for sent in host.reply.unwrap_or_default() {
+            for sent in reply.unwrap_or_default() {
                 if let Some(place) = places.get(&sent.id) {
                     found[*place].add(sent.note());
                 }

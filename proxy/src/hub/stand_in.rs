@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
+use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree, Wanted};
 use dfnode_http::Body;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{Place, is_hash};
 use hyper::{Response, Uri};
 use serde_json::{Value, json};
+use tracing::warn;
 use url::form_urlencoded;
 
 use super::page::{self, absent};
@@ -22,7 +23,7 @@ const POINTER_BYTES: usize = 126;
 /// The hub's own 404 for a file that is noted as absent. Clients take any other for a failure.
 pub(super) async fn absent_file(shared: &ProxyContext, place: &Place) -> Option<Response<Body>> {
     let noted = Repository::of(&shared.notes, place, None)?
-        .recall_file(Reach::Here)
+        .recall_file(Wanted::Unstated, Reach::Here)
         .await?;
     noted.file.is_none().then(|| absent(Some(noted.commit)))
 }
@@ -48,7 +49,14 @@ pub(super) async fn listing(
         .as_str()
         .replacen(&top.name(), &place.name(), 1);
     let repository = repository(&place)?;
-    let tree = async { Some((listing?, repository.recall_tree(Reach::Wide).await?)) };
+    let tree = async {
+        let listing = listing?;
+        let (commit, tree, meaning) = repository.recall_tree(Wanted::Unstated).await?;
+        if let Some(meaning) = meaning {
+            warn!("{meaning}");
+        }
+        Some((listing, (commit, tree)))
+    };
     match tokio::join!(repository.recall_page(&target), tree) {
         (Some(Record::Page(page)), None) => Some(page::response(page)),
         // The hub's own page has more details, but may be of another commit.

@@ -23,6 +23,10 @@ fn target_of(request: &Request<()>) -> &str {
         .map_or("", |target| target.as_str())
 }
 
+fn repository_of(shared: &ProxyContext, place: &Place) -> Option<Repository> {
+    Some(Repository::of(&shared.notes, place, None)?.within(shared.client.allowlist.clone()))
+}
+
 /// Notes a page of a listing.
 pub(super) fn saw_page(
     shared: &Arc<ProxyContext>,
@@ -33,11 +37,20 @@ pub(super) fn saw_page(
 ) {
     let (listing, place) = Listing::of(top, request.uri()).unzip();
     let place = place.unwrap_or_else(|| top.clone());
-    let repository = Repository::of(&shared.notes, &place, None);
-    let is_news = |it: &Repository| it.takes_notes() && it.is_news(target_of(&request), &page.json);
-    let Some(repository) = repository.filter(is_news) else {
+    let Some(repository) = repository_of(shared, &place).filter(Repository::takes_notes) else {
         return;
     };
+    if !repository.is_news(target_of(&request), &page.json) {
+        // Another client or host may have seen another commit meanwhile.
+        if listing == Some(Listing::Description)
+            && let Some(commit) = page::commit_of(&page)
+        {
+            shared
+                .notes
+                .spawn(Box::pin(async move { repository.confirm(&commit).await }));
+        }
+        return;
+    }
     let (client, origin) = (Arc::clone(&shared.client), site.origin.clone());
     shared.notes.spawn(Box::pin(async move {
         if remove_login(request.headers_mut()) {
@@ -129,7 +142,7 @@ pub(super) fn saw_relayed(
     answer: &Response<Body>,
 ) {
     let is_listing = place.path.is_empty();
-    let found = Lack::of(answer, is_listing).zip(Repository::of(&shared.notes, place, None));
+    let found = Lack::of(answer, is_listing).zip(repository_of(shared, place));
     let Some((lack, repository)) =
         found.filter(|(lack, it)| *lack == Lack::Refused || it.takes_notes())
     else {

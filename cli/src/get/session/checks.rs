@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_content::Selection;
 use dfnode_node::get::{CacheFile, GetSummary, SourcePolicy};
+use dfnode_source::hubs::{Place, is_hash};
 use tokio::task::spawn_blocking;
 
 use super::{Attempt, Session};
 use crate::checksum::Checksum;
 use crate::exit::Failure;
-use crate::get::listed;
+use crate::get::output::is_stdout;
+use crate::get::{listed, listing};
 use crate::interrupt::interrupted;
+use crate::print;
 
 impl Session<'_> {
     /// Compares the length of a complete download with the listing's. Returns any warning for the user.
@@ -39,6 +43,35 @@ impl Session<'_> {
         checked
             .unwrap_or_else(|| Err(interrupted()))
             .map_err(Attempt::Failed)
+    }
+
+    /// Says what the branch of a single file has meant during an outage. Fails if that would replace a differing file,
+    /// and a later commit was passed over.
+    pub(super) async fn check_going_back(&mut self, summary: &GetSummary) -> Result<(), Attempt> {
+        let url = &self.request.url;
+        if !summary.is_unconfirmed()
+            || url.scheme() != "hf"
+            || matches!(Place::of(url), Some(Ok(it)) if is_hash(&it.revision))
+        {
+            return Ok(());
+        }
+        let Some((page, meaning)) =
+            listing::recall(self.shared, &self.request, &Selection::default()).await
+        else {
+            return Ok(());
+        };
+        if !self.shared.is_quiet {
+            print::note(&meaning);
+        }
+        let path = self.output.as_ref().map(|it| it.path().to_owned());
+        if let (Some(path), [entry], Some(_)) = (path, &page.entries[..], &meaning.passed_over)
+            && !is_stdout(&path)
+            && self.request.range.is_none()
+            && listed::differs(&path, entry).await
+        {
+            return Err(Attempt::Failed(listed::not_overwritten(&path, &meaning)));
+        }
+        Ok(())
     }
 
     /// The digest that this process checks.

@@ -43,7 +43,7 @@ use crate::api::{self, harbor, openapi};
 use crate::error::Error;
 use crate::jobs::{
     self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, OfferVersion, ReadClock,
-    ShowJob, StartJob,
+    ShowJob, StartJob, TryLogin,
 };
 use crate::members::declined::{self, ListDeclined};
 use crate::members::label_set::LabelSet;
@@ -74,6 +74,7 @@ dfnode_node::operations! {
         "show-job":       WithKey<ShowJob>         => Reply<JobView>,           ViewerRole,   jobs::show,      GET "/api/v1/jobs/{job}";
         "cancel-job":     WithKey<CancelJob>       => Reply<Written>,           OperatorRole, jobs::cancel,    DELETE "/api/v1/jobs/{job}";
         "has":            WithKey<Has>             => Reply<HasReply>,          Use,          jobs::has,       POST "/api/v1/has";
+        "try-login":      WithKey<TryLogin>        => Reply<()>,                Use,          jobs::try_login;
         "list-shares":    WithKey<ListShares>      => Reply<Vec<ShareView>>,    Use,          shares::list,    GET "/api/v1/shares";
         "unshare":        WithKey<Unshare>         => Reply<Written>,           Use,          shares::unshare, DELETE "/api/v1/shares";
         "publish":        WithKey<Publish>         => Reply<Published>,         Use,          shares::publish;

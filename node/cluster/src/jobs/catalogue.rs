@@ -8,18 +8,6 @@ use dfnode_content::catalogue::{Catalogue, Resolved};
 use super::Jobs;
 use crate::entries::job::Job;
 
-/// Adds the commits of single files of hubs, which are known once the files have been read.
-pub(super) async fn add_commits(jobs: &Jobs, names: &mut [Resolved]) {
-    for resolved in names {
-        if let Ok(target @ Target::File(_)) = resolved.name.parse() {
-            let commit = Catalogue::of(&jobs.cx.node)
-                .commit_of(&target, &resolved.source)
-                .await;
-            resolved.version = commit.or_else(|| resolved.version.take());
-        }
-    }
-}
-
 /// Enters the images that the catalogue lacks, and then the jobs as they change.
 pub(super) fn start(jobs: &Arc<Jobs>) {
     let (own, catalogue, mut changes) = (

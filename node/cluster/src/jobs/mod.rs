@@ -4,18 +4,18 @@
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
 //! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
-//! - `request` checks a new job, `resolve` finds its files, `describe` their versions, `source` reads them, and
+//! - `request` checks a new job, `resolve` finds its files and versions, `source` reads them, and
 //!   `listing` writes their list. `reading` has the state of one file, and `retries` says when it is read again.
 //! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
 //! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
 //!   `versions` says which version of a file a job keeps, and `holders` gets that from the hosts that hold it.
+//! - `presence` answers `has`, and `readers` finds the private models that a user may read.
 //! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
 //!   up, with a `forecast`. `findings` has what the list of problems says of jobs, such as their `stalls`.
 
 mod blocked;
 mod catalogue;
 mod copy;
-mod describe;
 pub(crate) mod ending;
 pub(crate) mod findings;
 mod follow;
@@ -29,6 +29,7 @@ mod names;
 mod placement;
 mod presence;
 mod progress;
+mod readers;
 mod reading;
 pub(crate) mod region;
 mod request;
@@ -55,6 +56,8 @@ pub(crate) use self::names::without_version;
 pub(crate) use self::presence::has;
 pub use self::presence::{Has, HasReply};
 pub(crate) use self::progress::{Here, is_lack_of_room};
+pub use self::readers::TryLogin;
+pub(crate) use self::readers::try_login;
 pub use self::request::{Prepared, StartJob};
 pub(crate) use self::request::{record_failure, start_job};
 pub(crate) use self::resolve::patterns;

@@ -259,13 +259,14 @@ pub(crate) async fn start_job(
         variants,
         files,
         skipped,
+        resolved,
+        warnings,
     } = Box::pin(resolve(&jobs, &actor, &mut request)).await?;
     spec.typed = std::mem::replace(&mut spec.names, names);
     spec.typed
         .retain(|it| !spec.names.contains(it) && !spec.names.contains(&format!("{it}/")));
     spec.set_variants(variants);
     check_length(&spec).map_err(Error::Invalid)?;
-    let resolved = super::describe::describe(&jobs, actor.caller(), &request, &files).await;
     let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
     // There is no await between writing the job and spawning its reads, so a client that leaves cannot cause a job
     // without reads.
@@ -276,6 +277,7 @@ pub(crate) async fn start_job(
     Ok(JobView {
         skipped,
         replaced,
+        warnings,
         ..view
     })
 }

@@ -4,14 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::plain;
+use dfnode_api::sources::with_retries;
+use dfnode_content::catalogue::{Catalogue, Resolved, notes};
 use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
 use dfnode_content::{Access, Contents, File, Selection, Target};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::ops::{ListFolder, Principal};
+use dfnode_source::hubs::{Hub, Place, Question, is_hash};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, is_web};
 use dfnode_tracker::Digest;
+use tokio::time::timeout;
 use url::Url;
 
 use super::request::{Prepared, StartJob};
@@ -24,6 +28,10 @@ use crate::error::{Error, printable};
 const MAX_FILES: usize = 50_000;
 /// The limit on the skipped files that a reply names.
 const MAX_SKIPPED: usize = 20;
+/// The limit on what a job's feed says about its names. Hosts list the files of further names by their URLs.
+const MAX_RESOLVED_BYTES: usize = 8 * 1024;
+/// How long a source gets to show whether a pin's content is public. Only a warning depends on that.
+const PUBLIC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the names of a job stand for.
 #[derive(Default)]
@@ -34,6 +42,9 @@ pub(super) struct Found {
     pub(super) files: Vec<File>,
     /// The listed files that `get` could not write either, each with the reason.
     pub(super) skipped: Vec<String>,
+    /// The versions, as every host gets them.
+    pub(super) resolved: Vec<Resolved>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// If a store names another region, `request` is corrected.
@@ -63,7 +74,126 @@ pub(super) async fn resolve(
         found.skipped.truncate(MAX_SKIPPED);
         found.skipped.push(format!("{more} more"));
     }
+    found.resolved = for_feed(&found.resolved);
     Ok(found)
+}
+
+/// Leaves out a name that overlaps another revision of its model, because a job's list does not tell their files apart.
+fn for_feed(all: &[Resolved]) -> Vec<Resolved> {
+    let places: Vec<_> = all
+        .iter()
+        .map(|it| it.name.parse::<Target>().ok()?.place())
+        .collect();
+    let overlap = |(one, other): (&Place, &Place)| {
+        one.name() == other.name()
+            && (one.path.starts_with(&other.path) || other.path.starts_with(&one.path))
+    };
+    let mut kept = Vec::new();
+    let mut bytes = 0;
+    for (resolved, place) in all.iter().zip(&places) {
+        let mut others = all
+            .iter()
+            .zip(&places)
+            .filter(|it| it.0.version != resolved.version);
+        let is_ambiguous = others.any(|it| place.as_ref().zip(it.1.as_ref()).is_some_and(overlap));
+        bytes += serde_json::to_string(resolved).map_or(0, |text| text.len() + 1);
+        if !is_ambiguous && bytes <= MAX_RESOLVED_BYTES {
+            kept.push(resolved.clone());
+        }
+    }
+    kept
+}
+
+/// Gives a single file of a branch its commit, as a listing does for the files of a folder.
+async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut Contents) -> Result<(), Error> {
+    let (Some(Ok(place)), [file], None) = (
+        Place::of(&sent.url),
+        &mut contents.files[..],
+        &contents.version,
+    ) else {
+        return Ok(());
+    };
+    if place.hub == Hub::HuggingFace && !is_hash(&place.revision) {
+        let question = Question {
+            max_age: Duration::ZERO,
+            wants_details: false,
+        };
+        let described = with_retries(|_| jobs.cx.node.describe(sent, &place, question)).await;
+        let commit = described
+            .map_err(|error| Error::Source(file.name(), error))?
+            .revision;
+        file.entry.url = place
+            .at(&commit, &place.path)
+            .url()
+            .map_err(Error::Invalid)?;
+        contents.version = Some(commit);
+    }
+    Ok(())
+}
+
+impl Found {
+    /// Adds the version of a target. Returns its key, with the owner of its model.
+    async fn add_version(
+        &mut self,
+        access: &JobAccess<'_>,
+        request: &StartJob,
+        target: &Target,
+        contents: &mut Contents,
+    ) -> Result<String, Error> {
+        let jobs = access.jobs;
+        let sent = match target {
+            Target::Share(_) => return Ok(target.key()),
+            Target::Image(_) => None,
+            Target::File(url) | Target::Folder(url) | Target::Model(url) => {
+                Box::pin(
+                    jobs.cx
+                        .node
+                        .hooks()
+                        .as_sent(access.actor.caller().uid, access.request(url)?),
+                )
+                .await
+            }
+        };
+        let mut resolved = Resolved {
+            name: target.key(),
+            ..Resolved::default()
+        };
+        if let Some(sent) = &sent {
+            if !target.is_folder() {
+                Box::pin(find_commit(jobs, sent, contents)).await?;
+            }
+            resolved = Catalogue::describe(&Target::of_url(&sent.url, target.is_folder()), sent);
+            resolved.is_filtered = !request.include.is_empty() || !request.exclude.is_empty();
+        }
+        let place = target.place();
+        let lacks_owner = place.as_ref().is_some_and(|it| !it.has_owner());
+        let key = if lacks_owner {
+            resolved.name.clone()
+        } else {
+            target.key()
+        };
+        resolved.version = contents.version.clone().or_else(|| Some(place?.revision));
+        let is_described = sent.is_some() || target.url().is_none();
+        if is_described && (resolved.version.is_some() || target.is_folder()) {
+            self.resolved.push(resolved);
+        }
+        let asking = Box::pin(notes::job::is_private(
+            &jobs.notes,
+            sent.as_ref(),
+            &contents.files,
+        ));
+        if request.pin && timeout(PUBLIC_TIMEOUT, asking).await == Ok(Some(true)) {
+            let advice = match target {
+                Target::Image(_) => "; see the setting outage-pulls",
+                Target::Folder(url) if target.place().is_none() && !is_web(url) => {
+                    "; pin a public bucket with --anonymous"
+                }
+                Target::File(_) | Target::Folder(_) | Target::Model(_) | Target::Share(_) => "",
+            };
+            self.warnings.push(format!("{key} is not known to be public, so it will not be served during an outage of its source{advice}"));
+        }
+        Ok(key)
+    }
 }
 
 async fn add(
@@ -109,11 +239,12 @@ async fn add(
                 .to_owned(),
         ));
     }
+    let mut contents = dfnode_content::resolve(&target, &selection, &mut access).await?;
+    access.check_count(contents.files.len())?;
+    let key = Box::pin(found.add_version(&access, request, &target, &mut contents)).await?;
     let Contents {
         files, unusable, ..
-    } = dfnode_content::resolve(&target, &selection, &mut access).await?;
-    access.check_count(files.len())?;
-    let key = access.full_name(&target).await?;
+    } = contents;
     let folder = key.trim_end_matches('/');
     let mut skipped = unusable
         .iter()
@@ -196,20 +327,6 @@ pub(super) struct JobAccess<'a> {
     pub(super) earlier: usize,
     /// Whether the target is only asked about.
     pub(super) is_lookup: bool,
-}
-
-impl JobAccess<'_> {
-    /// The key of `target`, with the owner of its model.
-    async fn full_name(&self, target: &Target) -> Result<String, Error> {
-        let lacks_owner = target.place().is_some_and(|it| !it.has_owner());
-        let Some(url) = target.url().filter(|_| lacks_owner) else {
-            return Ok(target.key());
-        };
-        let (hooks, uid) = (self.jobs.cx.node.hooks(), self.actor.caller().uid);
-        let sent = Box::pin(hooks.as_sent(uid, self.request(url)?)).await;
-        let url = sent.as_ref().map_or(url, |it| &it.url);
-        Ok(Target::of_url(url, target.is_folder()).key())
-    }
 }
 
 impl Access for JobAccess<'_> {

@@ -129,7 +129,6 @@ impl JobSource {
         };
         let mut feed = self.feed();
         feed.resolved = std::mem::take(&mut self.resolved);
-        super::catalogue::add_commits(&jobs, &mut feed.resolved).await;
         drop(permit);
         if let Err(error) = outcome.and_then(|()| self.finish(&jobs, id, &mut feed)) {
             feed.error = Some(error.for_record());

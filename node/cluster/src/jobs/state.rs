@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::notes::Notes;
+use dfnode_content::upstream::Recent;
 use dfnode_node::Warning;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -21,6 +23,8 @@ use crate::record::RecordStore;
 const MAX_COPIES: usize = 64;
 /// The limit on jobs for which this host lists or reads files at once.
 const MAX_FED: usize = 64;
+/// How long a hub's consent lets a user see a private model.
+const READER_AGE: Duration = Duration::from_mins(1);
 
 pub(crate) struct Jobs {
     pub(crate) cx: Arc<Context>,
@@ -40,6 +44,8 @@ pub(crate) struct Jobs {
     /// The jobs that are in the catalogue, and whether all their files were here then.
     pub(super) catalogued: Arc<tokio::sync::Mutex<BTreeMap<u32, bool>>>,
     pub(super) stalls: Stalls,
+    /// The users whom a hub has lately let read a private model, each with its family and endpoint.
+    pub(crate) readers: Recent<(u32, String, String)>,
     pub(super) copies: Semaphore,
     pub(super) fed: Arc<Semaphore>,
     /// The jobs whose source this process reads.
@@ -65,6 +71,7 @@ impl Jobs {
             surveys: Mutex::default(),
             catalogued: Arc::default(),
             stalls: Stalls::default(),
+            readers: Recent::new(READER_AGE),
             copies: Semaphore::new(MAX_COPIES),
             fed: Arc::new(Semaphore::new(MAX_FED)),
             reading: Mutex::default(),

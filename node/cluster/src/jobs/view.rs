@@ -1,7 +1,9 @@
 //! A job as users see it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use dfnode_source::hubs::is_hash;
 use dfnode_view::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,6 +34,9 @@ pub struct JobView {
     pub export: bool,
     /// Its images, files and folders.
     pub names: Vec<String>,
+    /// The commit or digest of each model and image, once the source has been read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub versions: BTreeMap<String, String>,
     /// Which hosts are to have them, in words.
     pub place: String,
     /// The flags that select its files and platforms, if any.
@@ -69,6 +74,9 @@ pub struct JobView {
     /// Only in the reply to its start: the ids of the pins that it replaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<u32>,
+    /// Only in the reply to a pin's start: which of its names will not be served during an outage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The state of a job.
@@ -111,6 +119,18 @@ impl fmt::Display for JobState {
     }
 }
 
+fn versions_of(job: &Job) -> BTreeMap<String, String> {
+    let mut versions = BTreeMap::new();
+    for resolved in &job.feed.resolved {
+        if let Some(version) = &resolved.version
+            && is_hash(version.trim_start_matches("sha256:"))
+        {
+            versions.insert(printable(&resolved.name), version.clone());
+        }
+    }
+    versions
+}
+
 impl JobView {
     pub(super) fn of(
         job: &Job,
@@ -127,6 +147,7 @@ impl JobView {
             filters: printable(&spec.filters),
             export: spec.is_exported,
             names: spec.names.clone(),
+            versions: versions_of(job),
             place: spec.hosts.to_string(),
             by,
             created_unix_ms: spec.created,
@@ -151,6 +172,7 @@ impl JobView {
                 .collect(),
             skipped: Vec::new(),
             replaced: Vec::new(),
+            warnings: Vec::new(),
         };
         if spec.is_cancelled {
             view.state = JobState::Cancelled;

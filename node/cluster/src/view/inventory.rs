@@ -22,7 +22,8 @@ pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
     let make = async move {
         let (groups, tasks) = tokio::join!(names::groups(&own.jobs, true), own.cx.node.tasks());
         let (shares, jobs) = (names::shares(&own.jobs), own.jobs.all());
-        let files = spawn_blocking(move || list(&tasks, groups, &shares, &jobs))
+        let readers = own.jobs.readers.keys();
+        let files = spawn_blocking(move || list(&tasks, groups, &shares, &jobs, &readers))
             .await
             .unwrap_or_default();
         let length = files.len();
@@ -36,6 +37,7 @@ fn list(
     groups: Vec<Group>,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
     jobs: &AllJobs,
+    readers: &[(u32, String, String)],
 ) -> Vec<Confidential<File>> {
     let pins = jobs
         .values()
@@ -58,7 +60,10 @@ fn list(
         if kind_of(&group.target) == Kind::Image {
             list.add_image(&group);
         } else {
-            list.add_folder(&group);
+            let own = readers
+                .iter()
+                .filter(|it| it.1 == group.family && it.2 == group.source);
+            list.add_folder(&group, &own.map(|it| it.0).collect::<Vec<_>>());
         }
     }
     for (id, task) in std::mem::take(&mut list.tasks) {
@@ -125,7 +130,8 @@ impl<'a> List<'a> {
         }
     }
 
-    fn add_folder(&mut self, group: &Group) {
+    /// The group's hub has let the `readers` read it.
+    fn add_folder(&mut self, group: &Group, readers: &[u32]) {
         let is_model = kind_of(&group.target) == Kind::Model;
         for member in &group.members {
             let Some(task) = self.views(member).max_by_key(|it| it.complete) else {
@@ -133,7 +139,7 @@ impl<'a> List<'a> {
             };
             // Such names say no more than the URL of the task.
             let is_own = task.url == member.name && task.url.starts_with(&group.name);
-            let audience = match (Audience::of_task(task), &group.audience) {
+            let mut audience = match (Audience::of_task(task), &group.audience) {
                 (own, Audience::Everybody) => own,
                 (own, _) if is_own => own,
                 (Audience::Everybody, users) => users.clone(),
@@ -142,6 +148,9 @@ impl<'a> List<'a> {
                     Audience::Users(own)
                 }
             };
+            if let Audience::Users(users) = &mut audience {
+                users.extend(readers);
+            }
             let mut file = file_in(group, member, task.last_used_unix_ms, &self.pinned);
             (file.bytes, file.is_group_whole) =
                 (task.length.unwrap_or(task.done), Some(group.is_whole));

@@ -12,7 +12,7 @@ use dfnode_http::Allowlist;
 use dfnode_http::origin::Origin;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Fetch, GetError};
-use dfnode_node::ops::{ListFolder, OpError, Principal};
+use dfnode_node::ops::{ListFolder, OpError, Principal, Recall};
 use dfnode_source::share::{Address, Target as ShareTarget};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
@@ -47,6 +47,7 @@ pub(super) async fn gather(
         selection: &selection,
         allowlist,
         progress,
+        binds_files: false,
     };
     if let Target::Share(url) = pod.target() {
         let address = find_share(jobs, &url, &request.shares).await?;
@@ -106,6 +107,8 @@ struct Pod<'a> {
     selection: &'a Selection,
     allowlist: Arc<Allowlist>,
     progress: &'a Progress,
+    /// Whether the source is down, and each file must have the version that the cluster has listed.
+    binds_files: bool,
 }
 
 impl Pod<'_> {
@@ -142,7 +145,12 @@ impl Pod<'_> {
                 None => {}
             }
             let request = file.request().await;
-            let request = request.map_err(|error| Error::Source(file.name(), error))?;
+            let mut request = request.map_err(|error| Error::Source(file.name(), error))?;
+            if self.binds_files
+                && let Some(version) = entry.version()
+            {
+                request = request.at_version(version);
+            }
             items.insert(path, Item::whole(wanted.len()));
             wanted.push((request, entry.length));
         }
@@ -290,13 +298,28 @@ impl Access for Pod<'_> {
 
     async fn page(
         &mut self,
-        _: &str,
+        path: &str,
         request: Fetch,
         cursor: Option<String>,
     ) -> Result<Option<Page>, Error> {
         let (name, who) = (plain(&request.url), Principal::User(Caller::POD));
-        let page = self.node.call(who, ListFolder { request, cursor }).await?;
-        page.map(Some).map_err(|error| Error::Source(name, error))
+        let listing = ListFolder {
+            request: request.clone(),
+            cursor,
+        };
+        let page = self
+            .node
+            .call(who, listing)
+            .await?
+            .map_err(|error| Error::Source(name, error))?;
+        if path.is_empty() && page.is_unconfirmed() {
+            let filters = self.selection.filters();
+            if let Some((page, meaning)) = self.node.call(who, Recall { request, filters }).await? {
+                self.binds_files = meaning.binds_files;
+                return Ok(Some(page));
+            }
+        }
+        Ok(Some(page))
     }
 
     fn check_count(&self, count: usize) -> Result<(), Error> {

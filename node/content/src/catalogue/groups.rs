@@ -243,16 +243,6 @@ impl Catalogue {
         })
         .await
     }
-
-    /// The commit that the branch of `target` last stood for at the endpoint `source`.
-    pub async fn commit_of(&self, target: &Target, source: &str) -> Option<String> {
-        let name = target
-            .place()
-            .map(|it| key_of_place(&it.at(&it.revision, "")))?;
-        let mut entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;
-        entries.retain(|it| it.head.witness.source.as_deref() == Some(source));
-        entries.iter().find_map(Entry::version).map(str::to_owned)
-    }
 }
 
 fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {

@@ -10,6 +10,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_base::text::read_bytes;
 use dfnode_http::origin::Origin;
 use dfnode_node::notes::Note;
+use dfnode_node::ops::Sought;
 use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
 use hyper::Request;
@@ -112,26 +113,28 @@ impl Catalogue {
         .await
     }
 
-    /// The known parts of the manifest at `url` that the cache lacks, as `manifests/DIGEST` or `blobs/DIGEST`.
-    pub(crate) async fn lacking_parts(&self, url: Url) -> Vec<String> {
-        let Some((name, _)) = ImageName::of_part(&url) else {
-            return Vec::new();
-        };
-        self.with_disk(move |shelf, store| {
-            let all = manifests(shelf, &name.repository(), name.reference()).into_iter();
-            all.filter(|(_, is_own)| *is_own)
-                .flat_map(|(items, _)| items.into_iter().enumerate())
-                .filter(|(_, it)| {
-                    !it.tasks.is_empty() && !it.tasks.iter().any(|task| store.has_all(*task))
-                })
-                .map(|(at, it)| {
-                    format!(
-                        "{}/{}",
-                        if at == 0 { "manifests" } else { "blobs" },
-                        it.path
-                    )
-                })
-                .collect()
+    /// The tasks of each part that an engine on this host wants of the digest in `name`, and whether those are all. If
+    /// this host has not read the manifest, that is the only part. Returns `None` if it has read only an index.
+    pub(crate) async fn parts_of(&self, name: ImageName) -> Option<(Vec<Vec<Sought>>, bool)> {
+        self.with_disk(move |shelf, _| {
+            let sought = |tasks: Vec<TaskId>| -> Vec<Sought> {
+                tasks.into_iter().map(|task| (task, None)).collect()
+            };
+            let mut all = manifests(shelf, &name.repository(), name.reference());
+            if all.is_empty() {
+                return Some((vec![sought(tasks_of(&name))], false));
+            }
+            let is_image = |items: &[Item]| items.iter().all(|it| !it.tasks.is_empty());
+            // An engine may have been told to pull another platform.
+            if all.iter().any(|(items, is_own)| *is_own && is_image(items)) {
+                all.retain(|(_, is_own)| *is_own);
+            }
+            all.iter().find(|(items, _)| is_image(items))?;
+            let parts = all
+                .into_iter()
+                .flat_map(|it| it.0)
+                .filter(|it| !it.tasks.is_empty());
+            Some((parts.map(|it| sought(it.tasks)).collect(), true))
         })
         .await
     }

@@ -85,11 +85,10 @@ impl Catalogue {
         self.saw_page(Form::Paths, None, request, None, page).await;
     }
 
-    /// Whether the cache has all that a pinned `request` for a hub's file names.
-    pub(super) async fn is_cached(&self, mut request: Fetch) -> bool {
+    /// The tasks that may hold what a prepared `request` names.
+    pub(super) async fn tasks_for(&self, mut request: Fetch) -> Vec<TaskId> {
         self.local.localise(&mut request).await;
-        let (store, tasks) = (self.local.store(), tasks_of(&request));
-        store.is_some_and(|store| tasks.into_iter().any(|task| store.has_all(task)))
+        tasks_of(&request)
     }
 
     /// Runs a `listing` of `target` that only answers a question, so that its branch does not count as cached content.

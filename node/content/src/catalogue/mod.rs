@@ -7,6 +7,7 @@
 //! - `images` and `listings` write and read the entries of images, and of folders and models.
 //! - `marks` sets apart the images and models that were removed or only asked about.
 //! - `presence` says whether this host has all of a target, and `search` compares entries with the cache for that.
+//! - `rule` decides what a name means while its source is down.
 //! - `groups` lists the cached files by target.
 //! - [`notes`] is the part that members share. Unlike the entries, it answers callers while a source is down.
 
@@ -17,6 +18,7 @@ mod listings;
 mod marks;
 pub mod notes;
 mod presence;
+pub(crate) mod rule;
 mod search;
 mod shelf;
 #[cfg(test)]
@@ -31,7 +33,7 @@ use dfnode_node::Handle;
 use dfnode_node::hooks::Local;
 use dfnode_node::store::Store;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 pub use self::groups::{Group, Member};
@@ -40,7 +42,7 @@ pub(crate) use self::marks::OnlyLooking;
 pub use self::presence::look_for;
 pub use self::search::Presence;
 use self::shelf::Shelf;
-use crate::upstream::Recent;
+use crate::upstream::{KeyedLocks, Recent};
 
 /// The catalogue's place in the data folder.
 const FOLDER: &str = "catalogue";
@@ -49,6 +51,16 @@ const WRITE_PATIENCE: Duration = Duration::from_secs(2);
 /// How often a public repository is entered again.
 const RENEWAL: Duration = Duration::from_mins(1);
 
+/// The version of a name that this host has numbered last.
+#[derive(Debug, Clone)]
+struct Sighting {
+    version: String,
+    /// When the source was asked.
+    asked: Instant,
+    /// When the keepers were asked for their numbers.
+    numbered: Instant,
+}
+
 /// The catalogue of one node.
 #[derive(Debug)]
 pub struct Catalogue {
@@ -56,6 +68,9 @@ pub struct Catalogue {
     shelf: Arc<Shelf>,
     /// The repositories that were lately entered as public.
     public: Recent<String>,
+    /// The proxy's listeners, `get` and jobs take turns to number the versions of a name.
+    numbering: KeyedLocks<[u8; 32]>,
+    sightings: Recent<[u8; 32], Sighting>,
 }
 
 impl Catalogue {
@@ -67,6 +82,8 @@ impl Catalogue {
                 local,
                 shelf,
                 public: Recent::new(RENEWAL),
+                numbering: KeyedLocks::default(),
+                sightings: Recent::new(RENEWAL),
             })
         });
         observer.downcast().expect("a node has no other observer")

@@ -23,7 +23,7 @@ use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::question::{self, MAX_MANIFEST_BYTES};
-use crate::registry::{Base, ContentPath, Registries, for_job, manifest};
+use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{ANSWER_LIMIT, Client, ClientConfig, body, redirect, url_of};
 
@@ -133,6 +133,30 @@ impl ImageReader {
         let named = format!("{}/manifests/{}", self.name.folder, self.name.reference);
         let parts: Vec<_> = parts.iter().map(|part| self.path(part)).collect();
         for_job::notes(&self.registries, &self.name.origin, &named, &parts).await
+    }
+
+    /// The claims of a job that has just listed these `parts`.
+    pub(crate) async fn claims(&self, parts: &[&Part]) -> Vec<JobNote> {
+        let Some((named, rest)) = parts.split_first() else {
+            return Vec::new();
+        };
+        let is_index = rest.iter().any(|it| it.is_manifest);
+        tag::for_job(
+            &self.registries.client.node,
+            &self.name,
+            &named.digest.to_string(),
+            is_index,
+        )
+        .await
+    }
+
+    /// Whether the image, whose manifest was read, will not be served during an outage.
+    pub(crate) async fn is_private(&self) -> Option<bool> {
+        if self.login == RegistryLogin::Anonymous {
+            return Some(false);
+        }
+        let named = format!("{}/manifests/{}", self.name.folder, self.name.reference);
+        for_job::is_private(&self.registries, &self.name.origin, &named).await
     }
 
     /// The URL of a part.

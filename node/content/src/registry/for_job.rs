@@ -3,20 +3,30 @@
 use dfnode_http::origin::Origin;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use hyper::Request;
-use hyper::header::ACCEPT;
 use tokio::time::timeout;
 
-use super::images::{Place, REGISTRY_NOTE, Record, for_all_note};
-use super::{ContentPath, Registries};
+use super::Registries;
+use super::images::{INDEX, REGISTRY_NOTE, Record, for_all_note, note_name};
+use crate::catalogue::notes::claims::HAS_CLAIM;
 use crate::upstream::ANSWER_LIMIT;
 
-const INDEX: &str = "application/vnd.oci.image.index.v1+json";
-
-/// The name of the note of `path`, for a client that accepts this type.
-fn name_of(path: &str, accepted: &str) -> Option<String> {
-    let request = Request::get(path).header(ACCEPT, accepted).body(()).ok()?;
-    Some(Place::of(&request, ContentPath::of(path)?)?.name)
+/// Waits for the notes of the reads so far. Returns whether they keep the `image` at this path from being served.
+pub(crate) async fn is_private(
+    registries: &Registries,
+    origin: &Origin,
+    image: &str,
+) -> Option<bool> {
+    let client = &registries.client;
+    client.tasks.close();
+    client.tasks.wait().await;
+    let names = [note_name(image, INDEX)?];
+    let note = client
+        .node
+        .find_notes(&origin.url("/")?, &names, Reach::Here)
+        .await
+        .pop()?
+        .own?;
+    Some(!note.travels || Record::of(&note)?.content.is_none())
 }
 
 /// `image` is the path of the image, and `parts` are those of its digests, the named one first. `registries` must have
@@ -33,7 +43,7 @@ pub(crate) async fn notes(
     client.tasks.close();
     let _ = timeout(ANSWER_LIMIT, client.tasks.wait()).await;
     let paths = [image].into_iter().chain(parts.iter().map(String::as_str));
-    let mut names: Vec<_> = paths.filter_map(|path| name_of(path, INDEX)).collect();
+    let mut names: Vec<_> = paths.filter_map(|path| note_name(path, INDEX)).collect();
     let for_all: Vec<_> = names.iter().map(|name| for_all_note(name)).collect();
     names.extend(for_all.into_iter().chain([REGISTRY_NOTE.to_owned()]));
     let found = client.node.find_notes(&topic, &names, Reach::Here).await;
@@ -61,8 +71,9 @@ pub(crate) async fn notes(
 fn fix_tag(tag: &mut Note, manifest: &Note, path: &str) -> Option<String> {
     let mut record = Record::of(tag)?;
     let content = record.content.and(Record::of(manifest)?.content)?;
-    let name = name_of(path, &content.media_type);
+    let name = note_name(path, &content.media_type);
     record.content = Some(content);
     tag.text = record.to_note().text;
+    tag.text.push(HAS_CLAIM);
     name
 }

@@ -9,6 +9,7 @@ use hyper::Request;
 use hyper::header::ACCEPT;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::ContentPath;
 use crate::image::DOCKER_HUB;
@@ -16,6 +17,7 @@ use crate::image::manifest::Manifest;
 use crate::upstream::Recent;
 use crate::upstream::credential::route_of;
 
+pub(super) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 /// The name of the note that says only that a registry has notes.
 pub(crate) const REGISTRY_NOTE: &str = "";
 /// How long it is assumed that content stays public, or a repository private.
@@ -94,6 +96,12 @@ impl Place {
     }
 }
 
+/// The name of the note of `path`, for a client that accepts this type.
+pub(super) fn note_name(path: &str, accepted: &str) -> Option<String> {
+    let request = Request::get(path).header(ACCEPT, accepted).body(()).ok()?;
+    Some(Place::of(&request, ContentPath::of(path)?)?.name)
+}
+
 fn repository_hash(prefix: &str, query: &str, repository: &str) -> String {
     let name = format!("{prefix} {query} {repository}");
     hex::encode(&blake3::hash(name.as_bytes()).as_bytes()[..16])
@@ -134,6 +142,7 @@ pub(crate) struct Sighting {
     pub(crate) is_for_all: bool,
     /// `None` if the client was refused.
     pub(crate) given: Option<Content>,
+    pub(crate) at: Instant,
 }
 
 /// The manifest with which a pull began.
@@ -327,6 +336,7 @@ mod tests {
                     had_login: false,
                     is_for_all: false,
                     given: None,
+                    at: Instant::now(),
                 };
                 images.add(&origin, sighting);
             }

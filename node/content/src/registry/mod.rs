@@ -16,6 +16,7 @@ pub mod outage;
 mod path;
 pub mod patience;
 pub mod question;
+pub(crate) mod tag;
 pub mod witness;
 
 use std::sync::Arc;

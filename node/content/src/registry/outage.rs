@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use dfnode_http::origin::Origin;
 use dfnode_http::{Body, Lapse, Wait};
+use dfnode_node::OutagePulls;
 use dfnode_node::hooks::Incident;
 use dfnode_node::notes::{Found, Reach};
-use dfnode_node::{Handle, OutagePulls};
 use dfnode_source::hubs::is_plain_404;
 use hyper::header::{
     ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, WARNING,
@@ -23,9 +23,10 @@ use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_
 pub use super::patience::HasAlternative;
 use super::patience::wait_for;
 use super::question::{Answered, DIGEST, is_replaced};
+use super::tag::Tag;
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
-use crate::catalogue::Catalogue;
 use crate::catalogue::notes::topic::Topic;
+use crate::image::ImageName;
 use crate::upstream::{Client, Event, UpstreamError, body, is_unavailable, set};
 
 /// How long members may delay the challenge of a registry that is up.
@@ -87,6 +88,15 @@ pub async fn ask(
         Health::Down if has_alternative => {
             return Asked::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
         }
+        // A registry that is merely late may still give what the cluster cannot.
+        Health::Down if !is_down => match recall(registries, origin, request, Reach::Wide).await {
+            Some(content)
+                if is_in_cluster(registries, origin, request, &content).await != Some(false) =>
+            {
+                Some(content)
+            }
+            Some(_) | None => None,
+        },
         Health::Down => recall(registries, origin, request, Reach::Wide).await,
         Health::Unmarked => match recall(registries, origin, request, Reach::Keepers).await {
             Some(content) if is_replaced(&registries.client, origin, request).await => {
@@ -204,7 +214,50 @@ pub async fn has_notes(registries: &Registries, origin: &Origin) -> bool {
     noted.is_some()
 }
 
+/// The content that answers `request`. The notes of a tag say whether it may be served, and the rule says with which image.
 async fn recall(
+    registries: &Registries,
+    origin: &Origin,
+    request: &Request<()>,
+    reach: Reach,
+) -> Option<Content> {
+    let last = noted(registries, origin, request, reach).await?;
+    let meant = Box::pin(meant_instead(registries, origin, request, &last, reach)).await;
+    Some(meant.unwrap_or(last))
+}
+
+/// The image that a tag means, if that is not the one that was noted `last`.
+async fn meant_instead(
+    registries: &Registries,
+    origin: &Origin,
+    request: &Request<()>,
+    last: &Content,
+    reach: Reach,
+) -> Option<Content> {
+    let path = request.uri().path();
+    let place = Place::of(request, ContentPath::of(path)?)?;
+    let tag = Tag::of(
+        &registries.client.node,
+        ImageName::of_url(&origin.url(path)?)?,
+        place.name,
+    )?;
+    let meaning = tag.meaning(reach).await?;
+    // With a narrower search, the registry may yet turn out to be up.
+    if reach == Reach::Wide {
+        warn!("{meaning}");
+    }
+    if meaning.version == last.digest {
+        return None;
+    }
+    let mut exact = witness::by_digest(request, &meaning.version)?;
+    // A member may have written the version.
+    ContentPath::of(exact.uri().path())?.digest()?;
+    exact.extensions_mut().insert(IsPull);
+    let content = noted(registries, origin, &exact, reach).await?;
+    accepts(request.headers(), &content.media_type).then_some(content)
+}
+
+async fn noted(
     registries: &Registries,
     origin: &Origin,
     request: &Request<()>,
@@ -220,16 +273,7 @@ async fn recall(
     };
     let place = Place::of(request, path)?;
     let found = topic.find(&place.name, reach).await;
-    let mut content = allowed(&found, mode, path.is_tag())?;
-    if path.is_tag()
-        && let Some(tag) = origin.url(request.uri().path())
-        && let Some(of_job) = replaced(&found, &content)
-        && accepts(request.headers(), &of_job.media_type)
-        && let Ok(later) = tag.join(&format!("./{}", content.digest))
-        && Box::pin(has_lost(node, &topic, request, later, &found)).await
-    {
-        content = of_job;
-    }
+    let content = allowed(&found, mode, path.is_tag())?;
     let youngest = found.youngest?;
     let public_in = Record::of(&youngest)?.public_in;
     // A member wrote these.
@@ -262,42 +306,18 @@ async fn recall(
     Some(content)
 }
 
-/// The public image of a tag's pin, or else of its preheat, if this host has since learned of a `later` one.
-fn replaced(found: &Found, later: &Content) -> Option<Content> {
-    let of_pin = found.of_pins.iter().min_by_key(|it| it.age);
-    let record = Record::of(of_pin.or(found.of_job.as_ref())?)?;
-    let of_job = record.public_in.and(record.content)?;
-    let own = Record::of(found.own.as_ref()?)?.content?;
-    (of_job.digest != later.digest && own == *later).then_some(of_job)
-}
-
-/// Whether the cache lacks a `manifest`, or a part of it that this host has asked for and that no job holds.
-/// Other parts prove nothing, because an engine does not ask for the layers that it has. If the `tag` is pinned, a
-/// preheat does not count as holding a part, because its files may be evicted.
-async fn has_lost(
-    node: &Handle,
-    topic: &Topic,
+/// Whether a cache has `content`. `None` if that cannot be told.
+async fn is_in_cluster(
+    registries: &Registries,
+    origin: &Origin,
     request: &Request<()>,
-    manifest: Url,
-    tag: &Found,
-) -> bool {
-    let is_cached = |task| node.hooks().store().is_some_and(|it| it.has_all(task));
-    if !tasks_at(&manifest).into_iter().flatten().any(is_cached) {
-        return true;
-    }
-    let parts = Catalogue::of(node).lacking_parts(manifest.clone()).await;
-    for part in parts {
-        let url = manifest.join(&format!("../{part}")).ok();
-        if let Some(place) = url.and_then(|it| Place::of(request, ContentPath::of(it.path())?)) {
-            let found = topic.find(&place.name, Reach::Here).await;
-            let is_held =
-                !found.of_pins.is_empty() || tag.of_pins.is_empty() && found.of_job.is_some();
-            if found.own.is_some() && !is_held {
-                return true;
-            }
-        }
-    }
-    false
+    content: &Content,
+) -> Option<bool> {
+    let exact = witness::by_digest(request, &content.digest)?;
+    let tasks = tasks_at(&origin.url(exact.uri().path())?)?;
+    let sought = [tasks.map(|task| (task, None)).to_vec()];
+    let topic = Topic::of(&registries.client.node, origin.url("/")?)?;
+    topic.find_files(&sought, true).await.pop()?
 }
 
 /// The content that the setting lets a client have.

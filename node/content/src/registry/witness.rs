@@ -14,13 +14,16 @@ use dfnode_source::hubs::is_plain_404;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::images::{
     Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note, for_all_note,
 };
+use super::tag::Tag;
 use super::{ContentPath, Registries, anonymous, question};
 use crate::catalogue::Catalogue;
+use crate::catalogue::notes::claims::HAS_CLAIM;
+use crate::image::ImageName;
 use crate::upstream::credential::remove_login;
 use crate::upstream::{head, redirect};
 
@@ -61,6 +64,7 @@ pub fn saw(
         had_login,
         is_for_all: registries.client.node.settings().outage_pulls() == OutagePulls::All,
         given,
+        at: Instant::now(),
     };
     if registries.images.add(origin, sighting) {
         registries
@@ -249,9 +253,27 @@ async fn judge(
     });
     if is_given || withdraws {
         note.label = registries.images.name_of(origin, path);
+        notes.extend(Box::pin(claim(registries, origin, sighting, &mut note)).await);
         notes.push((place.name.clone(), note));
     }
     notes
+}
+
+/// Numbers the digest in the `plain` note of a tag, if members may read that note.
+async fn claim(
+    registries: &Registries,
+    origin: &Origin,
+    sighting: &Sighting,
+    plain: &mut Note,
+) -> Option<(String, Note)> {
+    if !plain.travels {
+        return None;
+    }
+    let content = Record::of(plain)?.content?;
+    let image = ImageName::of_url(&origin.url(sighting.request.uri().path())?)?;
+    let tag = Tag::of(&registries.client.node, image, sighting.place.name.clone())?;
+    plain.text = format!("{}{HAS_CLAIM}", plain.text.trim_end());
+    tag.saw(&content.digest, sighting.at).await
 }
 
 /// Asks the registry for `content` without a login.

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::{Found, MAX_NOTE_BYTES, Note};
+use super::{Found, MAX_NOTE_BYTES, Note, number_of};
 
 /// The file in the data folder.
 const FILE: &str = "notes";
@@ -76,7 +76,7 @@ impl JobNote {
 impl Pages {
     fn of_job(&self, id: Id) -> Option<&Entry> {
         let all = self.carried.range((id, 0)..=(id, u32::MAX));
-        all.map(|(_, entry)| entry).max_by_key(|it| it.learned_ms())
+        all.map(|(_, entry)| entry).max_by_key(|it| it.rank())
     }
 }
 
@@ -106,9 +106,9 @@ impl Entry {
         })
     }
 
-    /// The time by which notes are ordered.
-    fn learned_ms(&self) -> u64 {
-        unless_future(self.unix_ms)
+    /// The number and the time by which notes are ordered.
+    fn rank(&self) -> (u64, u64) {
+        (number_of(&self.text), unless_future(self.unix_ms))
     }
 
     fn note(&self) -> Note {
@@ -149,22 +149,38 @@ impl Book {
         keys.map(|key| blake3::keyed_hash(key, name).into())
     }
 
-    /// Replaces this host's note of a name.
+    /// Replaces this host's note of a name, unless that has a higher number.
     pub fn write(&self, name: &Name, note: Note) {
         if let Some((id, entry)) = self.ids(name).next().zip(Entry::of(name, true, note)) {
-            self.change(|pages| self.insert(&mut pages.own, id, entry));
+            self.change(|pages| {
+                let had = pages.own.get(&id).map_or(0, |had| number_of(&had.text));
+                if had <= number_of(&entry.text) {
+                    self.insert(&mut pages.own, id, entry);
+                }
+            });
         }
     }
 
-    /// Keeps a member's note, unless a younger one is here.
+    /// Keeps a member's note, unless one that outranks it is here.
     pub fn keep(&self, id: Id, note: Note) {
         let Some(entry) = Entry::of(&id, false, note) else {
             return;
         };
         self.change(|pages| {
-            let had = pages.kept.get(&id).map(|had| had.unix_ms);
             // A note from the future was written before the clock was set back.
-            if had.is_none_or(|had| had <= entry.unix_ms || had > unix_millis()) {
+            let rank = |it: &Entry| {
+                let unix_ms = if it.unix_ms > unix_millis() {
+                    0
+                } else {
+                    it.unix_ms
+                };
+                (number_of(&it.text), unix_ms)
+            };
+            if pages
+                .kept
+                .get(&id)
+                .is_none_or(|had| rank(had) <= rank(&entry))
+            {
                 self.insert(&mut pages.kept, id, entry);
             }
         });
@@ -190,7 +206,7 @@ impl Book {
                 // A job has an empty note, a content proof, for each large file.
                 if adopts
                     && !entry.text.is_empty()
-                    && had.is_none_or(|had| had.learned_ms() < entry.unix_ms)
+                    && had.is_none_or(|had| had.rank() < entry.rank())
                 {
                     self.insert(&mut pages.own, id, entry.clone());
                 }
@@ -215,7 +231,7 @@ impl Book {
         for id in self.ids(name) {
             let of_job = pages.of_job(id);
             let own = of_job.into_iter().chain(pages.own.get(&id));
-            let own = own.max_by_key(|entry| entry.learned_ms()).map(Entry::note);
+            let own = own.max_by_key(|entry| entry.rank()).map(Entry::note);
             found.of_job = found.of_job.or_else(|| of_job.map(Entry::note));
             let kept = pages.kept.get(&id).map(Entry::note);
             own.iter()
@@ -241,9 +257,7 @@ impl Book {
             .into_iter()
             .flatten();
         let entries = entries.filter(|entry| entry.travels);
-        entries
-            .max_by_key(|entry| entry.learned_ms())
-            .map(Entry::note)
+        entries.max_by_key(|entry| entry.rank()).map(Entry::note)
     }
 
     /// The notes that this host wrote.
@@ -389,6 +403,18 @@ mod tests {
         assert_eq!([found.own, found.youngest].map(text), ["own", "young"]);
         book.write(&NAME, note("secret", 0, false));
         assert_eq!(text(book.for_member(&id)), "young");
+    }
+
+    #[test]
+    fn a_number_outranks_any_age() {
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+        let id = book.ids(&NAME).next().unwrap();
+        for (text, seconds) in [("@9 a", 50), ("@10 b", 100), ("@8 c", 0)] {
+            book.keep(id, note(text, seconds, true));
+        }
+        book.write(&NAME, note("@7 own", 0, true));
+        let found = [book.for_member(&id), book.find(&NAME).youngest];
+        assert_eq!(found.map(text), ["@10 b"; 2]);
     }
 
     #[test]

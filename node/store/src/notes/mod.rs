@@ -2,11 +2,13 @@
 //!
 //! A note has a name within a *topic*, which is a URL. Its writer keeps it, and may send it to the topic's *keepers*:
 //! the first members in an order that follows from the topic. Names travel only as hashes under the cluster key. Of two
-//! notes with one name, the younger counts. Notes are hints: they are lost when their writers and keepers are.
+//! notes with one name, the one with the higher [number](Note::numbered) counts, and else the younger.
+//! Notes are hints: they are lost when their writers and keepers are.
 //! Only the notes that a job carries are on every member, for as long as the job is.
 
 pub mod book;
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 /// The longest text and label of a note. A longer note is not kept.
@@ -36,6 +38,18 @@ impl Note {
             travels: false,
         }
     }
+
+    /// A text that outranks all texts of its name with a lower number, whatever the clocks say.
+    #[doc(hidden)]
+    pub fn numbered(number: u64, text: &str) -> String {
+        format!("@{number} {text}")
+    }
+}
+
+/// The [number](Note::numbered) of a text, or zero. It is in the text, so that older releases pass it on.
+fn number_of(text: &str) -> u64 {
+    let parts = text.strip_prefix('@').and_then(|it| it.split_once(' '));
+    parts.and_then(|it| it.0.parse().ok()).unwrap_or(0)
 }
 
 /// The notes of one name.
@@ -57,7 +71,12 @@ pub struct Found {
 impl Found {
     /// Takes one more note of the name into account.
     pub fn add(&mut self, note: Note) {
-        if self.youngest.as_ref().is_none_or(|had| note.age < had.age) {
+        let rank = |note: &Note| (number_of(&note.text), Reverse(note.age));
+        if self
+            .youngest
+            .as_ref()
+            .is_none_or(|had| rank(had) < rank(&note))
+        {
             self.youngest = Some(note);
         }
     }

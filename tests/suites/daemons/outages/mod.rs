@@ -110,7 +110,6 @@ fn only_a_hosts_own_request_outranks_a_job() {
     asking.ok(&["preheat", &image, "hf://team/model", "--wait"]);
     source.registry.push("team/app:1", &[b"new"]);
     let (_, new) = commit(&cluster, "team/model", 2);
-    idle.ok(&["get", "hf://team/model", "--include", "config.json"]);
     asking.pull(&image, &[]).unwrap();
     asking.ok(&["get", "hf://team/model"]);
     source.registry.fail_with(429);
@@ -141,7 +140,19 @@ fn a_login_neither_hides_nor_exposes_a_pin() {
     let mut pin = asking.command(&["pin", "--hosts", "all", "--wait", &image.by_tag]);
     pin.args(["hf://team/model", "hf://team/secret"])
         .env("HF_TOKEN", "token");
-    Job::new(pin).run().expect_success("pin");
+    let done = Job::new(pin).run();
+    let said = &done.expect_success("pin").stderr;
+    for (name, is_private) in [
+        ("team/model", false),
+        ("team/secret", true),
+        ("secret:1", true),
+    ] {
+        assert_eq!(
+            said.contains(&format!("{name} is not known to be public")),
+            is_private,
+            "{said}"
+        );
+    }
     source.registry.fail_with(429);
     source.hub.fail_with(429);
     for node in [asking, other] {
@@ -278,7 +289,7 @@ fn a_file_outside_the_pin_blames_the_hub() {
 }
 
 #[test]
-fn a_pinned_folder_survives_a_changed_length() {
+fn a_pinned_folder_keeps_the_listed_versions() {
     let cluster = Cluster::start(&[""]);
     let ([node], store) = (cluster.each(), &cluster.source.store);
     store.put("bucket/data/kept", b"kept");
@@ -293,21 +304,22 @@ fn a_pinned_folder_survives_a_changed_length() {
         "--max-age",
         "0",
     ]);
-    // Only a listing could tell the new content from an error page.
     store.break_listings();
-    let refused = node.run(&["get", "s3://bucket/data/", "-o", "all"]);
-    assert!(
-        refused.stderr.contains("listed 3000 bytes but sends 7"),
-        "{refused:#?}"
-    );
-    assert!(refused.code != Some(0) && fs::read(node.path("all/changed")).is_err());
+    node.ok(&["get", "s3://bucket/data/", "-o", "all"]);
+    assert!(fs::read(node.path("all/changed")).unwrap() == noise(1, 3000));
+}
 
+#[test]
+fn a_whole_later_listing_outranks_a_pin() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    store.put("bucket/data/changed", &noise(1, 3000));
+    node.ok(&["pin", "s3://bucket/data/", "--hosts", "1", "--wait"]);
+    store.put("bucket/data/changed", b"shorter");
+    node.ok(&["get", "s3://bucket/data/", "-o", "all"]);
     store.switch_off();
-    let done = node.run(&["get", "s3://bucket/data/", "-o", "all"]);
-    let said = &done.expect_success("get").stderr;
-    assert!(
-        said.contains("changed has 7 bytes in the cluster, but 3000"),
-        "{said}"
-    );
-    assert_eq!(fs::read(node.path("all/changed")).unwrap(), b"shorter");
+    wait_until("the later listing", || {
+        node.ok(&["get", "s3://bucket/data/", "-o", "later"]);
+        fs::read(node.path("later/changed")).unwrap() == b"shorter"
+    });
 }

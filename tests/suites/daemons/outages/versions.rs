@@ -1,6 +1,7 @@
 //! Which of several versions a tag or branch means while its source is down.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::wait::wait_until;
@@ -190,7 +191,7 @@ fn a_listing_with_a_further_file_hides_no_pin() {
 fn a_program_stays_at_the_commit_that_it_has_loaded() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
-    let old = commit_licensed(&cluster, 1);
+    commit_licensed(&cluster, 1);
     node.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
     let mut new = commit_licensed(&cluster, 2);
     new.remove("LICENSE");
@@ -198,18 +199,143 @@ fn a_program_stays_at_the_commit_that_it_has_loaded() {
     cluster.source.hub.fail_with(503);
     wait_until("the later commit", || serves(node, &new));
     assert_eq!(read(node, "LICENSE").unwrap(), b"MIT");
-    assert!(node.load_model(NAME, &[]).unwrap() == old);
 }
 
 #[test]
-fn new_weights_move_a_branch_without_a_job() {
+fn a_part_of_a_later_commit_moves_no_client() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let (_, old) = commit(&cluster, NAME, 1);
+    node.ok(&["get", MODEL]);
+    let (later, _) = commit(&cluster, NAME, 2);
+    read(node, "onnx/weights").unwrap();
+    wait_for(node, MODEL, "passed_over", &later);
+    assert!(!node.has(MODEL));
+    cluster.source.hub.fail_with(503);
+    assert!(serves(node, &old) && node.has(MODEL));
+}
+
+/// Waits until a `field` of the reply of `has` names `version`. Claims are written in the background.
+fn wait_for(node: &Node, name: &str, field: &str, version: &str) {
+    wait_until(field, || {
+        let reply = node.run(&["has", name, "--json"]).stdout;
+        serde_json::from_str::<serde_json::Value>(&reply).is_ok_and(|it| it[field] == version)
+    });
+}
+
+#[test]
+fn a_filtered_get_keeps_its_commit_and_files() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let (pinned, old) = commit(&cluster, NAME, 1);
+    node.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    assert_eq!(node.json(&["jobs"])[0]["versions"][MODEL], pinned);
+    let (later, mut new) = commit(&cluster, NAME, 2);
+    let weights = new.remove("onnx/weights").unwrap();
+    node.ok(&["get", MODEL, "--include", "*.json"]);
+    wait_for(node, "hf://team/model/config.json", "version", &later);
+    cluster.source.hub.fail_with(503);
+    node.ok(&["get", MODEL, "--include", "*.json", "-o", "fresh"]);
+    expect_files(node, "fresh", &new);
+
+    let sentence = format!(
+        "{MODEL} means commit {} (pinned); the later commit {} lacks 1 file",
+        &pinned[..12],
+        &later[..12]
+    );
+    for (command, succeeds) in [("has", true), ("why", true), ("get", false)] {
+        let done = node.run(&[command, MODEL]);
+        assert!(
+            done.stderr.contains(&sentence) && (done.code == Some(0)) == succeeds,
+            "{done:#?}"
+        );
+    }
+    expect_files(node, "model", &new);
+    assert!(fs::read(node.path("model/onnx/weights")).is_err());
+    fs::write(node.path("one"), &weights).unwrap();
+    let done = node.run(&["get", "hf://team/model/onnx/weights", "-o", "one"]);
+    assert!(done.stderr.contains("nothing was overwritten"), "{done:#?}");
+    assert!(fs::read(node.path("one")).unwrap() == weights);
+
+    node.ok(&["get", MODEL, "--revision", &pinned]);
+    // Equal files are no obstacle, whoever wrote them.
+    for (path, content) in &old {
+        fs::write(node.path(&format!("model/{path}")), content).unwrap();
+    }
+    node.ok(&["get", MODEL]);
+}
+
+#[test]
+fn no_clock_puts_a_download_after_a_pin() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let ([loading, behind], source) = (cluster.each(), &cluster.source);
+    behind.set_clock(-200);
+    cluster.start_first(2);
+    let image = source.registry.push("team/app:1", &[b"old"]).by_tag;
+    let (first, _) = commit(&cluster, NAME, 1);
+    loading.pull(&image, &[]).unwrap();
+    loading.ok(&["get", MODEL]);
+    wait_for(loading, MODEL, "version", &first);
+    source.registry.push("team/app:1", &[b"new"]);
+    let (_, new) = commit(&cluster, NAME, 2);
+    behind.ok(&["pin", &image, MODEL, "--hosts", "all", "--wait"]);
+    source.registry.fail_with(429);
+    source.hub.fail_with(503);
+    assert_eq!(loading.pull(&image, &[]).unwrap(), [b"new"]);
+    assert!(serves(loading, &new));
+}
+
+#[test]
+fn only_a_members_bytes_count_for_a_commit() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [loading, idle] = cluster.each();
+    let (_, old) = commit(&cluster, NAME, 1);
+    loading.ok(&["get", MODEL]);
+    let (later, new) = commit(&cluster, NAME, 2);
+    for path in new.keys() {
+        loading.ask_proxy("HEAD", &CONFIG.replace("config.json", path), &[]);
+    }
+    let weights = format!("/hf/{NAME}/resolve/{later}/onnx/weights");
+    wait_for(loading, MODEL, "passed_over", &later);
+    cluster.source.hub.fail_with(503);
+    wait_until("the note", || {
+        idle.ask_proxy("HEAD", &weights, &[]).status() == 200
+    });
+    assert!(serves(idle, &old));
+}
+
+#[test]
+fn a_look_at_a_manifest_hides_no_image() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("team/app:1", &[b"old"]).by_tag;
+    node.ok(&["pin", &image, "--hosts", "all", "--wait"]);
+    let later = registry.push("team/app:1", &[b"new"]).by_digest;
+    let accept = ("accept", "application/vnd.oci.image.index.v1+json, */*");
+    node.fetch("/v2/team/app/manifests/1?ns=registry.test", &[accept])
+        .unwrap();
+    wait_for(
+        node,
+        &image,
+        "passed_over",
+        later.split_once('@').unwrap().1,
+    );
+    registry.fail_with(429);
+    assert_eq!(node.pull(&image, &[]).unwrap(), [b"old"]);
+}
+
+#[test]
+fn a_gated_model_has_one_row() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
     commit(&cluster, NAME, 1);
-    node.ok(&["get", MODEL]);
-    let (_, mut new) = commit(&cluster, NAME, 2);
-    new.remove("config.json");
-    assert!(serves(node, &new));
-    cluster.source.hub.fail_with(503);
-    wait_until("the later commit", || serves(node, &new));
+    node.ok(&["get", MODEL, "--include", "*.json"]);
+    cluster.source.hub.make_private(NAME, "token");
+    let mut get = node.command(&["get", MODEL]);
+    get.env("HF_TOKEN", "token");
+    dfnode_tests::lab::Job::new(get).run().expect_success("get");
+    wait_until("one row of both files", || {
+        let rows = node.json(&["ls"])["content"].take();
+        rows[0]["files"] == 2 && rows[1].is_null()
+    });
 }

@@ -86,7 +86,7 @@ impl Item {
 
     /// Stands for the name in a question to members that may not be told it.
     pub fn alias(&self) -> Text {
-        blake3::hash(self.name.as_bytes()).to_hex()[..32].into()
+        alias_of(&self.name)
     }
 
     pub(super) fn merge(&mut self, other: Self) {
@@ -108,6 +108,10 @@ impl Item {
         self.partial.merge(other.partial);
         self.last_used_unix_ms = self.last_used_unix_ms.max(other.last_used_unix_ms);
     }
+}
+
+pub(super) fn alias_of(name: &Text) -> Text {
+    blake3::hash(name.as_bytes()).to_hex()[..32].into()
 }
 
 pub(super) fn merge_items(items: &mut Vec<Item>, more: Vec<Item>) {

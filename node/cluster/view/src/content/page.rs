@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::file::{File, Unnamed};
-use super::item::{Item, Kind, merge_items};
+use super::item::{Item, Kind, alias_of, merge_items};
 use super::query::Query;
 use super::row::{FEW_FILES, Row, by_name};
 use crate::text::{Text, add, merge_rows};
@@ -38,6 +38,23 @@ pub struct Page {
 /// Files by the name of their row, and by whether they are private. Each row has one file of each name and variant.
 type Groups<'a> = BTreeMap<(&'a Text, bool), BTreeMap<(&'a Text, Option<[u8; 8]>), &'a File>>;
 
+/// Moves the public files of a gated model, such as its README, to its private ones if the asker gets a row of those.
+fn join_models<'a>(seen: &mut Groups<'a>, unseen: &mut Groups<'a>, known: &[Text]) {
+    let models = seen
+        .iter()
+        .filter(|(key, files)| !key.1 && files.values().all(|it| it.kind == Kind::Model));
+    let names: Vec<_> = models.map(|(key, _)| key.0).collect();
+    for name in names {
+        let private = (name, true);
+        let is_seen = seen.contains_key(&private);
+        if is_seen || unseen.contains_key(&private) && known.contains(&alias_of(name)) {
+            let public = seen.remove(&(name, false)).unwrap_or_default();
+            let groups = if is_seen { &mut *seen } else { &mut *unseen };
+            groups.entry(private).or_default().extend(public);
+        }
+    }
+}
+
 impl Page {
     /// The page of one host. Unnamed files are counted, unless their aliases are `known`.
     pub fn of<'a>(
@@ -67,14 +84,26 @@ impl Page {
                 }
             }
         }
+        if query.within.is_none() {
+            join_models(&mut seen, &mut unseen, known);
+        }
         let row_of = |name, files: &[&File]| {
             let kind = files.first().filter(|_| query.within.is_none());
             Row::of(host, name, kind.map_or(Kind::File, |it| it.kind), files)
         };
         let limit = query.limit.clamp(1, MAX_ROWS);
         for ((name, _), files) in seen.into_iter().take(limit + 2) {
-            page.rows
-                .push(row_of(name, &files.into_values().collect::<Vec<_>>()));
+            let mut row = row_of(name, &files.into_values().collect::<Vec<_>>());
+            // The public files of a gated model are only a part of it.
+            if row.item.kind == Kind::Model
+                && !row.item.is_private
+                && unseen.contains_key(&(name, true))
+            {
+                row.item
+                    .partial
+                    .merge(std::mem::take(&mut row.item.holders));
+            }
+            page.rows.push(row);
         }
         // A file may be in several folders, one inside the other.
         let mut shown = BTreeSet::new();
@@ -156,6 +185,15 @@ impl Page {
                 });
             }
         }
+        // Some hosts may have only the public files of a model.
+        items.dedup_by(|private, public| {
+            let is_same = private.kind == Kind::Model && private.name == public.name;
+            if is_same {
+                public.merge(private.clone());
+                public.is_private = true;
+            }
+            is_same
+        });
         (items, self.end, self.hidden)
     }
 }

@@ -1,15 +1,32 @@
-//! The notes of a folder at a web server or in a store. Only jobs write its listing.
+//! The notes of a folder at a web server or in a store. Jobs note its listing, and so do downloads from S3.
+
+use std::sync::Arc;
 
 use dfnode_api::access::task_of;
+use dfnode_api::stand_in::Meaning;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
-use dfnode_source::{Page, below, decode};
+use dfnode_node::ops::Sought;
+use dfnode_source::{Entry, Page, below, decode, normalize};
+use tokio::time::Instant;
 use url::{Position, Url};
 
+use super::claims::{Claims, Known, Word, words};
 use super::state::Notes;
-use super::topic::{CLOSED, Topic};
-use super::tree::{Item, Tree, folders_of};
+use super::topic::{CLOSED, Closure, Topic};
+use super::tree::{Item, Pages, Tree, folders_of};
+use crate::catalogue::Catalogue;
+use crate::catalogue::rule::Choice;
+use crate::{Selection, Target, moved};
+
+/// A store lists at most this many files on one page, and a download notes only a listing of one page.
+const PAGE_FILES: usize = 1000;
+
+/// Whether the tags in a folder's listing are known to be the versions that its files have in the cache.
+fn lists_versions(request: &Fetch) -> bool {
+    request.url.scheme() == "s3"
+}
 
 /// The topic of the folder that `request` names, and the name of its listing, which covers all that selects content.
 fn place_of(notes: &Notes, request: &Fetch) -> Option<(Topic, String)> {
@@ -27,56 +44,340 @@ fn url_of(folder: &Url, item: &Item) -> Option<Url> {
     (is_inside && (url.query().is_none() || url.query() == folder.query())).then_some(url)
 }
 
+/// The requests for each folder that contains that of `request`, and last for itself, each with the rest of its path.
+fn around(request: &Fetch) -> Vec<(Fetch, String)> {
+    let mut all = Vec::new();
+    for (folder, rest) in folders_of(request.url.path()).skip(1) {
+        let mut above = request.clone();
+        above.url.set_path(folder);
+        all.push((above, decode(rest)));
+    }
+    all
+}
+
+/// A listing that covers a folder.
+struct Listing {
+    version: String,
+    tree: Arc<Tree>,
+    /// The folder's path in the tree.
+    rest: String,
+    is_pinned: bool,
+}
+
+/// A folder, with the claims of its server or bucket. Folders lie in each other, so they share their numbers.
+struct Folder<'a> {
+    notes: &'a Notes,
+    request: &'a Fetch,
+    server: Topic,
+}
+
+impl<'a> Folder<'a> {
+    fn of(notes: &'a Notes, request: &'a Fetch) -> Option<Self> {
+        let mut top = request.url.clone();
+        top.set_path("/");
+        let server = Topic::of(&notes.node, top)?;
+        request.url.path().ends_with('/').then_some(Self {
+            notes,
+            request,
+            server,
+        })
+    }
+
+    fn claims(&self) -> Claims<'_> {
+        let name = |request: &Fetch| task_of(request, None).to_string();
+        Claims {
+            topic: &self.server,
+            name: name(self.request),
+            parts: around(self.request).iter().map(|it| name(&it.0)).collect(),
+            family: "folders".to_owned(),
+        }
+    }
+
+    fn name(&self) -> String {
+        Target::Folder(self.request.url.clone()).key()
+    }
+
+    /// The claims, and the listings that may be served. Members are asked only for the folder itself.
+    async fn known(&self, reach: Reach) -> (Known, Vec<Listing>) {
+        let mut known = self.claims().read(Closure::default(), Reach::Here).await;
+        let mut listings = Vec::new();
+        for (above, rest) in around(self.request) {
+            let Some((topic, name)) = place_of(self.notes, &above) else {
+                continue;
+            };
+            let mut found = topic.find(&name, Reach::Here).await;
+            if found.of_job.is_none() && rest.is_empty() {
+                found = topic.find(&name, reach).await;
+            }
+            let mut notes = words(&found);
+            if notes.is_empty() && (!rest.is_empty() || known.counting(false).is_empty()) {
+                continue;
+            } else if found.of_job.is_some() {
+                notes.retain(|it| matches!(it.0, Word::Pin | Word::Preheat));
+            }
+            let closure = topic.closure(CLOSED, Reach::Keepers).await;
+            for (word, note) in notes {
+                if closure.spares(note)
+                    && let Some(tree) = self.notes.tree(&topic, note).await
+                    && tree.covers(&rest)
+                    && tree.is_held(&rest)
+                {
+                    let version = tree.version();
+                    if !known.has(word, &version) {
+                        known.add_plain(word, note, version.clone());
+                    }
+                    listings.push(Listing {
+                        version,
+                        tree,
+                        rest: rest.clone(),
+                        is_pinned: word == Word::Pin,
+                    });
+                }
+            }
+            if !rest.is_empty() {
+                continue;
+            }
+            for claim in known.counting(false) {
+                let version = claim.version;
+                if listings.iter().all(|it| it.version != version)
+                    && let Some(note) = topic
+                        .find(&format!("{name} {version}"), Reach::Here)
+                        .await
+                        .own
+                    && closure.spares(&note)
+                    && let Some(tree) = self.notes.tree(&topic, &note).await
+                {
+                    listings.push(Listing {
+                        version,
+                        tree,
+                        rest: String::new(),
+                        is_pinned: false,
+                    });
+                }
+            }
+        }
+        (known, listings)
+    }
+
+    async fn choose(
+        &self,
+        known: &Known,
+        listings: &[Listing],
+        selection: &Selection,
+        asks_members: bool,
+    ) -> Option<Meaning> {
+        let mut claims = known.counting(!known.has_job());
+        claims.retain(|claim| listings.iter().any(|it| it.version == claim.version));
+        let mut choice = Choice::among(&claims);
+        let takes_on_trust = !claims.iter().any(|it| it.is_pinned);
+        while let Some(claim) = choice.open() {
+            let alike: Vec<_> = listings
+                .iter()
+                .filter(|it| it.version == claim.version)
+                .collect();
+            let Listing { tree, rest, .. } = alike.first()?;
+            let mut sought = Vec::new();
+            let mut are_promised = Vec::new();
+            for item in tree.at(rest).items {
+                let url = url_of(&self.request.url, &item)?;
+                let path = format!("{rest}{}", item.path);
+                let is_pinned = alike
+                    .iter()
+                    .any(|it| it.is_pinned && it.tree.get(&path).is_some_and(|it| it.held));
+                if item.length == Some(0) || !selection.wants(&item.path, &url) {
+                    continue;
+                }
+                sought.push(self.sought(url, item.tag).await);
+                are_promised.push(is_pinned || takes_on_trust && item.held);
+            }
+            let found = self.server.find_files(&sought, asks_members).await;
+            let files = found.into_iter().zip(are_promised);
+            choice.tell(Some(
+                files
+                    .filter(|(is_there, is_promised)| !is_there.unwrap_or(*is_promised))
+                    .count(),
+            ));
+        }
+        choice.meaning(self.name())
+    }
+
+    async fn sought(&self, url: Url, tag: Option<String>) -> Vec<Sought> {
+        let entry = Entry {
+            tag,
+            ..Entry::new("", normalize(&url).unwrap_or(url))
+        };
+        let version = if lists_versions(self.request) {
+            entry.version()
+        } else {
+            None
+        };
+        let tasks = Catalogue::of(&self.notes.node)
+            .tasks_for(moved(self.request, entry.url))
+            .await;
+        tasks.into_iter().map(|task| (task, version)).collect()
+    }
+
+    /// Records a whole listing that the source gave when it was `asked`.
+    async fn saw(&self, tree: &Tree, asked: Instant) -> Option<()> {
+        let version = tree.version();
+        let reading = Box::pin(async {
+            let (known, listings) = self.known(Reach::Here).await;
+            let meant = self
+                .choose(&known, &listings, &Selection::default(), false)
+                .await;
+            let claims = known.counting(false);
+            (known, claims, meant.map(|it| it.version))
+        });
+        self.claims().saw(&version, asked, reading).await?;
+        let (topic, name) = place_of(self.notes, self.request)?;
+        topic
+            .write(vec![(
+                format!("{name} {version}"),
+                serde_json::to_string(tree).ok()?,
+            )])
+            .await;
+        Some(())
+    }
+}
+
+fn is_inside(request: &Fetch, tree: &Tree) -> bool {
+    tree.items
+        .iter()
+        .all(|it| url_of(&request.url, it).is_some())
+}
+
 /// The notes of a job that has listed a folder without a login. Returns `None` if they cannot hold the listing.
 pub(super) async fn for_job(notes: &Notes, request: &Fetch, tree: &Tree) -> Option<Vec<JobNote>> {
     let (topic, name) = place_of(notes, request)?;
-    tree.items
-        .iter()
-        .try_for_each(|it| url_of(&request.url, it).map(drop))?;
-    topic
+    if !is_inside(request, tree) {
+        return None;
+    }
+    let mut all = topic
         .for_job(vec![(name, serde_json::to_string(tree).ok()?)])
-        .await
+        .await?;
+    let folder = Folder::of(notes, request)?;
+    let claims = folder.claims();
+    let known = claims.read(Closure::default(), Reach::Keepers).await;
+    all.extend(
+        folder
+            .server
+            .for_job(claims.for_job(&known, &tree.version()))
+            .await?,
+    );
+    Some(all)
 }
 
-/// Notes whether the source still gives a job's folder to a caller without a login.
-pub(super) fn note_access(notes: &Notes, request: &Fetch, is_given: bool) {
-    let Some((topic, name)) = place_of(notes, request) else {
-        return;
+/// Notes the `page` that the source has given of a folder to a caller without a login, or else its refusal.
+pub(super) async fn note(
+    notes: &Arc<Notes>,
+    request: &Fetch,
+    page: Option<&Page>,
+    asked: Instant,
+) -> Option<()> {
+    let (topic, name) = place_of(notes, request)?;
+    let listing = topic.current(&name, Reach::Here).await;
+    if listing.is_none() && !lists_versions(request) {
+        return None;
+    }
+    let Some(page) = page else {
+        notes.spawn(Box::pin(async move { topic.close().await }));
+        return None;
     };
+    let mut tree = None;
+    if lists_versions(request)
+        && page.next.is_none()
+        && !page.entries.iter().any(|it| it.path.ends_with('/'))
+    {
+        let mut pages = Pages::default();
+        pages.add("", page, |_, _| false);
+        tree = pages
+            .finish()
+            .filter(|it| !it.items.is_empty() && is_inside(request, it));
+    }
+    let own = Arc::clone(notes);
+    let request = request.clone();
     notes.spawn(Box::pin(async move {
-        if let Some(listing) = topic.current(&name, Reach::Here).await {
-            if !is_given {
-                topic.close().await;
-            } else if !topic.closure(CLOSED, Reach::Keepers).await.spares(&listing) {
-                topic.reopen().await;
-            }
+        if let Some(listing) = listing
+            && !topic.closure(CLOSED, Reach::Keepers).await.spares(&listing)
+        {
+            topic.reopen().await;
+        }
+        if let Some((tree, folder)) = tree.zip(Folder::of(&own, &request)) {
+            folder.saw(&tree, asked).await;
         }
     }));
+    Some(())
 }
 
-/// What a job has listed in the folder of `request`, or in one above it. Members are asked only for the folder itself.
-pub(super) async fn recall(notes: &Notes, request: &Fetch, reach: Reach) -> Option<Page> {
-    let (mut above, mut listings) = (request.clone(), Vec::new());
-    let folders: Vec<_> = folders_of(request.url.path()).skip(1).collect();
-    for (folder, rest) in folders {
-        above.url.set_path(folder);
-        let (topic, name) = place_of(notes, &above)?;
-        let reach = if rest.is_empty() { reach } else { Reach::Here };
-        if let Some(note) = topic.current(&name, reach).await {
-            listings.push((note, topic, decode(rest)));
+/// What the folder of `request` means, with its listing.
+pub(super) async fn recall(
+    notes: &Notes,
+    request: &Fetch,
+    selection: &Selection,
+    reach: Reach,
+) -> Option<(Page, Meaning)> {
+    let folder = Folder::of(notes, request)?;
+    let (known, listings) = folder.known(reach).await;
+    // Without a job the files may have left the cluster, so it is worth retrying the source first.
+    if reach == Reach::Here && !known.has_job() {
+        return None;
+    }
+    let mut meaning = folder.choose(&known, &listings, selection, true).await?;
+    let listing = listings.iter().find(|it| it.version == meaning.version)?;
+    let page = listing
+        .tree
+        .at(&listing.rest)
+        .into_page(|item| url_of(&request.url, item))?;
+    // The job of an older release does not keep the versions that it has listed.
+    let is_of_older_pin = meaning.is_pinned && !known.has(Word::Pin, &meaning.version);
+    let is_numbered = [Word::Pin, Word::Preheat, Word::Own]
+        .into_iter()
+        .any(|word| known.has(word, &meaning.version));
+    meaning.binds_files = lists_versions(request) && is_numbered && !is_of_older_pin;
+    let notes_downloads =
+        page.entries.len() < PAGE_FILES && request.headers.is_empty() && !request.has_credentials();
+    meaning.may_be_outdated |= meaning.binds_files && !notes_downloads;
+    Some((page, meaning))
+}
+
+/// What the folder would mean. Its listings may be long, so they are read only if there is a choice.
+pub(super) async fn would_mean(notes: &Notes, request: &Fetch) -> Option<Meaning> {
+    let folder = Folder::of(notes, request)?;
+    let known = folder.claims().read(Closure::default(), Reach::Here).await;
+    let choice = Choice::among(&known.counting(false));
+    if choice.open().is_none() {
+        return choice.meaning(folder.name());
+    }
+    Some(
+        recall(notes, request, &Selection::default(), Reach::Keepers)
+            .await?
+            .1,
+    )
+}
+
+/// Whether this host has all files of what the folder means. `None` if they are too many, or their versions unknown.
+pub(super) async fn is_here(notes: &Notes, request: &Fetch) -> Option<bool> {
+    if !lists_versions(request) {
+        return None;
+    }
+    let folder = Folder::of(notes, request)?;
+    let (page, _) = recall(notes, request, &Selection::default(), Reach::Keepers).await?;
+    if page.entries.len() > PAGE_FILES {
+        return None;
+    }
+    let mut sought = Vec::new();
+    for entry in page.entries {
+        if entry.length != Some(0) {
+            sought.push(folder.sought(entry.url, entry.tag).await);
         }
     }
-    listings.sort_by_key(|(note, ..)| note.age);
-    for (note, topic, rest) in listings {
-        if topic.closure(CLOSED, Reach::Keepers).await.spares(&note)
-            && let Some(tree) = notes.tree(&topic, &note).await
-            && tree.covers(&rest)
-        {
-            let tree = Some(tree.at(&rest)).filter(Tree::is_held)?;
-            return tree.into_page(|item| url_of(&request.url, item));
-        }
-    }
-    None
+    Some(
+        !folder
+            .server
+            .find_files(&sought, false)
+            .await
+            .contains(&None),
+    )
 }
 
 #[cfg(test)]

@@ -9,10 +9,11 @@ use dfnode_node::get::{Fetch, GetError};
 use dfnode_node::hooks::JobNote;
 use dfnode_source::Redacted;
 use dfnode_source::hubs::{Place, Question, may_be_on_display};
+use dfnode_tracker::SourceFailure;
 use tracing::warn;
 
 use super::folder;
-use super::repository::{Repository, anonymous};
+use super::repository::{AFRESH, Repository, anonymous};
 use super::state::Notes;
 use super::tree::{Item, Tree};
 use crate::resolve::{File, Source};
@@ -30,7 +31,7 @@ pub fn representatives(files: &[File]) -> Vec<File> {
 }
 
 /// The notes of the public folders, models and hubs' files among `files`, which the user `uid` has just resolved.
-/// This uses up the listings.
+/// They include the claims of its tags. This uses up the listings.
 pub async fn of_listings(notes: &Arc<Notes>, uid: u32, files: &[File]) -> Vec<JobNote> {
     let mut all = Vec::new();
     if notes.node.settings().outage_pulls() == OutagePulls::Off {
@@ -43,7 +44,12 @@ pub async fn of_listings(notes: &Arc<Notes>, uid: u32, files: &[File]) -> Vec<Jo
                 &folder.request,
                 folder.tree.lock().take().map(Some).ok_or(UNFIT),
             ),
-            Source::Url(_) | Source::Image(..) => continue,
+            Source::Image(_, reader, _) => {
+                let parts: Vec<_> = files.iter().filter_map(File::part).collect();
+                all.extend(Box::pin(reader.claims(&parts)).await);
+                continue;
+            }
+            Source::Url(_) => continue,
         };
         let noting = async { of_target(notes, uid, request, tree?, &files[0]).await };
         match Box::pin(noting).await {
@@ -66,6 +72,37 @@ pub async fn of_images(files: &[File]) -> Vec<JobNote> {
         }
     }
     all
+}
+
+/// Whether the `files` of one target need a login, so that they will not be served during an outage. `sent` is the
+/// request for its URL. Returns `None` if that cannot be told.
+pub async fn is_private(notes: &Notes, sent: Option<&Fetch>, files: &[File]) -> Option<bool> {
+    let first = files.first()?;
+    if let Source::Image(_, reader, _) = &first.source {
+        return reader.is_private().await;
+    }
+    let sent = sent?;
+    if !sent.has_credentials() {
+        return Some(false);
+    }
+    let Some(place) = Place::of(&sent.url) else {
+        // The node finds out only during the download whether a single file is public.
+        return matches!(first.source, Source::Listed(_)).then_some(true);
+    };
+    let guarded = files
+        .iter()
+        .find(|it| !may_be_on_display(&it.path))
+        .unwrap_or(first);
+    let listed = Place::of(&guarded.entry.url)?.ok()?;
+    let sample = place.ok()?.at(&listed.revision, &listed.path);
+    let answer = notes
+        .node
+        .describe(&anonymous(sent, &sample)?, &sample, AFRESH)
+        .await;
+    Some(matches!(
+        answer,
+        Err(SourceFailure::Refused { .. } | SourceFailure::NotFound)
+    ))
 }
 
 fn by_target(files: &[File]) -> Vec<&[File]> {
@@ -99,7 +136,8 @@ async fn of_target(
             tree,
             request.has_credentials(),
         ),
-        _ => Some(place.clone()),
+        (None, Some(listed)) => Some(place.at(&listed.revision, &place.path)),
+        (_, None) => Some(place.clone()),
     };
     let sample = sample.ok_or("none of its files shows whether the hub wants a login")?;
     let repository = |place: &Place| Repository::of(notes, place, request.cacert.as_deref());

@@ -4,20 +4,24 @@
 //! repository or folder. A job carries the notes of its names in the cluster's record, so every host has them as its own.
 //!
 //! - `topic` reads and writes the notes of one registry, repository or folder. `long` divides long ones.
+//! - `claims` stores the numbered versions of tags, branches and folders, for the rule for names.
 //! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
 //!   `tree`. [`crate::registry`] words those of images.
 //! - `stand_in` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
+//! - `meaning` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
+pub(crate) mod claims;
 mod folder;
 pub mod job;
 mod long;
+mod meaning;
 mod repository;
 mod stand_in;
 mod state;
 pub(crate) mod topic;
 pub(crate) mod tree;
 
-pub use self::repository::{HubPage, MAX_PAGE_BYTES, Recalled, Record, Repository};
+pub use self::repository::{HubPage, MAX_PAGE_BYTES, Recalled, Record, Repository, Wanted};
 pub use self::state::Notes;
 pub use self::tree::{Item, Tree, is_of_nothing};

@@ -3,20 +3,25 @@
 //! A response to a caller with a login is noted only after the hub has shown that it needs none.
 
 mod branch;
-mod later;
+mod stock;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::stand_in::Meaning;
+use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
-use dfnode_node::notes::{Found, Note, Reach};
+use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::{File, Place, Question, is_hash, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use super::state::{Key, Notes, key_of};
-use super::topic::{CLOSED, Closure, Topic};
+pub use self::branch::Wanted;
+use self::stock::Search;
+use super::state::Notes;
+use super::topic::{CLOSED, Closure, Key, Topic, key_of};
 use super::tree::{Tree, folders_of};
 
 /// The limit on a page of a hub's API that is held in memory. The hub's have 1,000 entries.
@@ -25,7 +30,7 @@ pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";
-const AFRESH: Question = Question {
+pub(super) const AFRESH: Question = Question {
     max_age: Duration::ZERO,
     wants_details: false,
 };
@@ -64,15 +69,19 @@ pub struct Recalled {
     pub file: Option<File>,
     /// Whether a current job has brought it into the cluster.
     pub(super) is_held: bool,
+    pub(super) meaning: Option<Meaning>,
 }
 
 /// A place at a hub, with the notes of its repository.
 #[derive(Clone)]
 pub struct Repository {
     notes: Arc<Notes>,
-    topic: Topic,
+    pub(super) topic: Topic,
     /// The caller's own roots.
     roots: Option<Arc<[u8]>>,
+    allowlist: Option<Arc<Allowlist>>,
+    /// When the caller came.
+    asked: Instant,
     pub(super) place: Place,
 }
 
@@ -102,8 +111,16 @@ impl Repository {
             topic: Topic::of(&notes.node, url.parse().ok()?)?,
             notes: Arc::clone(notes),
             roots: roots.map(Arc::from),
+            allowlist: None,
+            asked: Instant::now(),
             place: place.clone(),
         })
+    }
+
+    /// Confines the requests that the node makes for its notes, as those of the caller are.
+    #[must_use]
+    pub fn within(self, allowlist: Option<Arc<Allowlist>>) -> Self {
+        Self { allowlist, ..self }
     }
 
     fn with_path(&self, path: &str) -> Self {
@@ -121,40 +138,6 @@ impl Repository {
         format!("file {commit} {}", self.place.path)
     }
 
-    fn branch_name(&self) -> String {
-        format!("branch {}", self.place.revision)
-    }
-
-    /// A job for a part of the repository names the commit of that part alone.
-    fn branch_name_of(&self, part: &str) -> String {
-        format!("{} {part}", self.branch_name())
-            .trim_end()
-            .to_owned()
-    }
-
-    /// Returns this host's notes of the branch for each folder that contains the place, from the top, and for the place
-    /// itself.
-    async fn branches(&self) -> Vec<Found> {
-        let mut parts: Vec<_> = folders_of(&self.place.path).map(|it| it.0).collect();
-        parts.push(&self.place.path);
-        let mut found = Vec::new();
-        for part in parts {
-            found.push(
-                self.topic
-                    .find(&self.branch_name_of(part), Reach::Here)
-                    .await,
-            );
-        }
-        found
-    }
-
-    /// Returns `note` and, if the place names a branch, a second note which says that the branch points to `commit`.
-    fn at(&self, commit: Option<&str>, note: (String, String)) -> Vec<(String, String)> {
-        let commit = commit.filter(|commit| *commit != self.place.revision);
-        let branch = commit.map(|it| text(self.branch_name(), &Record::Commit(it.to_owned())));
-        [note].into_iter().chain(branch).collect()
-    }
-
     /// Whether `text` differs from what this host has recently seen under `name`. The call records it as seen.
     pub fn is_news(&self, name: &str, text: &str) -> bool {
         let (key, hash) = (key_of((self.topic.url.as_str(), name)), key_of(text));
@@ -165,44 +148,63 @@ impl Repository {
         is_news
     }
 
-    async fn write(&self, mut texts: Vec<(String, String)>) {
-        // The proxy, `get` and jobs all move the branch.
-        let branch = self.topic.find(&self.branch_name(), Reach::Here).await.own;
-        let moves = |name: &str, text: &str| {
-            name == self.branch_name() && branch.as_ref().is_some_and(|it| it.text != text)
-        };
-        texts.retain(|(name, text)| self.is_news(name, text) || moves(name, text));
-        let name = self.branch_name();
-        if let Some(at) = texts.iter().position(|it| it.0 == name) {
-            let past = Box::pin(self.past(&texts[at].1)).await;
-            texts.insert(at, past);
+    /// Writes those of `texts` that are news, and records the `commit` if the place names a branch.
+    async fn write(&self, mut texts: Vec<(String, String)>, commit: Option<&str>) {
+        texts.retain(|(name, text)| self.is_news(name, text));
+        tokio::join!(self.topic.write(texts), self.write_commit(commit));
+    }
+
+    async fn write_commit(&self, commit: Option<&str>) {
+        if let Some(commit) = commit
+            && self.is_branch()
+            && is_hash(commit)
+        {
+            Box::pin(self.saw(commit)).await;
         }
-        self.topic.write(texts).await;
     }
 
     /// Notes the [`Record::File`] or [`Record::Absent`] of the place.
     pub async fn write_file(&self, commit: &str, record: &Record) {
-        self.write(self.at(Some(commit), text(self.file_name(commit), record)))
+        self.write(vec![text(self.file_name(commit), record)], Some(commit))
             .await;
     }
 
     /// Notes the [`Record::Page`] or [`Record::Absent`] of a path and query, which may name the revision's `commit`.
     pub async fn write_page(&self, target: &str, record: &Record, commit: Option<&str>) {
-        self.write(self.at(commit, text(format!("page {target}"), record)))
+        self.write(vec![text(format!("page {target}"), record)], commit)
             .await;
+    }
+
+    /// Records that the branch has a `commit` that is already known for it, which may be a rollback.
+    pub async fn confirm(&self, commit: &str) {
+        let closure = self.topic.closure(CLOSED, Reach::Here).await;
+        let claims = self.known(closure, Reach::Here).await.counting(false);
+        if claims.iter().any(|it| it.version == commit) {
+            self.write_commit(Some(commit)).await;
+        }
     }
 
     /// Notes all that lies in the place's folder.
     pub async fn write_tree(&self, commit: &str, tree: &Tree) {
-        let name = format!("{LISTING} {commit} {}", self.place.path);
+        self.write(self.tree_texts(commit, tree).await, Some(commit))
+            .await;
+    }
+
+    async fn tree_texts(&self, commit: &str, tree: &Tree) -> Vec<(String, String)> {
         let mut texts = Box::pin(self.unchanged(commit, tree)).await;
-        texts.extend(self.at(Some(commit), text(name, tree)));
-        self.write(texts).await;
+        texts.push(text(
+            format!("{LISTING} {commit} {}", self.place.path),
+            tree,
+        ));
+        texts
     }
 
     pub(super) async fn write_full_name(&self, name: String) {
-        self.write(vec![text(FULL_NAME.to_owned(), &Record::FullName(name))])
-            .await;
+        self.write(
+            vec![text(FULL_NAME.to_owned(), &Record::FullName(name))],
+            None,
+        )
+        .await;
     }
 
     /// Notes that the hub has refused a caller without a login. No earlier note counts.
@@ -223,11 +225,9 @@ impl Repository {
             ),
             None => text(self.file_name(&commit), &Record::File(file)),
         };
-        let branch = text(
-            self.branch_name_of(&self.place.path),
-            &Record::Commit(commit),
-        );
-        self.topic.for_job(vec![note, branch]).await
+        let mut texts = Box::pin(self.claim_for_job(&commit)).await;
+        texts.push(note);
+        self.topic.for_job(texts).await
     }
 
     pub(super) async fn full_name_for_job(&self, name: String) -> Option<Vec<JobNote>> {
@@ -285,8 +285,9 @@ impl Repository {
             .hub
             .default_revision()
             .clone_into(&mut usual.place.revision);
-        let branches = [self.branches().await, usual.branches().await];
-        let of_job = branches.into_iter().flatten().find_map(|it| it.of_job);
+        let names = [self.claims().parts, usual.claims().parts].concat();
+        let branches = self.topic.find_all(&names, Reach::Here).await;
+        let of_job = branches.into_iter().find_map(|it| it.of_job);
         let key = key_of((self.topic.url.as_str(), CLOSED, ()));
         if let Some(note) =
             of_job.filter(|_| !may_be_on_display(&self.place.path) && !self.notes.public.has(&key))
@@ -310,7 +311,7 @@ impl Repository {
         serde_json::from_str(&self.topic.whole(&note, 2 * MAX_PAGE_BYTES).await?).ok()
     }
 
-    /// Whether a current job has a tree of `commit` around the place.
+    /// Whether a current job has the branch, or a tree of `commit` around the place.
     pub(super) async fn is_in_job(&self, commit: &str) -> bool {
         let folders: Vec<_> = folders_of(&self.place.path).collect();
         for (folder, _) in folders {
@@ -319,7 +320,7 @@ impl Repository {
                 return true;
             }
         }
-        false
+        self.known(Closure::default(), Reach::Here).await.has_job()
     }
 
     /// A tree that covers the place, and the place's path in it. Members are asked only for the top folder's.
@@ -350,10 +351,59 @@ impl Repository {
         None
     }
 
+    /// The listing of `commit` around the place, and the place's path in it.
+    async fn listing(
+        &self,
+        commit: &str,
+        closure: Closure,
+        reach: Reach,
+    ) -> Option<(Arc<Tree>, &str)> {
+        for (kind, reach) in [
+            (FILES, Reach::Here),
+            (LISTING, Reach::Here),
+            (LISTING, reach),
+            (FILES, reach),
+        ] {
+            // Without commits, a member may have a later listing.
+            if (kind, reach) == (LISTING, Reach::Here) && !is_hash(commit) {
+                continue;
+            }
+            if let Some(found) = self.tree((kind, commit), closure, reach).await {
+                return Some(found);
+            }
+        }
+        None
+    }
+
+    /// The commit that the revision means, with the reason if it is a branch.
+    async fn commit(
+        &self,
+        wanted: Wanted<'_>,
+        closure: Closure,
+        reach: Reach,
+    ) -> Option<(String, Option<Meaning>)> {
+        if !self.is_branch() {
+            return Some((self.place.revision.clone(), None));
+        }
+        let search = Search {
+            closure,
+            reach,
+            asks_members: reach != Reach::Here,
+        };
+        let meaning = Box::pin(self.meaning(wanted, search)).await?;
+        Some((meaning.version.clone(), Some(meaning)))
+    }
+
+    /// What the branch would mean during an outage. This serves nothing, so only the keepers are asked for notes.
+    pub(super) async fn would_mean(&self, wanted: Wanted<'_>) -> Option<Meaning> {
+        let closure = self.topic.closure(CLOSED, Reach::Here).await;
+        self.commit(wanted, closure, Reach::Keepers).await?.1
+    }
+
     /// What the notes say of the file at the place.
-    pub async fn recall_file(&self, reach: Reach) -> Option<Recalled> {
+    pub async fn recall_file(&self, wanted: Wanted<'_>, reach: Reach) -> Option<Recalled> {
         let closure = self.topic.closure(CLOSED, reach).await;
-        let commit = self.commits(closure, reach).await.into_iter().next()?;
+        let (commit, meaning) = self.commit(wanted, closure, reach).await?;
         let (file, is_held) = match self.file_at(&commit, closure, Reach::Here).await {
             // A commit never changes, so members can add nothing.
             Some(found) if found.1 || is_hash(&commit) => found,
@@ -366,6 +416,7 @@ impl Repository {
             commit,
             file,
             is_held,
+            meaning,
         })
     }
 
@@ -398,17 +449,12 @@ impl Repository {
         Some((file, is_held || found.of_job.is_some()))
     }
 
-    /// The commit that the place had, and all that lay in its folder.
-    pub async fn recall_tree(&self, reach: Reach) -> Option<(String, Tree)> {
-        let closure = self.topic.closure(CLOSED, reach).await;
-        for commit in self.commits(closure, reach).await {
-            for (kind, reach) in [(FILES, Reach::Here), (LISTING, reach), (FILES, reach)] {
-                if let Some((tree, folder)) = self.tree((kind, &commit), closure, reach).await {
-                    return Some((commit, tree.at(folder)));
-                }
-            }
-        }
-        None
+    /// The commit that the place means, all that lies in its folder, and the reason if the place names a branch.
+    pub async fn recall_tree(&self, wanted: Wanted<'_>) -> Option<(String, Tree, Option<Meaning>)> {
+        let closure = self.topic.closure(CLOSED, Reach::Wide).await;
+        let (commit, meaning) = self.commit(wanted, closure, Reach::Wide).await?;
+        let (tree, folder) = self.listing(&commit, closure, Reach::Wide).await?;
+        Some((commit, tree.at(folder), meaning))
     }
 
     /// What was noted for a path and query.

@@ -4,20 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::sources::RETRY_PAUSES;
-use dfnode_api::stand_in::{Answer, Attempt, StandIn, Witness};
+use dfnode_api::stand_in::{Answer, Attempt, Filters, Meaning, StandIn, Witness};
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, Hub, Place, Question, may_be_on_display};
+use dfnode_source::hubs::{File, Place, Question, may_be_on_display};
 use dfnode_source::{Page, ReadRequest, Redacted, secrets};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::folder;
-use super::repository::{Recalled, Record, Repository, anonymous};
-use super::state::{Notes, key_of};
+use super::meaning::page_of;
+use super::repository::{Recalled, Record, Repository, Wanted, anonymous};
+use super::state::Notes;
+use super::topic::key_of;
 use super::tree::Pages;
+use crate::Selection;
 
 /// How many retries must fail before a job's listing answers for a folder. The folder may have grown since the job.
 const FOLDER_RETRIES: usize = 2;
@@ -87,10 +91,6 @@ impl Notes {
         self.node.sources().set_stand_in(notes);
     }
 
-    fn repository(self: &Arc<Self>, request: &Fetch, place: &Place) -> Option<Repository> {
-        Repository::of(self, place, request.cacert.as_deref())
-    }
-
     async fn lapse(&self, request: &Fetch, wait: Wait) -> Lapse {
         let source = self.node.sources().source();
         Box::pin(source.lapse(&probe(request), wait)).await
@@ -148,7 +148,7 @@ impl Notes {
             place,
             question,
             Allowed::All,
-            Self::wait_of_clients(),
+            (Wanted::Unstated, Self::wait_of_clients()),
         ))
         .await
     }
@@ -159,49 +159,31 @@ impl Notes {
         place: &Place,
         question: Question,
         allowed: Allowed,
-        wait: Wait,
+        (wanted, wait): (Wanted<'_>, Wait),
     ) -> Result<Result<File, SourceFailure>, Recalled> {
         let asking = self.node.describe(request, place, question);
         let Some(repository) = self.repository(request, place) else {
             return Ok(asking.await);
         };
-        let recall = |allowed: Allowed| {
-            let repository = &repository;
-            Box::pin(async move {
-                if allowed != Allowed::All {
-                    repository
-                        .recall_file(Reach::Here)
-                        .await
-                        .filter(|it| allowed.takes(it.is_held))?;
-                }
-                let recalled = repository.recall_file(Reach::Wide).await?;
-                if recalled.file.is_some() {
-                    let (model, file) = (&place.repository, &place.path);
-                    warn!(
-                        model,
-                        file,
-                        "the hub is down or busy; looking for the file in the cluster, unconfirmed"
-                    );
-                }
-                Some(recalled)
-            })
+        let recall = |allowed: Allowed, lapse: Option<Lapse>| {
+            Box::pin(recall_file(&repository, wanted, allowed, lapse))
         };
         let answer = self
             .ask_or_recall(
                 &place.endpoint,
                 asking,
-                self.lapse(request, wait),
+                repository.topic.preparing(self.lapse(request, wait)),
                 is_down,
-                |lapse| recall(allowed.after(lapse, request)),
+                |lapse| recall(allowed.after(lapse, request), lapse),
             )
             .await?;
         // Clients look for many absent files, so members are not asked about each.
         if answer == Err(SourceFailure::NotFound)
             && !request.is_background()
             && let Some(Recalled { file: Some(_), .. }) =
-                Box::pin(repository.recall_file(Reach::Here)).await
+                Box::pin(repository.recall_file(Wanted::File, Reach::Here)).await
             && self.is_hub_replaced(request, place).await
-            && let Some(recalled) = recall(Allowed::All).await
+            && let Some(recalled) = recall(Allowed::All, None).await
         {
             return Err(recalled);
         }
@@ -224,17 +206,12 @@ impl Notes {
         let recall = |allowed: Allowed| {
             let repository = &repository;
             Box::pin(async move {
-                let (commit, tree) = repository.recall_tree(Reach::Wide).await?;
-                let is_held = tree.is_held() && repository.is_in_job(&commit).await;
-                let tree = allowed.takes(is_held).then_some(tree)?;
-                let mut page = tree.into_page(|it| {
-                    place
-                        .at(&commit, &format!("{}{}", place.path, it.path))
-                        .url()
-                        .ok()
-                })?;
-                page.commit = (place.hub == Hub::HuggingFace).then_some(commit);
-                Some(page)
+                let all = Selection::default();
+                let (commit, tree, _) = repository.recall_tree(Wanted::Selected(&all)).await?;
+                if !allowed.takes(repository.is_in_job(&commit).await) {
+                    return None;
+                }
+                page_of(place, commit, tree)
             })
         };
         let asking = self.node.sources().source().list(&read, None);
@@ -280,12 +257,13 @@ impl Notes {
     }
 
     async fn list_folder(
-        &self,
+        self: &Arc<Self>,
         Attempt {
             request, failures, ..
         }: Attempt<'_>,
     ) -> Result<Page, SourceFailure> {
         let read = probe(request);
+        let asked = Instant::now();
         let mut asking = Box::pin(self.node.sources().source().list(&read, None));
         let answered = select! {
             biased;
@@ -305,7 +283,8 @@ impl Notes {
         let reach = if is_last { Reach::Wide } else { Reach::Here };
         if is_lasting
             && (is_last || request.max_age != Some(Duration::ZERO))
-            && let Some(page) = Box::pin(folder::recall(self, request, reach)).await
+            && let Some((page, _)) =
+                Box::pin(folder::recall(self, request, &Selection::default(), reach)).await
         {
             return Ok(page);
         }
@@ -314,7 +293,7 @@ impl Notes {
             Err(_) => asking.await,
         };
         if matches!(answer, Ok(_) | Err(SourceFailure::Refused { .. })) && is_bare(request) {
-            folder::note_access(self, request, answer.is_ok());
+            Box::pin(folder::note(self, request, answer.as_ref().ok(), asked)).await;
         }
         answer
     }
@@ -386,6 +365,43 @@ impl Notes {
     }
 }
 
+/// What the notes say of a file, if they may answer for the hub.
+async fn recall_file(
+    repository: &Repository,
+    wanted: Wanted<'_>,
+    allowed: Allowed,
+    lapse: Option<Lapse>,
+) -> Option<Recalled> {
+    if allowed != Allowed::All {
+        let here = repository.recall_file(wanted, Reach::Here).await?;
+        if !allowed.takes(here.is_held) {
+            return None;
+        }
+    }
+    let recalled = repository.recall_file(wanted, Reach::Wide).await?;
+    let Some(file) = &recalled.file else {
+        return Some(recalled);
+    };
+    // A hub that has yet to answer may still give what the cluster cannot.
+    if let Some(lapse) = lapse {
+        let is_there = repository.is_in_cluster(file).await;
+        if !is_there.unwrap_or(recalled.is_held || lapse == Lapse::Down) {
+            return None;
+        }
+    }
+    let meaning = recalled
+        .meaning
+        .as_ref()
+        .map(|it| format!("; {it}"))
+        .unwrap_or_default();
+    warn!(
+        model = repository.place.repository,
+        file = repository.place.path,
+        "the hub is down or busy; looking for the file in the cluster, unconfirmed{meaning}"
+    );
+    Some(recalled)
+}
+
 /// Notes a full name if the hub tells it to this request, which has no login.
 async fn note_owner(notes: Arc<Notes>, repository: Repository, request: Fetch) {
     let source = notes.node.sources().source();
@@ -443,7 +459,7 @@ impl StandIn for Notes {
                     place,
                     question,
                     self.allowed(attempt, place),
-                    HUB_WAIT,
+                    (Wanted::File, HUB_WAIT),
                 )
                 .await
             {
@@ -465,6 +481,20 @@ impl StandIn for Notes {
                 warn!(%url, "the source is down or busy; using the last listing that the cluster knows");
             }
             Ok(page)
+        })
+    }
+
+    fn recall<'a>(
+        self: Arc<Self>,
+        request: &'a Fetch,
+        filters: &'a Filters,
+    ) -> Answer<'a, (Page, Meaning)> {
+        Box::pin(async move {
+            let selection = Selection::of(filters).ok_or(SourceFailure::NotFound)?;
+            let recalled = self.recall_selected(request, &selection).await;
+            let (page, meaning) = recalled.ok_or(SourceFailure::NotFound)?;
+            warn!("{meaning}");
+            Ok((page, meaning))
         })
     }
 

@@ -1,7 +1,6 @@
 //! What a writer and reader of notes keeps in memory.
 
 use std::collections::VecDeque;
-use std::fmt::Debug;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::topic::Topic;
+use super::topic::{Key, RENEWAL, Topic, key_of};
 use super::tree::{MAX_TREE_BYTES, Tree};
 use crate::upstream::{KeyedLocks, Recent};
 
@@ -27,19 +26,10 @@ pub(super) const LIVE_HUB_TIMEOUT: Duration = Duration::from_mins(1);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a source's answers about rights and full names are remembered, and also its last failure.
 const LATELY: Duration = Duration::from_mins(1);
-/// How often an unchanged note is written again.
-const RENEWAL: Duration = Duration::from_mins(10);
 /// The limit on responses that wait to be noted. Further ones are not.
 const MAX_WAITING: usize = 8192;
 /// How many listings are kept in parsed form.
 const MAX_TREES: usize = 4;
-
-/// A hash of names that a caller chose, and that may be long or secret.
-pub(super) type Key = [u8; 32];
-
-pub(super) fn key_of(names: impl Debug) -> Key {
-    blake3::hash(format!("{names:?}").as_bytes()).into()
-}
 
 /// Reads and writes the notes for a daemon's own callers, or for one listener of its proxy.
 pub struct Notes {

@@ -1,10 +1,14 @@
 //! The notes of one registry, repository or folder, with the rules that hold for all of them.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
+use dfnode_http::Wait;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Found, Note, Reach};
+use dfnode_node::ops::Sought;
 use dfnode_node::{Handle, OutagePulls};
+use tokio::time::sleep;
 use url::Url;
 
 use super::long::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
@@ -14,15 +18,25 @@ pub(super) const CLOSED: &str = "closed";
 /// The text of that note once the source has stopped requiring a login. Release 2059bc71 reads any text as a refusal.
 const REOPENED: &str = "reopened";
 
+/// How often an unchanged note is written again.
+pub(super) const RENEWAL: Duration = Duration::from_mins(10);
+
+/// A hash of names that a caller chose, and that may be long or secret.
+pub(super) type Key = [u8; 32];
+
+pub(super) fn key_of(names: impl Debug) -> Key {
+    blake3::hash(format!("{names:?}").as_bytes()).into()
+}
+
 /// The notes under one URL.
 #[derive(Clone)]
 pub(crate) struct Topic {
-    node: Handle,
+    pub(super) node: Handle,
     pub(super) url: Url,
 }
 
 /// How long ago a source last refused a caller without a login, if ever.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Closure(Option<Duration>);
 
 impl Closure {
@@ -50,6 +64,30 @@ impl Topic {
     /// The notes of each name.
     pub(super) async fn find_all(&self, names: &[String], reach: Reach) -> Vec<Found> {
         Box::pin(self.node.find_notes(&self.url, names, reach)).await
+    }
+
+    /// See [`dfnode_node::hooks::Hooks::find_files`].
+    pub(crate) async fn find_files(
+        &self,
+        files: &[Vec<Sought>],
+        asks_members: bool,
+    ) -> Vec<Option<bool>> {
+        Box::pin(self.node.hooks().find_files(&self.url, files, asks_members)).await
+    }
+
+    /// Waits for `lapsing`. If the source is slow, finds out meanwhile which members are silent, because the client will
+    /// have no time left for that.
+    pub(crate) async fn preparing<T>(&self, lapsing: impl Future<Output = T>) -> T {
+        let preparing = Box::pin(async {
+            sleep(2 * Wait::LATE).await;
+            self.node.hooks().find_silent(&self.url).await;
+            std::future::pending().await
+        });
+        tokio::select! {
+            biased;
+            lapse = Box::pin(lapsing) => lapse,
+            never = preparing => never,
+        }
     }
 
     /// Looks for the refusal with this name.
@@ -98,6 +136,15 @@ impl Topic {
         }
     }
 
+    /// Writes a short text for this host alone.
+    pub(super) async fn write_here(&self, name: String, text: String) {
+        Box::pin(
+            self.node
+                .write_notes(&self.url, vec![(name, Note::new(text))]),
+        )
+        .await;
+    }
+
     /// Notes that the source has refused a caller without a login.
     pub(super) async fn close(&self) {
         self.write(vec![(CLOSED.to_owned(), format!("\"{CLOSED}\""))])
@@ -111,7 +158,7 @@ impl Topic {
     }
 
     /// Gives texts the form in which a job carries them. Returns `None` if one is too long.
-    pub(super) async fn for_job(&self, texts: Vec<(String, String)>) -> Option<Vec<JobNote>> {
+    pub(crate) async fn for_job(&self, texts: Vec<(String, String)>) -> Option<Vec<JobNote>> {
         let notes = texts.into_iter().map(|text| notes_of(text, MAX_JOB_PARTS));
         let notes = notes.collect::<Option<Vec<_>>>()?.concat();
         Some(self.node.hooks().for_job(&self.url, notes).await)

@@ -97,9 +97,18 @@ impl Tree {
         }
     }
 
-    /// Whether a job has brought any of it into the cluster.
-    pub(super) fn is_held(&self) -> bool {
-        self.items.iter().any(|it| it.held)
+    /// Whether a job has brought any of this folder into the cluster.
+    pub(super) fn is_held(&self, folder: &str) -> bool {
+        self.below(folder).any(|it| it.held)
+    }
+
+    /// Names this state of the folder.
+    pub(super) fn version(&self) -> String {
+        let mut hasher = blake3::Hasher::new();
+        for item in &self.items {
+            hasher.update(format!("{:?}", (&item.path, item.length, &item.tag)).as_bytes());
+        }
+        hasher.finalize().to_hex()[..32].to_owned()
     }
 
     /// The listing as one page. Returns `None` if an item has no URL.

@@ -1,173 +1,304 @@
-//! The commits that a branch has had, and which of them it means while the hub is down.
-//!
-//! It means the newest one that [replaces](super::later) every earlier one, back to that of the oldest pin.
+//! Gives the [rule](crate::catalogue::rule) the commits that a branch has had, and records further ones.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dfnode_api::stand_in::Meaning;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{Hub, is_hash};
+use dfnode_source::hubs::{Hub, is_hash, may_be_on_display};
+use dfnode_tracker::Extent;
+use futures::future::join_all;
 
+use super::stock::Search;
 use super::{Record, Repository, text};
+use crate::Selection;
+use crate::catalogue::Catalogue;
+use crate::catalogue::notes::claims::{Claims, HAS_CLAIM, Known, words};
 use crate::catalogue::notes::topic::{CLOSED, Closure};
-use crate::catalogue::notes::tree::Tree;
+use crate::catalogue::notes::tree::{Pages, Tree, folders_of};
+use crate::catalogue::rule::{self, Choice, Claim};
+use crate::target::key_of_place;
 
-/// How many commits the note of a branch's past has: the one that the branch meant, and the last one.
-const MAX_EARLIER: usize = 2;
-
-/// What keeps the files of a commit in the cluster, the weakest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Promise {
-    None,
-    Preheat,
-    Pin,
+/// The files that a caller wants.
+#[derive(Clone, Copy)]
+pub enum Wanted<'a> {
+    /// The file at the place.
+    File,
+    /// These files of the folder at the place.
+    Selected(&'a Selection),
+    /// A hub's client asks for one file after the other, and needs all of them from one commit.
+    Unstated,
 }
 
-/// A commit that the branch has had.
-pub(super) struct Commit {
-    pub(super) id: String,
-    pub(super) promise: Promise,
-    /// How long ago the hub last named it.
-    age: Duration,
-}
-
-/// Each commit once, the newest first, and none from before the oldest pin.
-fn in_order(mut all: Vec<Commit>) -> Vec<Commit> {
-    all.sort_by_key(|it| it.age);
-    let mut commits: Vec<Commit> = Vec::new();
-    // A member may have written the id.
-    for commit in all.into_iter().filter(|it| is_hash(&it.id)) {
-        match commits.iter_mut().find(|it| it.id == commit.id) {
-            Some(known) => known.promise = known.promise.max(commit.promise),
-            None => commits.push(commit),
-        }
-    }
-    if let Some(oldest) = commits.iter().rposition(|it| it.promise == Promise::Pin) {
-        commits.truncate(oldest + 1);
-    }
-    commits
-}
-
-fn commit_of(note: &Note, promise: Promise) -> Option<Commit> {
-    let Ok(Record::Commit(id)) = serde_json::from_str(&note.text) else {
-        return None;
+/// The commits in a plain note of a branch or of its past, each with a note of its age.
+fn plain_commits(note: &Note) -> Vec<(String, Note)> {
+    let commits: Vec<(String, u64)> = match serde_json::from_str(&note.text) {
+        Ok(Record::Commit(id)) => vec![(id, 0)],
+        Ok(_) | Err(_) => serde_json::from_str(&note.text).unwrap_or_default(),
     };
-    let age = note.age;
-    Some(Commit { id, promise, age })
+    let aged = |(id, age_ms)| {
+        let mut note = note.clone();
+        note.age = note.age.saturating_add(Duration::from_millis(age_ms));
+        (id, note)
+    };
+    commits.into_iter().map(aged).collect()
 }
 
-fn earlier_of(note: &Note) -> Vec<Commit> {
-    let earlier: Vec<(String, u64)> = serde_json::from_str(&note.text).unwrap_or_default();
-    let commit = |(id, age_ms)| Commit {
-        id,
-        promise: Promise::None,
-        age: note.age.saturating_add(Duration::from_millis(age_ms)),
-    };
-    earlier.into_iter().take(MAX_EARLIER).map(commit).collect()
+/// While there is a job, only this host's own requests move a branch.
+fn counting(known: &Known) -> Vec<Claim> {
+    let mut claims = known.counting(!known.has_job());
+    // A member may have written the commit.
+    claims.retain(|it| is_hash(&it.version));
+    claims
+}
+
+fn plain(name: String, record: &impl serde::Serialize) -> (String, String) {
+    let (name, json) = text(name, record);
+    (name, format!("{json}{HAS_CLAIM}"))
 }
 
 impl Repository {
+    /// Whether the revision stands for commits.
+    pub(super) fn is_branch(&self) -> bool {
+        self.place.hub == Hub::HuggingFace && !is_hash(&self.place.revision)
+    }
+
     fn earlier_name(&self) -> String {
         format!("earlier {}", self.place.revision)
     }
 
-    /// The commits that are known for the branch, and which members may be asked about them. While there is a job, only
-    /// this host's own requests move the branch.
-    async fn known(&self, closure: Closure, reach: Reach) -> (Vec<Commit>, Reach) {
-        let mut notes = Vec::new();
-        for found in self.branches().await {
-            for note in found.of_pins {
-                notes.push((note, Promise::Pin));
-            }
-            for note in found.of_preheats {
-                notes.push((note, Promise::Preheat));
-            }
-            notes.extend(found.own.map(|note| (note, Promise::None)));
-        }
-        let has_job = notes.iter().any(|it| it.1 != Promise::None);
-        let near = if has_job || reach == Reach::Here {
-            Reach::Here
-        } else {
-            Reach::Keepers
-        };
-        let (branch, earlier) = (self.branch_name(), self.earlier_name());
-        let far = if has_job { Reach::Here } else { reach };
-        let (latest, earlier) = (
-            self.topic.find(&branch, far),
-            self.topic.find(&earlier, near),
-        );
-        // A move writes the past first and the branch second, so reading them in the other order misses no commit. A wide
-        // search is for a caller that waits in an outage, when the branch does not move.
-        let (latest, earlier) = if reach == Reach::Wide {
-            tokio::join!(latest, earlier)
-        } else {
-            (latest.await, earlier.await)
-        };
-        if !has_job && let Some(note) = latest.youngest {
-            notes.push((note, Promise::None));
-        }
-        let mut all = Vec::new();
-        for (note, promise) in &notes {
-            all.extend(commit_of(note, *promise).filter(|_| closure.spares(note)));
-        }
-        for note in [earlier.own, earlier.youngest.filter(|_| !has_job)] {
-            if let Some(note) = note.filter(|it| closure.spares(it)) {
-                all.extend(earlier_of(&note));
-            }
-        }
-        (in_order(all), near)
+    /// A job for a part of the repository names the commit of that part alone.
+    fn branch_name(&self, part: &str) -> String {
+        format!("branch {} {part}", self.place.revision)
+            .trim_end()
+            .to_owned()
     }
 
-    /// The first of the `known` commits that replaces all that follow it.
-    async fn choose<'a>(
-        &self,
-        known: &'a [Commit],
-        closure: Closure,
-        reach: Reach,
-    ) -> Option<&'a Commit> {
-        'later: for (at, later) in known.iter().enumerate() {
-            for earlier in &known[at + 1..] {
-                if !Box::pin(self.replaces(later, earlier, closure, reach)).await {
-                    continue 'later;
+    pub(super) fn claims(&self) -> Claims<'_> {
+        let mut parts: Vec<_> = folders_of(&self.place.path)
+            .map(|it| self.branch_name(it.0))
+            .collect();
+        parts.push(self.branch_name(&self.place.path));
+        parts.dedup();
+        Claims {
+            parts,
+            ..Claims::of(&self.topic, &self.branch_name(""))
+        }
+    }
+
+    pub(super) async fn known(&self, closure: Closure, reach: Reach) -> Known {
+        let claims = self.claims();
+        let mut names = claims.parts.clone();
+        names.push(self.earlier_name());
+        let (mut known, found) = tokio::join!(
+            claims.read(closure, reach),
+            self.topic.find_all(&names, reach)
+        );
+        for (word, note) in found.iter().flat_map(words) {
+            if closure.spares(note) {
+                for (commit, note) in plain_commits(note) {
+                    known.add_plain(word, &note, commit);
                 }
             }
-            return Some(later);
         }
-        None
+        known
     }
 
-    /// The commit that the revision means. That of the oldest job comes second, because it is sure to have a listing.
-    pub(super) async fn commits(&self, closure: Closure, reach: Reach) -> Vec<String> {
-        if self.place.hub != Hub::HuggingFace || is_hash(&self.place.revision) {
-            return vec![self.place.revision.clone()];
+    /// What the branch means to a caller.
+    pub(super) async fn meaning(&self, wanted: Wanted<'_>, search: Search) -> Option<Meaning> {
+        let mut known = self.known(search.closure, Reach::Here).await;
+        if !known.has_job() {
+            known = self.known(search.closure, search.reach).await;
         }
-        let (known, reach) = Box::pin(self.known(closure, reach)).await;
-        let chosen = self.choose(&known, closure, reach).await;
-        let of_job = known.iter().rfind(|it| it.promise != Promise::None);
-        let mut commits: Vec<_> = chosen
-            .iter()
-            .chain(&of_job)
-            .map(|it| it.id.clone())
-            .collect();
-        commits.dedup();
-        commits
+        Box::pin(self.choose(&counting(&known), wanted, search)).await
     }
 
-    /// The note that keeps the branch's past when it gets the text `moved`. Hosts may never load the new commit.
-    pub(super) async fn past(&self, moved: &str) -> (String, String) {
+    async fn choose(
+        &self,
+        claims: &[Claim],
+        wanted: Wanted<'_>,
+        search: Search,
+    ) -> Option<Meaning> {
+        let mut choice = Choice::among(claims);
+        let takes_on_trust = !claims.iter().any(|it| it.is_pinned);
+        while let Some(claim) = choice.open() {
+            let paths = match wanted {
+                Wanted::File => Some([self.place.path.clone()].into()),
+                Wanted::Selected(selection) => {
+                    self.selected(&claim.version, selection, search).await
+                }
+                Wanted::Unstated => {
+                    let examining =
+                        self.lacking_for_client(&choice.candidates, takes_on_trust, search);
+                    let all = Box::pin(examining).await;
+                    for lacking in all {
+                        choice.tell(lacking);
+                    }
+                    break;
+                }
+            };
+            let lacking = match paths {
+                Some(paths) => Some(
+                    self.stock(claim, paths, takes_on_trust, search)
+                        .await
+                        .lacking
+                        .len(),
+                ),
+                None => None,
+            };
+            choice.tell(lacking);
+        }
+        choice.meaning(key_of_place(&self.place.at(&self.place.revision, "")))
+    }
+
+    async fn selected(
+        &self,
+        commit: &str,
+        selection: &Selection,
+        search: Search,
+    ) -> Option<BTreeSet<String>> {
+        let mut paths = self.paths(commit, search).await?;
+        paths.retain(|path| {
+            let url = self.place.at(commit, path).url().ok();
+            let rest = path.strip_prefix(&self.place.path);
+            rest.zip(url)
+                .is_some_and(|(rest, url)| selection.wants(rest, &url))
+        });
+        Some(paths)
+    }
+
+    /// How many files each of the `candidates` lacks for a caller that has not said what it wants.
+    async fn lacking_for_client(
+        &self,
+        candidates: &[Claim],
+        takes_on_trust: bool,
+        search: Search,
+    ) -> Vec<Option<usize>> {
+        let catalogue = Catalogue::of(&self.notes.node);
+        let mut listings = Vec::new();
+        for claim in candidates {
+            listings.push(self.paths(&claim.version, search));
+        }
+        let listings = join_all(listings).await;
+        // A commit without a listing may have any path that is known of the repository.
+        let mut known: BTreeSet<_> = listings.iter().flatten().flatten().cloned().collect();
+        for claim in candidates {
+            known.extend(
+                catalogue
+                    .asked_files(self.place.at(&claim.version, ""))
+                    .await,
+            );
+        }
+        let is_folder = self.place.path.is_empty() || self.place.path.ends_with('/');
+        if !is_folder {
+            known.insert(self.place.path.clone());
+        }
+        let mut stocks = Vec::new();
+        for (claim, listing) in candidates.iter().zip(&listings) {
+            let mut paths = listing.as_ref().unwrap_or(&known).clone();
+            // No program needs a README that it does not ask for.
+            paths.retain(|path| !may_be_on_display(path) || path.starts_with(&self.place.path));
+            stocks.push(self.stock(claim, paths, takes_on_trust, search));
+        }
+        let stocks = join_all(stocks).await;
+        let unwanted = rule::unwanted(stocks.iter());
+        let mut all = Vec::new();
+        for (stock, listing) in stocks.iter().zip(listings) {
+            let can_answer = listing.is_some() || !is_folder;
+            all.push(can_answer.then(|| stock.lacking.difference(&unwanted).count()));
+        }
+        all
+    }
+
+    /// Records that the hub has named `commit` for the branch.
+    pub(super) async fn saw(&self, commit: &str) {
         let top = self.with_path("");
         let closure = self.topic.closure(CLOSED, Reach::Here).await;
-        let (mut known, reach) = top.known(closure, Reach::Keepers).await;
-        if let Ok(Record::Commit(new)) = serde_json::from_str(moved) {
-            known.retain(|it| it.id != new);
+        let search = Search {
+            closure,
+            reach: Reach::Keepers,
+            asks_members: false,
+        };
+        // The commit before a move, and the one that the branch has meant, for older releases. Their ages only
+        // say that they came before it.
+        let mut earlier = BTreeMap::new();
+        let reading = Box::pin(async {
+            let known = top.known(closure, Reach::Keepers).await;
+            let claims = counting(&known);
+            let mut meant = None;
+            if let Some(last) = rule::in_order(&claims)
+                .first()
+                .filter(|it| it.version != commit)
+            {
+                meant = top
+                    .choose(&claims, Wanted::Unstated, search)
+                    .await
+                    .map(|it| it.version);
+                earlier.extend(meant.clone().map(|it| (it, 2_u64)));
+                earlier.insert(last.version.clone(), 1);
+            }
+            (known, claims, meant)
+        });
+        let Some(claims) = top.claims().saw(commit, self.asked, reading).await else {
+            return;
+        };
+        let mut texts = vec![claims];
+        let mut commits = Vec::new();
+        if !earlier.is_empty() {
+            texts.push(plain(self.earlier_name(), &Vec::from_iter(&earlier)));
+            commits.push(commit.to_owned());
+            commits.extend(earlier.into_keys());
         }
-        let chosen = top.choose(&known, closure, reach).await;
-        let mut earlier = Vec::new();
-        for commit in known.first().into_iter().chain(chosen) {
-            let age_ms = u64::try_from(commit.age.as_millis()).unwrap_or(u64::MAX);
-            earlier.push((commit.id.as_str(), age_ms));
+        texts.push(plain(
+            self.branch_name(""),
+            &Record::Commit(commit.to_owned()),
+        ));
+        let listing = async {
+            for commit in &commits {
+                Box::pin(top.list_once(commit, search)).await;
+            }
+        };
+        tokio::join!(self.topic.write(texts), listing);
+    }
+
+    /// Lists a commit that nobody has listed, because only that tells whether the cluster has all of it.
+    async fn list_once(&self, commit: &str, search: Search) -> Option<()> {
+        if self
+            .listing(commit, search.closure, search.reach)
+            .await
+            .is_some()
+        {
+            return None;
         }
-        earlier.dedup();
-        text(self.earlier_name(), &earlier)
+        let read = self
+            .request(&self.place.at(commit, ""))?
+            .for_source(Extent::Probe, Vec::new());
+        let page = self
+            .notes
+            .node
+            .sources()
+            .source()
+            .list(&read, None)
+            .await
+            .ok()?;
+        if page.next.is_none() {
+            let mut pages = Pages::default();
+            pages.add("", &page, |_, _| false);
+            let tree = pages.finish()?;
+            self.topic.write(self.tree_texts(commit, &tree).await).await;
+        }
+        Some(())
+    }
+
+    /// The notes with which a job says that the place is at `commit`.
+    pub(super) async fn claim_for_job(&self, commit: &str) -> Vec<(String, String)> {
+        let name = self.branch_name(&self.place.path);
+        let mut texts = vec![plain(name, &Record::Commit(commit.to_owned()))];
+        if self.is_branch() {
+            let known = self.known(Closure::default(), Reach::Keepers).await;
+            texts.extend(self.claims().for_job(&known, commit));
+        }
+        texts
     }
 
     /// The notes of those files in the `tree` of `commit` that are noted with the same digest at another commit.
@@ -179,8 +310,8 @@ impl Repository {
             usual.clone_into(&mut branch.place.revision);
         }
         let closure = self.topic.closure(CLOSED, Reach::Here).await;
-        let (mut known, _) = branch.known(closure, Reach::Here).await;
-        known.retain(|it| it.id != commit);
+        let mut known = rule::in_order(&counting(&branch.known(closure, Reach::Here).await));
+        known.retain(|it| it.version != commit);
         let name = format!("unchanged {commit} {}", self.place.path);
         if known.is_empty() || !self.is_news(&name, "") {
             return texts;
@@ -189,9 +320,12 @@ impl Repository {
         for item in &tree.items {
             let at = self.with_path(&format!("{}{}", self.place.path, item.path));
             for other in &known {
-                let noted = self.topic.find(&at.file_name(&other.id), Reach::Here).await;
+                let noted = self
+                    .topic
+                    .find(&at.file_name(&other.version), Reach::Here)
+                    .await;
                 if let Some((Some(mut file), is_held)) =
-                    at.file_at(&other.id, closure, Reach::Here).await
+                    at.file_at(&other.version, closure, Reach::Here).await
                     && (is_held || noted.youngest.is_some())
                     && file.digest.is_some()
                     && file.digest == item.tag
@@ -212,10 +346,10 @@ mod tests {
 
     #[test]
     fn the_past_keeps_its_bytes() {
-        let earlier = earlier_of(&Note::new(r#"[["a",1500],["b",2],["c",3]]"#.to_owned()));
+        let earlier = plain_commits(&Note::new(r#"[["a",1500],["b",2]]"#.to_owned()));
         let found: Vec<_> = earlier
             .iter()
-            .map(|it| (it.id.as_str(), it.age.as_millis()))
+            .map(|it| (it.0.as_str(), it.1.age.as_millis()))
             .collect();
         assert_eq!(found, [("a", 1500), ("b", 2)]);
     }

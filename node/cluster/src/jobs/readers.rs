@@ -1,0 +1,119 @@
+//! Lets `has` and `ls` show a private model to a user whom its hub lets read it. That gives no access to its bytes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_content::Target;
+use dfnode_content::catalogue::{Catalogue, Group};
+use dfnode_node::get::Fetch;
+use dfnode_source::hubs::{Place, Question, may_be_on_display};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::Jobs;
+use super::catalogue::enter_jobs;
+use crate::actor::Actor;
+use crate::error::Error;
+
+/// The limit on the models about which one command asks their hub.
+const MAX_MODELS: usize = 32;
+/// How long the hub may delay a list of all models.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks a hub whether the caller may read the models of which this host has private files.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TryLogin {
+    /// A request for a model, with the caller's login.
+    pub request: Fetch,
+    /// Whether all models of that hub are meant.
+    pub is_for_all: bool,
+}
+
+pub(crate) async fn try_login(
+    jobs: Arc<Jobs>,
+    actor: Actor,
+    TryLogin {
+        request,
+        is_for_all,
+    }: TryLogin,
+) -> Result<(), Error> {
+    let node = &jobs.cx.node;
+    let who = actor.sight(&jobs.record);
+    if actor.is_remote() || who.may_see(Some(&[])) {
+        return Ok(());
+    }
+    let uid = actor.caller().uid;
+    // A key of the node may be meant for the named model alone.
+    if is_for_all && request.auth().is_none() {
+        return Ok(());
+    }
+    let Some(sent) = Box::pin(node.hooks().as_sent(uid, request))
+        .await
+        .filter(Fetch::has_credentials)
+    else {
+        return Ok(());
+    };
+    let Some(Ok(named)) = Place::of(&sent.url) else {
+        return Ok(());
+    };
+    enter_jobs(&jobs).await;
+    let limit = if is_for_all {
+        LIST_TIMEOUT
+    } else {
+        Duration::MAX
+    };
+    let mut asks = Vec::new();
+    for group in Catalogue::of(node).groups(false).await {
+        let is_meant = group.source == named.endpoint
+            && group
+                .target
+                .place()
+                .is_some_and(|it| it.hub == named.hub && (is_for_all || it.name() == named.name()));
+        if is_meant
+            && asks.len() < MAX_MODELS
+            && !(group.audience.includes(who)
+                && node.hooks().may_see(who, group.tasks().collect()).await)
+        {
+            asks.push(timeout(limit, Box::pin(ask(&jobs, uid, &sent, group))));
+        }
+    }
+    join_all(asks).await;
+    Ok(())
+}
+
+/// A file that the hub gives only to those who may read the whole model.
+fn guarded_path(group: &Group) -> Option<String> {
+    let mut paths = group
+        .members
+        .iter()
+        .filter_map(|it| Some(it.name.parse::<Target>().ok()?.place()?.path));
+    paths.find(|path| !may_be_on_display(path))
+}
+
+async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
+    let reader = (uid, group.family.clone(), group.source.clone());
+    if jobs.readers.has(&reader) {
+        return None;
+    }
+    let path = guarded_path(&group)?;
+    let place = Place {
+        endpoint: group.source.clone(),
+        path,
+        ..group.target.place()?
+    };
+    let mut request = sent.clone();
+    request.url = place.url().ok()?;
+    jobs.cx.node.hooks().policy().check_url(&request.url).ok()?;
+    let question = Question {
+        max_age: Duration::ZERO,
+        wants_details: false,
+    };
+    jobs.cx
+        .node
+        .describe(&request, &place, question)
+        .await
+        .ok()?;
+    jobs.readers.insert(reader, ());
+    Some(())
+}

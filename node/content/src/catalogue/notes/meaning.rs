@@ -1,0 +1,118 @@
+//! Asks the rule what a name means to a caller that says which files it wants.
+
+use std::sync::Arc;
+
+use dfnode_api::stand_in::Meaning;
+use dfnode_http::Wait;
+use dfnode_node::get::Fetch;
+use dfnode_node::notes::Reach;
+use dfnode_source::hubs::{Hub, Place};
+use dfnode_source::{Entry, Page};
+use dfnode_tracker::{Extent, SourceFailure};
+use tokio::time::timeout;
+
+use super::folder;
+use super::repository::{Repository, Wanted};
+use super::state::Notes;
+use super::tree::Tree;
+use crate::registry::tag;
+use crate::{Selection, Target};
+
+/// The `tree` of a hub's folder as one page.
+pub(super) fn page_of(folder: &Place, commit: String, tree: Tree) -> Option<Page> {
+    let mut page = tree.into_page(|it| {
+        folder
+            .at(&commit, &format!("{}{}", folder.path, it.path))
+            .url()
+            .ok()
+    })?;
+    page.commit = (folder.hub == Hub::HuggingFace).then_some(commit);
+    Some(page)
+}
+
+impl Notes {
+    /// Whether the source of a folder, a model or one of its files fails, or stays silent.
+    pub async fn is_down(&self, request: &Fetch) -> bool {
+        let mut folder = request.clone();
+        if let Some(Ok(place)) = Place::of(&request.url) {
+            folder.url = place
+                .at(&place.revision, "")
+                .url()
+                .unwrap_or_else(|_| request.url.clone());
+        }
+        let read = folder.for_source(Extent::Probe, Vec::new());
+        let answer = timeout(
+            Wait::PATIENT.silence,
+            Box::pin(self.node.sources().source().list(&read, None)),
+        )
+        .await;
+        matches!(
+            answer,
+            Err(_)
+                | Ok(Err(
+                    SourceFailure::Transient { .. } | SourceFailure::Busy { .. }
+                ))
+        )
+    }
+
+    pub(super) fn repository(
+        self: &Arc<Self>,
+        request: &Fetch,
+        place: &Place,
+    ) -> Option<Repository> {
+        let repository = Repository::of(self, place, request.cacert.as_deref())?;
+        Some(repository.within(request.allowlist().cloned()))
+    }
+
+    /// What `target` would mean to a download without filters, if its source were down.
+    pub async fn would_mean(self: &Arc<Self>, target: &Target) -> Option<Meaning> {
+        if let Target::Image(name) = target {
+            return Box::pin(tag::would_mean(&self.node, name)).await;
+        }
+        let url = self.node.hooks().normalized(target.url()?).await;
+        let all = Selection::default();
+        if let Some(place) = Target::of_url(&url, false).place() {
+            let wanted = if target.is_folder() {
+                Wanted::Selected(&all)
+            } else {
+                Wanted::File
+            };
+            let repository = Repository::of(self, &place, None)?;
+            return Box::pin(repository.would_mean(wanted)).await;
+        }
+        Box::pin(folder::would_mean(self, &Fetch::new(url))).await
+    }
+
+    /// Whether this host has all of what a store's folder would mean, if that can be told.
+    pub async fn has_folder(&self, target: &Target) -> Option<bool> {
+        let url = self.node.hooks().normalized(target.url()?).await;
+        Box::pin(folder::is_here(self, &Fetch::new(url))).await
+    }
+
+    /// What a folder or a hub's file means, with its listing.
+    pub(super) async fn recall_selected(
+        self: &Arc<Self>,
+        request: &Fetch,
+        selection: &Selection,
+    ) -> Option<(Page, Meaning)> {
+        let target = Target::of_url(&request.url, false);
+        let Some(place) = target.place() else {
+            return Box::pin(folder::recall(self, request, selection, Reach::Wide)).await;
+        };
+        let repository = self.repository(request, &place)?;
+        if target.is_folder() {
+            let (commit, tree, meaning) =
+                repository.recall_tree(Wanted::Selected(selection)).await?;
+            return page_of(&place, commit, tree).zip(meaning);
+        }
+        let recalled = repository.recall_file(Wanted::File, Reach::Wide).await?;
+        let file = recalled.file?;
+        let url = place.at(&recalled.commit, &place.path).url().ok()?;
+        let entry = Entry {
+            length: file.length,
+            tag: file.digest,
+            ..Entry::new(&place.path, url)
+        };
+        Some((Page::new(vec![entry], None), recalled.meaning?))
+    }
+}

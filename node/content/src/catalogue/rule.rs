@@ -1,0 +1,134 @@
+//! The rule for names. It reads no clock and does no I/O.
+//!
+//! While its source is down, a tag, branch or folder means its latest version of which the cluster has every file that the
+//! caller wants, but none from before its oldest pin. If there is no such version, it means the latest.
+
+#[cfg(test)]
+mod histories;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dfnode_api::stand_in::Meaning;
+
+/// What a job adds to its number. A host that is cut off never counts that far, so only a host that knew of the job can
+/// outrank it.
+pub(crate) const JOB_STEP: u64 = 1 << 24;
+/// How many versions of a name a host remembers, beside those of jobs.
+const MAX_REMEMBERED: usize = 8;
+
+/// Says that a source has named a version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub(crate) version: String,
+    /// It is higher than that of every other version that its writer knew of.
+    pub(crate) number: u64,
+    pub(crate) is_pinned: bool,
+}
+
+impl Claim {
+    /// The claim of a host that has just seen `version`, and knows of these claims.
+    pub(crate) fn after(known: &[Self], version: &str) -> Self {
+        let least = |it: &Self| it.number.saturating_add(u64::from(it.version != version));
+        Self {
+            version: version.to_owned(),
+            number: known.iter().map(least).fold(1, u64::max),
+            is_pinned: false,
+        }
+    }
+}
+
+/// Each version once, the latest first. Of equal numbers the pinned one counts as later, and then the higher version.
+pub(crate) fn in_order(claims: &[Claim]) -> Vec<Claim> {
+    let mut versions = BTreeMap::<_, Claim>::new();
+    for claim in claims {
+        let merged = versions
+            .entry(&claim.version)
+            .or_insert_with(|| claim.clone());
+        merged.number = merged.number.max(claim.number);
+        merged.is_pinned |= claim.is_pinned;
+    }
+    let mut all: Vec<_> = versions.into_values().rev().collect();
+    all.sort_by_key(|it| Reverse((it.number, it.is_pinned)));
+    all
+}
+
+/// The versions that a name may mean, the latest first.
+pub(crate) fn candidates(claims: &[Claim]) -> Vec<Claim> {
+    let mut all = in_order(claims);
+    let pins: Vec<_> = claims.iter().filter(|it| it.is_pinned).cloned().collect();
+    if let Some(oldest) = in_order(&pins).last() {
+        all.retain(|it| it.is_pinned || it.number > oldest.number);
+    }
+    all
+}
+
+/// The claims that a host keeps: the latest ones, and the version that the name has `meant` so far.
+pub(crate) fn remembered(claims: &[Claim], meant: Option<&str>) -> Vec<Claim> {
+    let mut all = in_order(claims);
+    if let Some(at @ MAX_REMEMBERED..) = all.iter().position(|it| Some(&*it.version) == meant) {
+        all.swap(at, MAX_REMEMBERED - 1);
+    }
+    all.truncate(MAX_REMEMBERED);
+    all
+}
+
+/// Decides what a name means. The caller examines one version after the other, for as long as it is asked to.
+pub(crate) struct Choice {
+    pub(crate) candidates: Vec<Claim>,
+    lacking: Vec<Option<usize>>,
+}
+
+impl Choice {
+    pub(crate) fn among(claims: &[Claim]) -> Self {
+        Self {
+            candidates: candidates(claims),
+            lacking: Vec::new(),
+        }
+    }
+
+    /// The version to examine next, unless the answer is clear.
+    pub(crate) fn open(&self) -> Option<&Claim> {
+        if self.candidates.len() == 1 || self.lacking.contains(&Some(0)) {
+            return None;
+        }
+        self.candidates.get(self.lacking.len())
+    }
+
+    /// Takes the number of wanted files that the cluster lacks of the open version, or `None` if its files are unknown.
+    pub(crate) fn tell(&mut self, lacking: Option<usize>) {
+        self.lacking.push(lacking);
+    }
+
+    pub(crate) fn meaning(&self, name: String) -> Option<Meaning> {
+        let whole = self.lacking.iter().position(|it| *it == Some(0));
+        let listed = self.lacking.iter().position(Option::is_some);
+        let at = whole.or(listed).unwrap_or(0);
+        let chosen = self.candidates.get(at)?;
+        Some(Meaning {
+            name,
+            version: chosen.version.clone(),
+            is_pinned: chosen.is_pinned,
+            passed_over: (at > 0).then(|| self.candidates[0].version.clone()),
+            binds_files: false,
+            may_be_outdated: at > 0,
+            lacking: self.lacking.first().copied().flatten(),
+        })
+    }
+}
+
+/// What the cluster has of some paths of one version. A path that the version is known not to have is in neither set.
+#[derive(Debug, Default)]
+pub(crate) struct Stock {
+    pub(crate) available: BTreeSet<String>,
+    pub(crate) lacking: BTreeSet<String>,
+    pub(crate) is_pinned: bool,
+}
+
+/// The paths that a hub's client can do without. It does not say what it wants, so it is taken to want what was enough
+/// before: all but the files that the cluster lacks of the pinned version, or else of the fullest.
+pub(crate) fn unwanted<'a>(latest_first: impl Iterator<Item = &'a Stock>) -> BTreeSet<String> {
+    let fullest =
+        latest_first.max_by_key(|it| (it.is_pinned, it.lacking.is_empty(), it.available.len()));
+    fullest.map(|it| it.lacking.clone()).unwrap_or_default()
+}

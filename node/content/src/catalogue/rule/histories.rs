@@ -1,0 +1,245 @@
+//! Plays seeded histories of one name, and judges each answer by what happened, without a look at the numbers.
+//!
+//! `DFNODE_FULL=1` plays 100,000 of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Choice, Claim, JOB_STEP, Stock, remembered, unwanted};
+
+const HOSTS: usize = 3;
+const STEPS: usize = 50;
+/// Sets of files are bits.
+const ALL: usize = 0b111;
+
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        usize::try_from(self.0 >> 33).unwrap() % limit
+    }
+
+    fn files(&mut self) -> usize {
+        ALL.min(1 + self.below(2 * ALL))
+    }
+}
+
+#[derive(Clone)]
+struct Pin {
+    claim: Claim,
+    step: usize,
+}
+
+#[derive(Default)]
+struct Host {
+    seen: Vec<Claim>,
+    /// The pins that it knows, by their files.
+    pins: BTreeMap<usize, Pin>,
+    cache: BTreeMap<String, usize>,
+    is_cut_off: bool,
+    /// What it has seen last, unless it has learned of a pin since.
+    last: Option<String>,
+}
+
+#[derive(Default)]
+struct World {
+    hosts: [Host; HOSTS],
+    pins: BTreeMap<usize, Pin>,
+    /// The claim of the last job, which outlasts it.
+    last_job: Option<Claim>,
+    /// The source's version at each step.
+    source: Vec<String>,
+}
+
+impl World {
+    fn reachable(&self, from: usize) -> Vec<&Host> {
+        if self.hosts[from].is_cut_off {
+            return vec![&self.hosts[from]];
+        }
+        self.hosts.iter().filter(|it| !it.is_cut_off).collect()
+    }
+
+    fn claims(&self, host: usize) -> Vec<Claim> {
+        let pins = self.hosts[host].pins.values().map(|it| it.claim.clone());
+        pins.chain(self.hosts[host].seen.clone()).collect()
+    }
+
+    fn available(&self, from: usize, version: &str) -> usize {
+        let mut files = 0;
+        for host in self.reachable(from) {
+            files |= host.cache.get(version).unwrap_or(&0);
+        }
+        for (pinned, pin) in &self.hosts[from].pins {
+            if pin.claim.version == version {
+                files |= pinned;
+            }
+        }
+        files
+    }
+
+    fn answer(&self, host: usize, claims: &[Claim], wanted: usize) -> Option<String> {
+        let mut choice = Choice::among(claims);
+        while let Some(claim) = choice.open() {
+            let lacking = wanted & !self.available(host, &claim.version);
+            choice.tell(Some(lacking.count_ones() as usize));
+        }
+        Some(choice.meaning(String::new())?.version)
+    }
+
+    fn ask_source(&self, host: usize) -> Claim {
+        let mut known = self.claims(host);
+        for other in self.reachable(host) {
+            known.extend(other.seen.first().cloned());
+        }
+        if !self.hosts[host].is_cut_off {
+            known.extend(self.last_job.clone());
+        }
+        Claim::after(&known, self.source.last().unwrap())
+    }
+
+    fn load(&mut self, host: usize, files: usize) {
+        let claim = self.ask_source(host);
+        let mut claims = self.claims(host);
+        let meant = self.answer(host, &claims, ALL);
+        claims.push(claim.clone());
+        let host = &mut self.hosts[host];
+        host.seen = remembered(&claims, meant.as_deref());
+        for claim in &mut host.seen {
+            claim.is_pinned = false;
+        }
+        *host.cache.entry(claim.version.clone()).or_default() |= files;
+        host.last = Some(claim.version);
+    }
+
+    fn step(&mut self, dice: &mut Dice, job_step: u64) {
+        let step = self.source.len();
+        self.source.push(match dice.below(6) {
+            0 if step > 0 => self.source[dice.below(step)].clone(),
+            1..4 if step > 0 => self.source[step - 1].clone(),
+            _ => format!("{}-{step}", dice.below(10)),
+        });
+        let host = dice.below(HOSTS);
+        match dice.below(12) {
+            0 => self.hosts[host].is_cut_off ^= true,
+            1 => drop(self.hosts[host].cache.pop_first()),
+            2 => drop(self.pins.pop_first()),
+            3 if !self.hosts[host].is_cut_off => {
+                let mut claim = self.ask_source(host);
+                claim.number += job_step;
+                claim.is_pinned = true;
+                self.last_job = Some(claim.clone());
+                self.pins.insert(dice.files(), Pin { claim, step });
+            }
+            4..8 => self.load(host, 0),
+            _ => self.load(host, dice.files()),
+        }
+        let newest = |pins: &BTreeMap<usize, Pin>| pins.values().map(|it| it.step).max();
+        for host in self.hosts.iter_mut().filter(|it| !it.is_cut_off) {
+            if self
+                .pins
+                .values()
+                .any(|it| Some(it.step) > newest(&host.pins))
+            {
+                host.last = None;
+            }
+            host.pins.clone_from(&self.pins);
+        }
+    }
+
+    /// Checks what `host` would answer if the source failed.
+    fn judge(&self, host: usize, wanted: usize) -> Result<(), &'static str> {
+        let mut claims = self.claims(host);
+        let Some(got) = self.answer(host, &claims, wanted) else {
+            return claims.is_empty().then_some(()).ok_or("no answer");
+        };
+        let is_whole = |version: &str| wanted & !self.available(host, version) == 0;
+        let Host { pins, last, .. } = &self.hosts[host];
+        let named_at = self
+            .source
+            .iter()
+            .rposition(|it| *it == got)
+            .ok_or("never named")?;
+        if !pins.is_empty() && pins.values().all(|pin| named_at < pin.step) {
+            return Err("older than the pin");
+        }
+        for pin in pins.values().filter(|it| is_whole(&it.claim.version)) {
+            if named_at < pin.step {
+                return Err("older than the pin");
+            } else if !is_whole(&got) {
+                return Err("not whole, although a pin is");
+            }
+        }
+        if pins.is_empty() && !is_whole(&got) && claims.iter().any(|it| is_whole(&it.version)) {
+            return Err("not whole, although a known version is");
+        }
+        if last
+            .as_ref()
+            .is_some_and(|last| is_whole(last) && *last != got)
+        {
+            return Err("not the version that was seen last");
+        }
+        claims.reverse();
+        if self.answer(host, &claims, wanted) != Some(got) {
+            return Err("another host that knows the same would differ");
+        }
+        Ok(())
+    }
+}
+
+fn play(seed: u64, job_step: u64) -> Result<(), &'static str> {
+    let mut dice = Dice(seed);
+    let mut world = World::default();
+    for _ in 0..STEPS {
+        world.step(&mut dice, job_step);
+        world.judge(dice.below(HOSTS), dice.files())?;
+    }
+    Ok(())
+}
+
+#[test]
+fn every_history_keeps_the_promise() {
+    let count = if dfnode_testkit::sizes::full() {
+        100_000
+    } else {
+        1000
+    };
+    for seed in 0..count {
+        assert_eq!(play(seed, JOB_STEP), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_judge_finds_an_overtaken_pin() {
+    assert!((0..1000).any(|seed| play(seed, 1) == Err("older than the pin")));
+}
+
+#[test]
+fn many_looks_push_out_no_whole_version() {
+    let mut world = World::default();
+    for step in 0..STEPS {
+        world.source.push(step.to_string());
+        world.load(0, if step == 1 { ALL } else { 0 });
+    }
+    assert_eq!(world.answer(0, &world.claims(0), ALL).unwrap(), "1");
+}
+
+#[test]
+fn a_client_wants_what_was_enough_before() {
+    let paths = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
+    for (versions, expected) in [
+        ([("abc", "d", false), ("d", "abc", true)], "abc"),
+        ([("abc", "d", false), ("a", "", false)], ""),
+        ([("ab", "c", false), ("c", "ab", false)], "c"),
+        ([("a", "b", false), ("b", "a", false)], "a"),
+    ] {
+        let stocks = versions.map(|(available, lacking, is_pinned)| Stock {
+            available: paths(available),
+            lacking: paths(lacking),
+            is_pinned,
+        });
+        assert_eq!(unwanted(stocks.iter()), paths(expected), "{versions:?}");
+    }
+}
