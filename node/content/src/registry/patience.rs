@@ -38,8 +38,8 @@ pub(super) fn wait_for(request: &Request<()>) -> Wait {
     let usual = alternative.map_or(Wait::PATIENT, |alternative| alternative.0);
     let timeout = match ContentPath::of(request.uri().path()) {
         None if is_from(request, "docker/") => DOCKER_PING_TIMEOUT,
-        // A digest has no older version, so a longer wait would gain nothing.
-        Some(path) if !path.is_tag() => CONTAINERD_TIMEOUT,
+        // A digest has no older version, and the proxy still reads the registry if no host has it. A job cannot do that.
+        Some(path) if !path.is_tag() && !is_from(request, "dfnode/") => CONTAINERD_TIMEOUT,
         _ if has_deadline(request) => CONTAINERD_TIMEOUT,
         _ => return usual,
     };
@@ -58,11 +58,14 @@ mod tests {
 
     #[test]
     fn each_engine_waits_nearly_as_long_as_alone() {
+        let blob = format!("/v2/app/blobs/sha256:{}", "0".repeat(64));
         for (agent, path, seconds) in [
             ("containerd/v2.1.4", "/v2/app/manifests/1", 26),
             ("docker/28.2.2 go/go1.24", "/v2/", 13),
             ("docker/28.2.2 go/go1.24", "/v2/app/manifests/1", u64::MAX),
             ("containers/5.23.1", "/v2/", u64::MAX),
+            ("dfnode/0.4.0", &blob, u64::MAX),
+            ("containerd/v2.1.4", &blob, 26),
         ] {
             let request = Request::get(path).header(USER_AGENT, agent).body(());
             let wait = wait_for(&request.unwrap());
