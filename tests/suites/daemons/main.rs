@@ -10,6 +10,7 @@
 mod apply;
 mod blocks;
 mod catalogue;
+mod compat;
 mod fixture;
 mod freshness;
 mod held;
