@@ -1,0 +1,80 @@
+//! The checker of histories for names: which version a tag, a branch or a folder means.
+//!
+//! A seed makes a [`story`], which is [played](play) on a cluster of its own with the commands and clients of users.
+//! The [`ledger`] notes what those have acknowledged, and the [`judge`] compares each outage with it.
+
+mod content;
+mod judge;
+mod ledger;
+mod play;
+mod story;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{env, thread};
+
+use dfnode_tests::sizes::full;
+use parking_lot::Mutex;
+
+use self::play::Player;
+use self::story::Story;
+use self::world::World;
+
+const QUICK_HISTORIES: u64 = 10;
+
+fn variable(name: &str) -> Option<u64> {
+    env::var(name).ok().map(|text| text.parse().unwrap())
+}
+
+/// Plays and judges one history. Returns the number of answers that were due, or the report of a violation.
+fn check(seed: u64) -> Result<usize, String> {
+    let story = Story::new(seed);
+    let world = World::new(story.kind);
+    let outcome = catch_unwind(AssertUnwindSafe(|| Player::play(&world, &story)));
+    let outcome = outcome.unwrap_or_else(|_| Err("a daemon has failed".to_owned()));
+    outcome.map_err(|violation| {
+        let evidence = world.keep_evidence(seed);
+        format!(
+            "DFNODE_NAMES_SEED={seed}, a {:?}: {violation}\n{evidence}",
+            story.kind
+        )
+    })
+}
+
+#[test]
+#[expect(clippy::print_stderr, reason = "a long run shows its progress")]
+fn a_name_means_one_whole_version() {
+    let first = variable("DFNODE_NAMES_SEED");
+    let usual = if full() { 300 } else { QUICK_HISTORIES };
+    let count = variable("DFNODE_NAMES_HISTORIES").unwrap_or_else(|| first.map_or(usual, |_| 1));
+    let first = first.unwrap_or(1);
+    let seeds = Mutex::new(first..first + count);
+    let outcomes = Mutex::new(Vec::new());
+    let next_seed = || seeds.lock().next();
+    thread::scope(|scope| {
+        for _ in 0..variable("DFNODE_NAMES_AT_ONCE").unwrap_or(20) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    let began = tokio::time::Instant::now();
+                    let outcome = check(seed);
+                    match &outcome {
+                        Ok(due) => {
+                            eprintln!("{seed}: {due} answers were due, {:.0?}", began.elapsed())
+                        }
+                        Err(report) => eprintln!("{report}"),
+                    }
+                    outcomes.lock().push(outcome);
+                }
+            });
+        }
+    });
+    let outcomes = outcomes.into_inner();
+    let due: usize = outcomes.iter().flatten().sum();
+    let violations = outcomes.iter().filter(|it| it.is_err()).count();
+    eprintln!("{count} histories, {due} answers were due, {violations} violations");
+    assert_eq!(violations, 0);
+    assert!(
+        count < QUICK_HISTORIES || due as u64 >= 4 * count,
+        "too little was promised to judge"
+    );
+}
