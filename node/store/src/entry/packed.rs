@@ -43,6 +43,7 @@ impl Entry {
             verification,
             fresh: None,
             outside: None,
+            unreserved: _,
             // Without them, the digest is computed from the file.
             subtrees: _,
         } = &*state
