@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::notes::Notes;
-use dfnode_content::upstream::Recent;
+use dfnode_http::{AUTHORIZATION_TTL, Recent};
 use dfnode_node::Warning;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -23,8 +22,6 @@ use crate::record::RecordStore;
 const MAX_COPIES: usize = 64;
 /// The limit on jobs for which this host lists or reads files at once.
 const MAX_FED: usize = 64;
-/// How long a hub's consent lets a user see a private model.
-const READER_AGE: Duration = Duration::from_mins(1);
 
 pub(crate) struct Jobs {
     pub(crate) cx: Arc<Context>,
@@ -71,7 +68,7 @@ impl Jobs {
             surveys: Mutex::default(),
             catalogued: Arc::default(),
             stalls: Stalls::default(),
-            readers: Recent::new(READER_AGE),
+            readers: Recent::new(AUTHORIZATION_TTL),
             copies: Semaphore::new(MAX_COPIES),
             fed: Arc::new(Semaphore::new(MAX_FED)),
             reading: Mutex::default(),
