@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_api::get::WaitReasonCell;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Started, WaitReason};
-use dfnode_node::store::{UnsavedHold, version_id};
+use dfnode_node::store::{Against, UnsavedHold, version_id};
 use dfnode_tracker::{TaskId, VersionId};
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -36,6 +36,8 @@ pub(crate) struct Begun {
     download: Download,
     /// `None` while the file comes from another authority, and has yet to match its digest.
     started: Option<Started>,
+    /// A small file may be whole before its job is written, and a full cache would evict it meanwhile.
+    _early_hold: UnsavedHold,
 }
 
 /// A version that is in the cache.
@@ -78,11 +80,16 @@ async fn begin_once(
             Err(_) => {}
         }
     };
+    let mut hold = UnsavedHold::new(Against::Eviction);
+    if let Some((started, store)) = started.as_ref().zip(node.hooks().store()) {
+        hold.add(&store, started.task);
+    }
     Ok(Begun {
         caller,
         request,
         download,
         started,
+        _early_hold: hold,
     })
 }
 
