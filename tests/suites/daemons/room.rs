@@ -128,3 +128,15 @@ fn only_the_disk_limits_a_pin() {
     );
     assert_eq!(node.figure("cache_limit"), 21_000_000);
 }
+
+#[test]
+fn an_ended_share_is_no_lack_of_space() {
+    let cluster = Cluster::start(&["cache-size = '1M'"]);
+    let [node] = cluster.each();
+    fs::write(node.path("large"), noise(1, 9 * MEGABYTE)).unwrap();
+    let printed = node.ok(&["share", "large"]);
+    node.ok(&["unshare", printed.trim()]);
+    wait_until("the removal", || node.tasks() == 0);
+    let done = node.run(&["get", printed.trim(), "-o", "got"]);
+    assert_eq!(done.code, Some(10), "{done:#?}");
+}
