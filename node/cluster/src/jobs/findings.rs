@@ -8,7 +8,7 @@ use dfnode_view::problems::{Finding, ProblemKind};
 use tokio::time::Instant;
 
 use super::Jobs;
-use super::ending::replaces;
+use super::names::replaces;
 use super::placement::{is_abandoned, place};
 use super::progress::Problem;
 use crate::entries::job::Job;
