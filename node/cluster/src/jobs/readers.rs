@@ -8,6 +8,7 @@ use dfnode_content::catalogue::{Catalogue, Group};
 use dfnode_node::get::Fetch;
 use dfnode_source::hubs::{Place, Question, may_be_on_display};
 use futures::future::join_all;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -22,9 +23,10 @@ const MAX_MODELS: usize = 32;
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks a hub whether the caller may read the models of which this host has private files.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TryLogin {
     /// A request for a model, with the caller's login.
+    #[schemars(skip)]
     pub request: Fetch,
     /// Whether all models of that hub are meant.
     pub is_for_all: bool,
