@@ -29,7 +29,7 @@ declare namespace Api {
   type Explained = { asked: Asked; cells: number; copies: Array<number>; download: Download; host_count: number; hosts: Array<Run>; others: Array<Other> };
   type Forecast = { limit: string; seconds: number };
   type Granted = { kept?: Array<string>; stays_admin: boolean; token: string | null };
-  type HasReply = { has: boolean };
+  type HasReply = { has: boolean; meaning?: string | null; passed_over?: string | null; version?: string | null };
   type Hidden = { bytes: number; files: number };
   type Host = { address: string; down_since_unix_ms: number | null; labels: Record<string, string>; load: Load | null; name: string; peer: string; state: HostState; version: string | null; zone: string };
   type HostCounts = { alive: number; down: number; silent: number; too_old: number; total: number; versions: Record<string, number> };
@@ -38,10 +38,10 @@ declare namespace Api {
   type HostRemoval = { files: number; freed_bytes: number; in_use: number; name: string; needed: number; problem: string | null };
   type HostState = "down" | "too-old" | "silent" | "alive";
   type HostView = { address: string; labels: Record<string, string>; name: string; peer: string; state: string; zone: string };
-  type Item = { bytes: number; files: number; holders: Names; is_pinned: boolean; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names };
+  type Item = { bytes: number; files: number; holders: Names; is_pinned: boolean; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names; uncounted?: Names | null };
   type Job = { created_at: string; id: number; result: unknown; state: string; updated_at: string };
   type JobState = "running" | "ready" | "short" | "lost" | "failed" | "cancelled";
-  type JobView = { by: string; bytes: number; created_unix_ms: number; done_bytes: number; ended_unix_ms: number | null; error: string | null; export: boolean; files: number; forecast: Forecast | null; hosts: Array<HostProgress>; id: number; names: Array<string>; pin: boolean; place: string; ready: number; replaced?: Array<number>; skipped?: Array<string>; state: JobState; too_old: Array<string>; wanted: number };
+  type JobView = { by: string; bytes: number; created_unix_ms: number; done_bytes: number; ended_unix_ms: number | null; error: string | null; export: boolean; files: number; filters?: string; forecast: Forecast | null; hosts: Array<HostProgress>; id: number; names: Array<string>; pin: boolean; place: string; ready: number; replaced?: Array<number>; skipped?: Array<string>; state: JobState; too_old: Array<string>; versions?: Record<string, string>; wanted: number; warnings?: Array<string> };
   type KeyView = { expires_unix_ms: number | null; name: string; public_key: string; role: string; state: string };
   type Kind = "image" | "model" | "share" | "folder" | "file";
   type Load = { cache: Cache; downloads: number; problems: number; rates: Rates; uploads: number; uptime_seconds: number };
