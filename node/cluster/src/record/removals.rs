@@ -66,14 +66,15 @@ impl Removals {
         jobs: impl Fn() -> AllJobs,
         entry: &Entry,
     ) -> Result<Removed, OpError> {
-        let first = self.outcome(&entry.body.key).await?;
-        if first.in_use == 0 {
-            return Ok(first);
-        }
-        self.start(cx, jobs, entry, u64::MAX);
         let mut removed = self.outcome(&entry.body.key).await?;
-        removed.files += first.files;
-        removed.freed_bytes += first.freed_bytes;
+        if removed.in_use > 0 {
+            self.start(cx, jobs, entry, u64::MAX);
+            let rest = self.outcome(&entry.body.key).await?;
+            removed.files += rest.files;
+            removed.freed_bytes += rest.freed_bytes;
+            removed.in_use = rest.in_use;
+            removed.needed = rest.needed;
+        }
         Ok(removed)
     }
 
