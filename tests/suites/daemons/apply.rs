@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::fixture::{Cluster, Node, REFUSED};
 
 /// Writes the file of `owner`, and returns its path.
-fn file(node: &Node, owner: &str, mut wishes: Value) -> String {
+pub(crate) fn file(node: &Node, owner: &str, mut wishes: Value) -> String {
     let path = node.path(owner);
     wishes["owner"] = owner.into();
     fs::write(&path, wishes.to_string()).unwrap();

@@ -17,6 +17,7 @@ mod held;
 mod held_versions;
 mod holds;
 mod keeping;
+mod mixed;
 mod names;
 mod outages;
 mod pins;
