@@ -20,7 +20,7 @@ const MAX_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
 /// A reader has its window moved after this many bytes.
 const STEP_BYTES: u64 = 512 * 1024;
 /// How often a waiting reader asks whether its block will come.
-const POLL_PERIOD: Duration = Duration::from_millis(25);
+pub(super) const POLL_PERIOD: Duration = Duration::from_millis(25);
 /// Maximum number of remembered versions that have not matched their digest. The oldest goes first.
 const MAX_SPOILT: usize = 256;
 
@@ -51,6 +51,8 @@ struct Place {
     /// The block at which its window must move again.
     moves_at: u32,
     availability: Availability,
+    /// Whether one of its blocks has arrived since it last asked.
+    has_gained: bool,
     changed: Arc<Notify>,
 }
 
@@ -98,6 +100,7 @@ impl Windows {
             moves_at: blocks.start,
             rest: blocks,
             availability: Availability::Unknown,
+            has_gained: false,
             changed: Arc::clone(&changed),
         };
         let mut state = self.state.lock();
@@ -206,7 +209,8 @@ impl OpenWindow {
         if let Some(blocks) = state.open.get_mut(&self.key) {
             blocks.insert(block, bytes);
         }
-        for place in state.places.values() {
+        for place in state.places.values_mut() {
+            place.has_gained |= place.key == self.key && place.rest.contains(&block.0);
             if place.key == self.key && place.rest.start == block.0 {
                 place.changed.notify_one();
             }
@@ -244,6 +248,13 @@ impl Cursor {
         place.map_or(Availability::Unknown, |place| place.availability)
     }
 
+    /// Whether one of its blocks has arrived since the last call.
+    pub(super) fn take_gain(&self) -> bool {
+        let mut state = self.windows.state.lock();
+        let place = state.places.get_mut(&self.number);
+        place.is_some_and(|place| std::mem::take(&mut place.has_gained))
+    }
+
     /// Waits briefly for the next block, or for news of it. Cancel safe.
     pub(super) async fn changed(&mut self) {
         let written = self.written.take();
@@ -279,6 +290,7 @@ mod tests {
                     rest: number * 100..10_000,
                     moves_at: 0,
                     availability: Availability::Near,
+                    has_gained: false,
                     changed: Arc::default(),
                 };
                 state.places.insert(number.into(), place);

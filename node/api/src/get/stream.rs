@@ -270,7 +270,7 @@ impl ByteStream {
                     error
                 }
             })?;
-            if self.seen.done_bytes > before {
+            if self.seen.done_bytes > before || self.is_piped() {
                 // The download is making progress in other ranges.
                 deadline = Instant::now() + self.stall_timeout;
             }

@@ -30,7 +30,7 @@ use super::sink::{Sink, internal};
 use super::stream::{Origin, Recipient, Stream};
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::TaskState;
-use crate::driver::windows::Cursor;
+use crate::driver::windows::{Cursor, POLL_PERIOD};
 
 /// A read of the source ends when the peers are this far ahead of it.
 const OVERTAKEN_BYTES: u64 = 16 * 1024 * 1024;
@@ -293,7 +293,12 @@ impl<'a> Supplier<'a> {
             let Some(read) = &mut self.source else {
                 let began = Instant::now();
                 self.cursor.changed().await;
-                self.pace.note_wait(began.elapsed());
+                let waited = began.elapsed();
+                // A late timer shows that this host is busy, which is not the peers' fault.
+                self.pace.note_wait(waited.min(2 * POLL_PERIOD));
+                if waited >= POLL_PERIOD && self.cursor.take_gain() {
+                    self.started()?.keep_alive()?;
+                }
                 continue;
             };
             let step = tokio::select! {

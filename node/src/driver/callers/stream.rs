@@ -188,19 +188,28 @@ impl Stream<'_> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let wanted = self.wanted();
         let end = self.rest().start;
         let fresh = end - bytes.len() as u64..end;
-        let progress = GetEvent::Progress(GetProgress {
-            length: self.meta.layout.length().map(|_| wanted.end - wanted.start),
-            contiguous: end,
-            runs: vec![fresh.clone()],
-            ..self.progress.clone()
-        });
+        let progress = self.progress(vec![fresh.clone()]);
         let to = self.to;
         self.sink
             .write(fresh.start, bytes, || to.tell(progress))
             .await
+    }
+
+    /// Tells the caller that the download goes on, although its next byte is missing.
+    pub(super) fn keep_alive(&self) -> Result<(), GetError> {
+        self.to.tell(self.progress(Vec::new()))
+    }
+
+    fn progress(&self, runs: Vec<Range<u64>>) -> GetEvent {
+        let wanted = self.wanted();
+        GetEvent::Progress(GetProgress {
+            length: self.meta.layout.length().map(|_| wanted.end - wanted.start),
+            contiguous: self.rest().start,
+            runs,
+            ..self.progress.clone()
+        })
     }
 
     /// The digest of the bytes so far, if one is expected.
