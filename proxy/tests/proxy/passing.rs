@@ -366,7 +366,7 @@ async fn upgraded_connections_count_toward_the_limit() {
     let (_, answer) = talk(addr, &text).await;
     assert!(!answer.starts_with("HTTP/1.1 101"), "{answer}");
     drop(first);
-    crate::world::eventually("the first one's place is free", async || {
+    eventually("the first one's place is free", async || {
         talk(addr, &text).await.1.starts_with("HTTP/1.1 101")
     })
     .await;

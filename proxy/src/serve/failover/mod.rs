@@ -364,7 +364,10 @@ impl FailoverBody {
             return Ok(None);
         }
         if upstream.is_given_up() {
-            self.node = self.node.take().or_else(|| self.trial.take());
+            // A retried download has the same expired token, so waiting for it would keep the client from logging in.
+            if !upstream.is_refused() {
+                self.node = self.node.take().or_else(|| self.trial.take());
+            }
             // A node that has not failed may still go on, and has its own limits.
             if self.node.is_none() {
                 return Err("failover to the upstream failed".into());

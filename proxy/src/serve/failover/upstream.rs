@@ -74,6 +74,10 @@ impl Upstream {
         self.pause.is_none()
     }
 
+    pub(super) const fn is_refused(&self) -> bool {
+        self.is_refused
+    }
+
     /// Whether the last attempt failed without delivering bytes.
     pub(super) const fn fails(&self) -> bool {
         self.part.is_none() && self.resume.is_failing()
