@@ -48,10 +48,20 @@ const LOG: &str = "DFNODE_E2E_LOG";
 const VERDICT: &str = "verdict: ";
 /// The real time for one story. It ends a task that spins, and so stops the simulated clock.
 const STORY_TIMEOUT: Duration = Duration::from_mins(3);
-/// Stories of kinds that the first hundred lack: a hub that is slow to resolve a branch (111), a server that moves (118),
-/// connections that take longer than `hf` waits (334, 833) or that a pin needs several of (436), and `hf` resuming at
-/// a slow hub (2910).
-const RARE_STORIES: [u64; 6] = [111, 118, 334, 436, 833, 2910];
+/// Stories of kinds that the first hundred lack.
+const RARE_STORIES: &[u64] = &[
+    111,  // A hub is slow to resolve a branch.
+    118,  // A server moves.
+    145,  // A file is pinned while its source is down.
+    146,  // A small file has a slow reader.
+    297,  // A hub is late with a file that nobody has.
+    334,  // A connection takes longer than `hf` waits.
+    436,  // A pin needs several slow connections.
+    833,  // As 334.
+    1121, // A pin meets a slow token server.
+    1508, // A registry is slow to grant a pin's layer.
+    2910, // `hf` resumes at a slow hub.
+];
 
 #[test]
 fn dfnode_keeps_up_with_the_plain_client() {
