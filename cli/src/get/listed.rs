@@ -84,7 +84,7 @@ pub(super) fn not_overwritten(path: &Path, meaning: &Meaning) -> Failure {
         advice = format!("{advice}, or add --revision {}", meaning.version);
     }
     let what = anyhow!(
-        "{} differs from {} and may be newer, so nothing was overwritten; {advice}",
+        "{} may be newer than that of {}, so nothing was overwritten; {advice}",
         path.display(),
         Meaning::shown(&meaning.version)
     );

@@ -247,7 +247,7 @@ impl Opened {
                 if self.auth.is_some() && Place::of(url).is_some() =>
             {
                 let what = format!(
-                    "{what}{said}; a gated or private model is not served during an outage, even if it is pinned"
+                    "{what}{said}; if the model is gated or private, not even a pin serves it during an outage"
                 );
                 GetError::SourceFailed { what }.into()
             }

@@ -64,7 +64,7 @@ impl Session<'_> {
             print::note(&meaning);
         }
         let path = self.output.as_ref().map(|it| it.path().to_owned());
-        if let (Some(path), [entry], Some(_)) = (path, &page.entries[..], &meaning.passed_over)
+        if let (Some(path), [entry], true) = (path, &page.entries[..], meaning.may_be_outdated)
             && !is_stdout(&path)
             && self.request.range.is_none()
             && listed::differs(&path, entry).await

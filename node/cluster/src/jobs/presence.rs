@@ -126,13 +126,11 @@ async fn answer(
     }
     let meaning = Box::pin(jobs.notes.would_mean(&target)).await;
     let mut has_meant = None;
-    // A pin with filters counts as ready without the other files of its version.
     if let Some(meaning) = &meaning
-        && (has != Some(true) || !meaning.is_pinned)
+        && has != Some(true)
     {
         has_meant = match at_version(&target, &meaning.version) {
             Some(exact) => by_catalogue(jobs, asker, &exact).await,
-            None if has == Some(true) && meaning.passed_over.is_none() => None,
             None => Box::pin(jobs.notes.has_folder(&target)).await,
         };
     }

@@ -113,17 +113,14 @@ impl Catalogue {
         .await
     }
 
-    /// The tasks of each part that an engine on this host wants of the digest in `name`, and whether those are all. If
-    /// this host has not read the manifest, that is the only part. Returns `None` if it has read only an index.
-    pub(crate) async fn parts_of(&self, name: ImageName) -> Option<(Vec<Vec<Sought>>, bool)> {
+    /// The tasks of each part that an engine on this host wants of the digest in `name`. Returns `None` if this host
+    /// has not read the manifest of a platform.
+    pub(crate) async fn parts_of(&self, name: ImageName) -> Option<Vec<Vec<Sought>>> {
         self.with_disk(move |shelf, _| {
             let sought = |tasks: Vec<TaskId>| -> Vec<Sought> {
                 tasks.into_iter().map(|task| (task, None)).collect()
             };
             let mut all = manifests(shelf, &name.repository(), name.reference());
-            if all.is_empty() {
-                return Some((vec![sought(tasks_of(&name))], false));
-            }
             let is_image = |items: &[Item]| items.iter().all(|it| !it.tasks.is_empty());
             // An engine may have been told to pull another platform.
             if all.iter().any(|(items, is_own)| *is_own && is_image(items)) {
@@ -134,7 +131,7 @@ impl Catalogue {
                 .into_iter()
                 .flat_map(|it| it.0)
                 .filter(|it| !it.tasks.is_empty());
-            Some((parts.map(|it| sought(it.tasks)).collect(), true))
+            Some(parts.map(|it| sought(it.tasks)).collect())
         })
         .await
     }

@@ -122,13 +122,37 @@ impl Choice {
 pub(crate) struct Stock {
     pub(crate) available: BTreeSet<String>,
     pub(crate) lacking: BTreeSet<String>,
-    pub(crate) is_pinned: bool,
+    /// The length of the available files.
+    pub(crate) bytes: u64,
+    /// The files that a pin has promised, whether or not a holder has answered.
+    pub(crate) pinned: BTreeSet<String>,
 }
 
-/// The paths that a hub's client can do without. It does not say what it wants, so it is taken to want what was enough
-/// before: all but the files that the cluster lacks of the pinned version, or else of the fullest.
-pub(crate) fn unwanted<'a>(latest_first: impl Iterator<Item = &'a Stock>) -> BTreeSet<String> {
-    let fullest =
-        latest_first.max_by_key(|it| (it.is_pinned, it.lacking.is_empty(), it.available.len()));
-    fullest.map(|it| it.lacking.clone()).unwrap_or_default()
+/// How many files each version lacks for a caller that does not say what it wants. It is taken to want what was enough
+/// before: the files that the cluster has of the pinned version, or else of the fullest.
+pub(crate) fn lacking_of_usual(latest_first: &[Stock]) -> Vec<usize> {
+    let rank = |it: &&Stock| (!it.pinned.is_empty(), it.lacking.is_empty(), it.bytes);
+    let Some(usual) = latest_first.iter().max_by_key(rank) else {
+        return Vec::new();
+    };
+    let enough = &usual.available | &usual.pinned;
+    let unwanted = &usual.lacking - &enough;
+    let lacking = |stock: &Stock| {
+        // New files are wanted too if all files were, or if they may have taken the place of wanted ones.
+        if std::ptr::eq(stock, usual) || !unwanted.is_empty() && enough.is_subset(&stock.available)
+        {
+            return 0;
+        }
+        stock.lacking.difference(&unwanted).count()
+    };
+    latest_first.iter().map(lacking).collect()
+}
+
+/// Whether a file only describes its model, so that no program needs it without asking for it.
+pub(crate) fn is_description(path: &str) -> bool {
+    const STEMS: [&str; 6] = ["", "readme", "license", "licence", "notice", "copying"];
+    const ENDINGS: [&str; 7] = ["md", "pdf", "png", "jpg", "jpeg", "gif", "svg"];
+    let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
+    let (stem, ending) = name.rsplit_once('.').unwrap_or((&name, ""));
+    STEMS.contains(&stem) || ENDINGS.contains(&ending)
 }

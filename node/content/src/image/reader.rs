@@ -22,6 +22,7 @@ use super::manifest::{Part, listed, own_platform};
 use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
 use crate::registry::authorize::{self, Verdict};
+use crate::registry::outage::NeedsRegistry;
 use crate::registry::question::{self, MAX_MANIFEST_BYTES};
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
 use crate::upstream::credential::{Credential, for_source};
@@ -137,17 +138,7 @@ impl ImageReader {
 
     /// The claims of a job that has just listed these `parts`.
     pub(crate) async fn claims(&self, parts: &[&Part]) -> Vec<JobNote> {
-        let Some((named, rest)) = parts.split_first() else {
-            return Vec::new();
-        };
-        let is_index = rest.iter().any(|it| it.is_manifest);
-        tag::for_job(
-            &self.registries.client.node,
-            &self.name,
-            &named.digest.to_string(),
-            is_index,
-        )
-        .await
+        tag::for_job(&self.registries.client.node, &self.name, parts).await
     }
 
     /// Whether the image, whose manifest was read, will not be served during an outage.
@@ -220,7 +211,10 @@ impl ImageReader {
         let path = ContentPath::of(&target).ok_or_else(|| failed("the name is invalid"))?;
         let mut has_logged_in = false;
         loop {
-            let request = self.get(&target).await?;
+            let mut request = self.get(&target).await?;
+            if path.is_tag() && !self.is_lookup {
+                request.extensions_mut().insert(NeedsRegistry);
+            }
             let fetching = manifest::fetch(&self.registries, &self.name.origin, &request, path);
             match Box::pin(fetching).await {
                 Ok(answer) => return Ok(answer.into_body()),

@@ -44,6 +44,10 @@ pub struct IsPull;
 #[derive(Clone, Copy)]
 pub(super) struct WasAuthorized;
 
+/// Marks the request of a job for a tag. A job takes no version that the registry has not confirmed.
+#[derive(Clone, Copy)]
+pub(crate) struct NeedsRegistry;
+
 /// Who responds to a request.
 pub enum Asked {
     /// The registry, or its failure.
@@ -130,7 +134,9 @@ pub async fn ask(
                 image,
                 digest, "{DOWN}: looking for the image in the cluster, unconfirmed"
             ),
-            None if is_down => warn!(image, "{DOWN}, and {NOT_NOTED}"),
+            None if is_down && request.extensions().get::<NeedsRegistry>().is_none() => {
+                warn!(image, "{DOWN}, and {NOT_NOTED}")
+            }
             None => {}
         }
     }
@@ -221,6 +227,9 @@ async fn recall(
     request: &Request<()>,
     reach: Reach,
 ) -> Option<Content> {
+    if request.extensions().get::<NeedsRegistry>().is_some() {
+        return None;
+    }
     let last = noted(registries, origin, request, reach).await?;
     let meant = Box::pin(meant_instead(registries, origin, request, &last, reach)).await;
     Some(meant.unwrap_or(last))

@@ -3,15 +3,24 @@
 use dfnode_api::stand_in::Meaning;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
+use dfnode_node::ops::Sought;
 use dfnode_node::{Handle, OutagePulls};
 use tokio::time::Instant;
 
 use super::images::{INDEX, Record, note_name};
+use super::tasks_at;
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::claims::{Claims, Known, words};
+use crate::catalogue::notes::claims::{Claims, Known, Word, words};
 use crate::catalogue::notes::topic::{Closure, Topic};
 use crate::catalogue::rule::{Choice, Claim};
-use crate::image::ImageName;
+use crate::image::{ImageName, Part};
+
+/// The limit on the note of the digests that a job has of an image.
+const MAX_PARTS_BYTES: usize = 1024 * 1024;
+
+fn parts_note(digest: &str) -> String {
+    format!("parts {digest}")
+}
 
 /// A tag, for one kind of client.
 pub(crate) struct Tag<'a> {
@@ -64,33 +73,64 @@ impl<'a> Tag<'a> {
         let known = self
             .known(if with_members { reach } else { Reach::Here })
             .await;
-        self.choose(&known.counting(with_members), true).await
+        self.choose(&known, with_members, true).await
     }
 
-    async fn choose(&self, claims: &[Claim], asks_members: bool) -> Option<Meaning> {
-        let mut choice = Choice::among(claims);
-        let has_pin = claims.iter().any(|it| it.is_pinned);
+    async fn choose(
+        &self,
+        known: &Known,
+        with_members: bool,
+        asks_members: bool,
+    ) -> Option<Meaning> {
+        let mut choice = Choice::among(&known.counting(with_members));
+        let has_pin = choice.candidates.iter().any(|it| it.is_pinned);
+        let own = known.counting(false);
         while let Some(claim) = choice.open() {
-            let lacking = self.lacking(claim, has_pin, asks_members).await;
+            // Such an image counts as whole unless it is found not to be.
+            let is_promised = claim.is_pinned
+                || !has_pin
+                    && (known.names(Word::Preheat, &claim.version)
+                        || own.iter().all(|it| it.version != claim.version));
+            let lacking = self.lacking(claim, is_promised, asks_members).await;
             choice.tell(lacking);
         }
         choice.meaning(self.image.to_string())
     }
 
-    async fn lacking(&self, claim: &Claim, has_pin: bool, asks_members: bool) -> Option<usize> {
-        let (parts, is_listed) = Catalogue::of(self.node)
-            .parts_of(self.image.at(&claim.version))
-            .await?;
-        // Of an image that only other hosts have read, this host knows only the manifest. That does not outweigh a pin.
-        if !is_listed && has_pin && !claim.is_pinned {
-            return None;
+    async fn lacking(&self, claim: &Claim, is_promised: bool, asks_members: bool) -> Option<usize> {
+        let mut parts = self.parts_of_job(&claim.version).await;
+        if parts.is_none() {
+            parts = Catalogue::of(self.node)
+                .parts_of(self.image.at(&claim.version))
+                .await;
         }
+        if parts.is_none() && is_promised {
+            parts = Some(vec![self.sought(&claim.version)?]);
+        }
+        let parts = parts?;
         let found = self.topic.find_files(&parts, asks_members).await;
+        Some(found.iter().filter(|it| !it.unwrap_or(is_promised)).count())
+    }
+
+    /// The parts that a current job has of `digest`. If this host has read that index, they include the manifest of its
+    /// own platform.
+    async fn parts_of_job(&self, digest: &str) -> Option<Vec<Vec<Sought>>> {
+        let mut found = self.topic.find(&parts_note(digest), Reach::Here).await;
+        let note = found.of_pins.pop().or(found.of_job)?;
+        let text = self.topic.whole(&note, MAX_PARTS_BYTES).await?;
+        let own = Catalogue::of(self.node)
+            .own_manifests(self.image.at(digest))
+            .await
+            .unwrap_or_default();
+        let digests = text.split(' ').chain(own.iter().map(String::as_str));
+        digests.map(|it| self.sought(it)).collect()
+    }
+
+    fn sought(&self, digest: &str) -> Option<Vec<Sought>> {
         Some(
-            found
-                .iter()
-                .filter(|it| !it.unwrap_or(claim.is_pinned || !is_listed))
-                .count(),
+            tasks_at(&self.image.at(digest).url()?)?
+                .map(|task| (task, None))
+                .to_vec(),
         )
     }
 
@@ -99,7 +139,7 @@ impl<'a> Tag<'a> {
         let reading = Box::pin(async {
             let known = self.known(Reach::Keepers).await;
             let claims = known.counting(false);
-            let meant = self.choose(&claims, false).await.map(|it| it.version);
+            let meant = self.choose(&known, false, false).await.map(|it| it.version);
             (known, claims, meant)
         });
         let (name, text) = Claims::of(&self.topic, &self.name)
@@ -121,19 +161,27 @@ pub(crate) async fn would_mean(node: &Handle, image: &ImageName) -> Option<Meani
     tag.meaning(Reach::Keepers).await
 }
 
-/// The claims of a job that has just found `digest`. Unless that `is_index`, clients that take no index get it too.
-pub(crate) async fn for_job(
-    node: &Handle,
-    image: &ImageName,
-    digest: &str,
-    is_index: bool,
-) -> Vec<JobNote> {
+/// The claims of a job that has just listed these `parts`, the named manifest first.
+pub(crate) async fn for_job(node: &Handle, image: &ImageName, parts: &[&Part]) -> Vec<JobNote> {
+    let digests: Vec<_> = parts
+        .iter()
+        .filter(|it| it.length > 0)
+        .map(|it| it.digest.to_string())
+        .collect();
+    let Some(digest) = digests.first() else {
+        return Vec::new();
+    };
+    // Any other manifest also goes to the clients that take no index.
+    let is_index = parts[1..].iter().any(|it| it.is_manifest);
     let accepted: &[&str] = if is_index { &[INDEX] } else { &[INDEX, "*/*"] };
     let mut notes = Vec::new();
     for media_type in accepted {
         if let Some(tag) = Tag::accepting(node, image, media_type) {
             let known = tag.known(Reach::Keepers).await;
-            let texts = Claims::of(&tag.topic, &tag.name).for_job(&known, digest);
+            let mut texts = Claims::of(&tag.topic, &tag.name).for_job(&known, digest);
+            if notes.is_empty() {
+                texts.push((parts_note(digest), digests.join(" ")));
+            }
             notes.extend(tag.topic.for_job(texts).await.unwrap_or_default());
         }
     }

@@ -1,5 +1,6 @@
 //! What works while a source is down, and what must not.
 
+mod gated;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -319,6 +320,7 @@ fn a_whole_later_listing_outranks_a_pin() {
     node.ok(&["get", "s3://bucket/data/", "-o", "all"]);
     store.switch_off();
     wait_until("the later listing", || {
+        let _ = fs::remove_dir_all(node.path("later"));
         node.ok(&["get", "s3://bucket/data/", "-o", "later"]);
         fs::read(node.path("later/changed")).unwrap() == b"shorter"
     });

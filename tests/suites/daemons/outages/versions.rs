@@ -233,10 +233,13 @@ fn a_filtered_get_keeps_its_commit_and_files() {
     let (later, mut new) = commit(&cluster, NAME, 2);
     let weights = new.remove("onnx/weights").unwrap();
     node.ok(&["get", MODEL, "--include", "*.json"]);
-    wait_for(node, "hf://team/model/config.json", "version", &later);
+    wait_for(node, MODEL, "passed_over", &later);
     cluster.source.hub.fail_with(503);
     node.ok(&["get", MODEL, "--include", "*.json", "-o", "fresh"]);
     expect_files(node, "fresh", &new);
+    // A script that names one file after the other must not mix two commits.
+    node.ok(&["get", "hf://team/model/config.json", "-o", "config"]);
+    assert_eq!(fs::read(node.path("config")).unwrap(), old["config.json"]);
 
     let sentence = format!(
         "{MODEL} means commit {} (pinned); the later commit {} lacks 1 file",
@@ -325,17 +328,12 @@ fn a_look_at_a_manifest_hides_no_image() {
 }
 
 #[test]
-fn a_gated_model_has_one_row() {
+fn a_job_takes_no_unconfirmed_tag() {
     let cluster = Cluster::start(&[""]);
-    let [node] = cluster.each();
-    commit(&cluster, NAME, 1);
-    node.ok(&["get", MODEL, "--include", "*.json"]);
-    cluster.source.hub.make_private(NAME, "token");
-    let mut get = node.command(&["get", MODEL]);
-    get.env("HF_TOKEN", "token");
-    dfnode_tests::lab::Job::new(get).run().expect_success("get");
-    wait_until("one row of both files", || {
-        let rows = node.json(&["ls"])["content"].take();
-        rows[0]["files"] == 2 && rows[1].is_null()
-    });
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("team/app:1", &[b"old"]).by_tag;
+    node.ok(&["preheat", &image, "--wait"]);
+    registry.fail_with(404);
+    assert_eq!(node.pull(&image, &[]).unwrap(), [b"old"]);
+    assert_ne!(node.run(&["pin", &image, "--hosts", "all"]).code, Some(0));
 }

@@ -70,6 +70,13 @@ impl Known {
             .any(|it| it.word == word && it.version == version && it.number.is_some())
     }
 
+    /// Whether any release has named `version`, as such a word.
+    pub(crate) fn names(&self, word: Word, version: &str) -> bool {
+        self.0
+            .iter()
+            .any(|it| it.word == word && it.version == version)
+    }
+
     fn add(&mut self, word: Word, note: &Note) {
         let (_, json) = note.text.split_once(' ').unwrap_or_default();
         let claims: Vec<(String, u64)> = serde_json::from_str(json).unwrap_or_default();

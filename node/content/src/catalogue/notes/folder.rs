@@ -20,7 +20,7 @@ use crate::catalogue::Catalogue;
 use crate::catalogue::rule::Choice;
 use crate::{Selection, Target, moved};
 
-/// A store lists at most this many files on one page, and a download notes only a listing of one page.
+/// The limit on the files that `has` compares with the notes. A download notes no longer listing.
 const PAGE_FILES: usize = 1000;
 
 /// Whether the tags in a folder's listing are known to be the versions that its files have in the cache.
@@ -334,9 +334,8 @@ pub(super) async fn recall(
         .into_iter()
         .any(|word| known.has(word, &meaning.version));
     meaning.binds_files = lists_versions(request) && is_numbered && !is_of_older_pin;
-    let notes_downloads =
-        page.entries.len() < PAGE_FILES && request.headers.is_empty() && !request.has_credentials();
-    meaning.may_be_outdated |= meaning.binds_files && !notes_downloads;
+    // A download of a file in the folder, or of a long listing, makes no claim.
+    meaning.may_be_outdated |= meaning.binds_files;
     Some((page, meaning))
 }
 

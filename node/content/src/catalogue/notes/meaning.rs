@@ -75,7 +75,7 @@ impl Notes {
             let wanted = if target.is_folder() {
                 Wanted::Selected(&all)
             } else {
-                Wanted::File
+                Wanted::Unstated
             };
             let repository = Repository::of(self, &place, None)?;
             return Box::pin(repository.would_mean(wanted)).await;
@@ -105,7 +105,9 @@ impl Notes {
                 repository.recall_tree(Wanted::Selected(selection)).await?;
             return page_of(&place, commit, tree).zip(meaning);
         }
-        let recalled = repository.recall_file(Wanted::File, Reach::Wide).await?;
+        let recalled = repository
+            .recall_file(Wanted::Unstated, Reach::Wide)
+            .await?;
         let file = recalled.file?;
         let url = place.at(&recalled.commit, &place.path).url().ok()?;
         let entry = Entry {

@@ -148,7 +148,7 @@ impl Notes {
             place,
             question,
             Allowed::All,
-            (Wanted::Unstated, Self::wait_of_clients()),
+            Self::wait_of_clients(),
         ))
         .await
     }
@@ -159,14 +159,14 @@ impl Notes {
         place: &Place,
         question: Question,
         allowed: Allowed,
-        (wanted, wait): (Wanted<'_>, Wait),
+        wait: Wait,
     ) -> Result<Result<File, SourceFailure>, Recalled> {
         let asking = self.node.describe(request, place, question);
         let Some(repository) = self.repository(request, place) else {
             return Ok(asking.await);
         };
         let recall = |allowed: Allowed, lapse: Option<Lapse>| {
-            Box::pin(recall_file(&repository, wanted, allowed, lapse))
+            Box::pin(recall_file(&repository, allowed, lapse))
         };
         let answer = self
             .ask_or_recall(
@@ -368,17 +368,20 @@ impl Notes {
 /// What the notes say of a file, if they may answer for the hub.
 async fn recall_file(
     repository: &Repository,
-    wanted: Wanted<'_>,
     allowed: Allowed,
     lapse: Option<Lapse>,
 ) -> Option<Recalled> {
     if allowed != Allowed::All {
-        let here = repository.recall_file(wanted, Reach::Here).await?;
+        let here = repository
+            .recall_file(Wanted::Unstated, Reach::Here)
+            .await?;
         if !allowed.takes(here.is_held) {
             return None;
         }
     }
-    let recalled = repository.recall_file(wanted, Reach::Wide).await?;
+    let recalled = repository
+        .recall_file(Wanted::Unstated, Reach::Wide)
+        .await?;
     let Some(file) = &recalled.file else {
         return Some(recalled);
     };
@@ -459,7 +462,7 @@ impl StandIn for Notes {
                     place,
                     question,
                     self.allowed(attempt, place),
-                    (Wanted::File, HUB_WAIT),
+                    HUB_WAIT,
                 )
                 .await
             {

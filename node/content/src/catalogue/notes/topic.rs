@@ -106,7 +106,7 @@ impl Topic {
     }
 
     /// The text that begins with `first`, which may have at most `max_bytes`.
-    pub(super) async fn whole(&self, first: &Note, max_bytes: usize) -> Option<String> {
+    pub(crate) async fn whole(&self, first: &Note, max_bytes: usize) -> Option<String> {
         if !first.text.starts_with(MARK) {
             return Some(first.text.clone());
         }

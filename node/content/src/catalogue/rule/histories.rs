@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Choice, Claim, JOB_STEP, Stock, remembered, unwanted};
+use super::{Choice, Claim, JOB_STEP, Stock, lacking_of_usual, remembered};
 
 const HOSTS: usize = 3;
 const STEPS: usize = 50;
@@ -229,17 +229,24 @@ fn many_looks_push_out_no_whole_version() {
 #[test]
 fn a_client_wants_what_was_enough_before() {
     let paths = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
-    for (versions, expected) in [
-        ([("abc", "d", false), ("d", "abc", true)], "abc"),
-        ([("abc", "d", false), ("a", "", false)], ""),
-        ([("ab", "c", false), ("c", "ab", false)], "c"),
-        ([("a", "b", false), ("b", "a", false)], "a"),
+    // Each version has its available, lacking and pinned files. Capitals are weights.
+    for (later, earlier, expected) in [
+        (("Wa", "b", ""), ("b", "Wa", "b"), 1),
+        (("abc", "WX", ""), ("aW", "bcX", ""), 1),
+        (("aW", "XY", ""), ("aW", "X", ""), 0),
+        (("aW", "b", ""), ("aW", "", ""), 1),
+        (("a", "XYZ", ""), ("aW", "X", ""), 2),
+        (("a", "W", ""), ("a", "W", "aW"), 1),
     ] {
-        let stocks = versions.map(|(available, lacking, is_pinned)| Stock {
+        let stocks = [later, earlier].map(|(available, lacking, pinned)| Stock {
             available: paths(available),
             lacking: paths(lacking),
-            is_pinned,
+            bytes: available
+                .chars()
+                .map(|it| if it.is_uppercase() { 100 } else { 1 })
+                .sum(),
+            pinned: paths(pinned),
         });
-        assert_eq!(unwanted(stocks.iter()), paths(expected), "{versions:?}");
+        assert_eq!(lacking_of_usual(&stocks), [expected, 0], "{later:?}");
     }
 }

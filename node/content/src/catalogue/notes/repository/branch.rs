@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::stand_in::Meaning;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{Hub, is_hash, may_be_on_display};
+use dfnode_source::hubs::{Hub, is_hash};
 use dfnode_tracker::Extent;
 use futures::future::join_all;
 
@@ -22,11 +22,11 @@ use crate::target::key_of_place;
 /// The files that a caller wants.
 #[derive(Clone, Copy)]
 pub enum Wanted<'a> {
-    /// The file at the place.
+    /// The file at the place, from any commit.
     File,
     /// These files of the folder at the place.
     Selected(&'a Selection),
-    /// A hub's client asks for one file after the other, and needs all of them from one commit.
+    /// A hub's client or a script asks for one file after the other, and needs all of them from one commit.
     Unstated,
 }
 
@@ -110,7 +110,9 @@ impl Repository {
         if !known.has_job() {
             known = self.known(search.closure, search.reach).await;
         }
-        Box::pin(self.choose(&counting(&known), wanted, search)).await
+        let mut meaning = Box::pin(self.choose(&counting(&known), wanted, search)).await?;
+        meaning.may_be_outdated |= !self.takes_notes();
+        Some(meaning)
     }
 
     async fn choose(
@@ -197,15 +199,14 @@ impl Repository {
         for (claim, listing) in candidates.iter().zip(&listings) {
             let mut paths = listing.as_ref().unwrap_or(&known).clone();
             // No program needs a README that it does not ask for.
-            paths.retain(|path| !may_be_on_display(path) || path.starts_with(&self.place.path));
+            paths.retain(|path| !rule::is_description(path) || path.starts_with(&self.place.path));
             stocks.push(self.stock(claim, paths, takes_on_trust, search));
         }
         let stocks = join_all(stocks).await;
-        let unwanted = rule::unwanted(stocks.iter());
         let mut all = Vec::new();
-        for (stock, listing) in stocks.iter().zip(listings) {
+        for (lacking, listing) in rule::lacking_of_usual(&stocks).into_iter().zip(listings) {
             let can_answer = listing.is_some() || !is_folder;
-            all.push(can_answer.then(|| stock.lacking.difference(&unwanted).count()));
+            all.push(can_answer.then_some(lacking));
         }
         all
     }

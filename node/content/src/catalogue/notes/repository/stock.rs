@@ -48,10 +48,7 @@ impl Repository {
         search: Search,
     ) -> Stock {
         let commit = claim.version.as_str();
-        let mut stock = Stock {
-            is_pinned: claim.is_pinned,
-            ..Stock::default()
-        };
+        let mut stock = Stock::default();
         // Each file, and whether it counts as available if some members cannot be asked.
         let mut files = BTreeMap::new();
         let mut unknown = Vec::new();
@@ -59,6 +56,9 @@ impl Repository {
         for path in paths {
             let at = self.with_path(&path);
             let is_pinned = claim.is_pinned && at.is_pinned(commit).await;
+            if is_pinned {
+                stock.pinned.insert(path.clone());
+            }
             match at.file_at(commit, search.closure, Reach::Here).await {
                 Some((Some(file), is_held)) => {
                     let found = self.topic.find(&at.file_name(commit), Reach::Here).await;
@@ -78,7 +78,13 @@ impl Repository {
                 }
             }
         }
-        let notes = self.topic.find_all(&names, search.reach).await;
+        // Most of these notes do not exist, so a wide search would ask every member for each.
+        let reach = if search.reach == Reach::Wide {
+            Reach::Keepers
+        } else {
+            search.reach
+        };
+        let notes = self.topic.find_all(&names, reach).await;
         for (path, found) in unknown.into_iter().zip(notes) {
             match self.record(found.youngest, search.closure).await {
                 Some(Record::File(file)) => _ = files.insert(path, (file, takes_on_trust)),
@@ -95,6 +101,7 @@ impl Repository {
             // An empty file needs no holder.
             if file.length == Some(0) || is_there.unwrap_or(is_promised) {
                 stock.available.insert(path);
+                stock.bytes = stock.bytes.saturating_add(file.length.unwrap_or(0));
             } else {
                 stock.lacking.insert(path);
             }

@@ -1,0 +1,72 @@
+//! What `has` and `ls` show of a model that needs a token.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use dfnode_testkit::skip::skip_unless_ci;
+use dfnode_tests::lab::Job;
+use dfnode_tests::wait::wait_until;
+
+use super::commit;
+use crate::fixture::Cluster;
+
+const NAME: &str = "team/model";
+const MODEL: &str = "hf://team/model";
+
+#[test]
+fn a_gated_model_has_one_row() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    commit(&cluster, NAME, 1);
+    node.ok(&["get", MODEL, "--include", "*.json"]);
+    cluster.source.hub.make_private(NAME, "token");
+    let mut get = node.command(&["get", MODEL]);
+    get.env("HF_TOKEN", "token");
+    Job::new(get).run().expect_success("get");
+    wait_until("one row of both files", || {
+        let rows = node.json(&["ls"])["content"].take();
+        rows[0]["files"] == 2 && rows[1].is_null()
+    });
+}
+
+#[test]
+fn only_a_valid_token_shows_a_pinned_model() {
+    if !rustix::process::geteuid().is_root() {
+        return skip_unless_ci("needs root, to ask as another user");
+    }
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    commit(&cluster, NAME, 1);
+    cluster.source.hub.make_private(NAME, "token");
+    let mut pin = node.command(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    pin.env("HF_TOKEN", "token");
+    Job::new(pin).run().expect_success("pin");
+    let roots = node.command(&[]);
+    let program = node.path("dfnode");
+    fs::copy(roots.get_program(), &program).unwrap();
+    let home = roots.get_current_dir().unwrap();
+    for folder in [node.data(), home, home.parent().unwrap()] {
+        fs::set_permissions(folder, Permissions::from_mode(0o755)).unwrap();
+    }
+    for (uid, args, word) in [(4001, &["has", MODEL][..], "yes"), (4002, &["ls"], MODEL)] {
+        for token in ["", "wrong", "token"] {
+            let mut command = Command::new(&program);
+            command
+                .args(args)
+                .uid(uid)
+                .gid(uid)
+                .current_dir(home)
+                .env_clear();
+            command.envs(
+                roots
+                    .get_envs()
+                    .filter_map(|(name, value)| Some((name, value?))),
+            );
+            command.env("HF_TOKEN", token);
+            let done = Job::new(command).run();
+            assert_eq!(done.stdout.contains(word), token == "token", "{done:#?}");
+        }
+    }
+}
