@@ -67,15 +67,10 @@ fn nothing_is_guessed_of_unrecorded_queries() {
     );
     new.ok(&["unpin", &url]);
 
-    new.ok(&[
-        "pin",
-        &first,
-        &second,
-        "--exclude",
-        "none",
-        "--hosts",
-        "all",
-        "--wait",
-    ]);
+    let url = cluster.source.publish("export", b"content");
+    for node in [new, old] {
+        node.get(&format!("{url}?id=1"));
+        node.get(&format!("{url}?id=2"));
+    }
     new.wait_for_line(&["ls", "--all"], &[&url, "some or all: host-1"]);
 }
