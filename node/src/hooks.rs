@@ -299,7 +299,12 @@ impl<'a> Hooks<'a> {
         Ok(outcome?.freed_bytes)
     }
 
-    /// Does this node's part of a removal, whatever the policy says about roles. What was used after `until_ms` stays.
+    /// Whether a task has had a caller on this node since this time, so that an earlier removal spares it.
+    pub fn was_asked_for(self, task: TaskId, since_ms: u64) -> bool {
+        self.0.ops.removals.was_asked_for(task, since_ms)
+    }
+
+    /// Does this node's part of a removal, whatever the policy says about roles. What was asked for after `until_ms` stays.
     ///
     /// # Errors
     /// If the node is stopping.

@@ -5,18 +5,21 @@ use std::time::Duration;
 use dfnode_api::get::TaskView;
 use dfnode_base::ambient::unix_millis;
 use dfnode_http::Recent;
+use dfnode_tracker::TaskId;
 
 /// How long after a removal its announcement is expected. A host announces only a few files in a second.
 const ECHO_TIME: Duration = Duration::from_mins(10);
 /// An announcement that is younger than this is obeyed without a comparison of times, which are not that exact.
 const PROMPT_MS: u64 = 2000;
 
-/// The removals that this node has lately been asked for.
+/// The removals and the downloads that this node has lately been asked for.
 pub(crate) struct Removals {
     /// The keys for hashes of URLs, one for each accepted cluster key.
     pub(crate) url_keys: Vec<[u8; 32]>,
     /// The [names](Self::names_of) of what was removed.
     pub(crate) obeyed: Recent<String>,
+    /// When the last caller of each task left. An upload does not count.
+    asked: Recent<TaskId, u64>,
     started_ms: u64,
 }
 
@@ -25,8 +28,18 @@ impl Removals {
         Self {
             url_keys,
             obeyed: Recent::new(ECHO_TIME),
+            asked: Recent::new(Duration::MAX),
             started_ms: unix_millis(),
         }
+    }
+
+    pub(crate) fn note_caller(&self, task: TaskId) {
+        self.asked.insert(task, unix_millis());
+    }
+
+    /// Whether a task has had a caller since this time, and since the node started.
+    pub(crate) fn was_asked_for(&self, task: TaskId, since_ms: u64) -> bool {
+        self.asked.get(&task).is_some_and(|asked| asked > since_ms)
     }
 
     /// The names by which a removal can mean a task: its id, and the hashes of its URL.
@@ -39,9 +52,15 @@ impl Removals {
     ///
     /// The announcement follows the request to each member. So only a node that has missed that request needs clocks.
     pub(crate) fn spares(&self, task: &TaskView, announced_ms: u64) -> bool {
-        let is_obeyed = self.names_of(task).any(|name| self.obeyed.has(&name));
-        let is_late = announced_ms < self.started_ms.max(unix_millis().saturating_sub(PROMPT_MS));
-        is_obeyed || is_late && task.last_used_unix_ms > announced_ms
+        if self.names_of(task).any(|name| self.obeyed.has(&name)) {
+            return true;
+        }
+        if announced_ms < self.started_ms {
+            // After a restart, gossip repeats the removals that this host may have obeyed already.
+            return task.last_used_unix_ms > announced_ms;
+        }
+        unix_millis().saturating_sub(announced_ms) > PROMPT_MS
+            && self.was_asked_for(task.task, announced_ms)
     }
 }
 

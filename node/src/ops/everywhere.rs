@@ -168,7 +168,7 @@ pub(super) async fn remove_copies(
     remove_here(&node, copies, u64::MAX).await
 }
 
-/// The copies that were used after `until_ms` stay, and count as in use.
+/// The copies that were asked for after `until_ms` stay, and count as in use.
 pub(crate) async fn remove_here(
     node: &Operations,
     copies: RemoveCopies,
@@ -192,7 +192,7 @@ pub(crate) async fn remove_here(
             .any(|name| names.contains(&name))
     });
     for view in views.await? {
-        if view.last_used_unix_ms > until_ms {
+        if node.removals.was_asked_for(view.task, until_ms) {
             removed.in_use += 1;
             tasks.remove(&view.task);
         } else {

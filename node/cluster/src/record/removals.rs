@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dfnode_base::ambient::unix_millis;
 use dfnode_node::ops::{OpError, Principal, Removed};
 use dfnode_record::Entry;
 use parking_lot::Mutex;
@@ -35,27 +34,18 @@ pub(crate) struct Outcome {
 type Awaited = watch::Receiver<Option<Result<Removed, OpError>>>;
 
 /// The outcomes of the latest removals, by their keys.
+#[derive(Default)]
 pub(crate) struct Removals {
-    /// Only uses since this time spare a file, so that a wrong clock keeps nothing on a host that was down.
-    started_ms: u64,
     outcomes: Mutex<VecDeque<(String, Awaited)>>,
     /// One removal runs at a time, because each lists the whole cache.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Removals {
-    pub(super) fn new() -> Self {
-        Self {
-            started_ms: unix_millis(),
-            outcomes: Mutex::default(),
-            turn: Arc::default(),
-        }
-    }
-
     /// Starts the removals among entries that are new.
     pub(super) fn obey(&self, cx: &Context, jobs: impl Fn() -> AllJobs, accepted: &[Arc<Entry>]) {
         for entry in accepted.iter().filter(|it| it.body.key.starts_with(PREFIX)) {
-            self.start(cx, &jobs, entry, entry.body.number.max(self.started_ms));
+            self.start(cx, &jobs, entry, entry.body.number);
         }
     }
 

@@ -76,7 +76,7 @@ impl RecordStore {
             members,
             identity: NodeSigner(identity),
             audit: Audit::new(&saved.data),
-            removals: Removals::new(),
+            removals: Removals::default(),
             unapplied: Unapplied::default(),
             blocks_changed: Notify::new(),
             swept: watch::Sender::default(),

@@ -57,7 +57,7 @@ impl TargetRemoval {
         }
     }
 
-    /// Removes what `who` may see, unless it was used after `until_ms`. Also returns the names for which files stay.
+    /// Removes what `who` may see, unless it was asked for after `until_ms`. Also returns the names for which files stay.
     pub(crate) async fn run(
         mut self,
         node: &Handle,
@@ -74,7 +74,7 @@ impl TargetRemoval {
         let own = self.find(node, &all).await;
         let tasks: BTreeSet<_> = own.iter().map(|it| it.task).collect();
         let all_stay = own.iter().all(|task| {
-            task.last_used_unix_ms > until_ms
+            node.hooks().was_asked_for(task.task, until_ms)
                 || node.hooks().store().is_some_and(|it| it.is_held(task.task))
         });
         let visible: Vec<_> = own
@@ -98,7 +98,7 @@ impl TargetRemoval {
                 names.extend(name.show_to(who).cloned());
                 continue;
             }
-            if task.last_used_unix_ms > until_ms {
+            if node.hooks().was_asked_for(task.task, until_ms) {
                 removed.in_use += 1;
                 continue;
             }

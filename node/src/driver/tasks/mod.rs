@@ -184,6 +184,7 @@ impl Tasks {
             entry.requests = BTreeMap::new();
             entry.last_used_unix_ms = unix_millis();
             entry.use_noted_unix_ms = entry.last_used_unix_ms;
+            self.context.removals.note_caller(task);
             self.context.store.touch(task);
             let is_stored = self.context.store.progress(task).is_some();
             entry.in_use = None;
