@@ -27,8 +27,11 @@ fn claim_from_the_past(node: &Node) -> String {
 #[test]
 fn a_wrong_clock_takes_no_name() {
     let cluster = Cluster::prepare(&[""; 3]);
-    let [owner, _, late] = cluster.each();
-    cluster.start_first(2);
+    let [owner, witness, late] = cluster.each();
+    owner.start();
+    share(owner, "alone");
+    witness.start();
+    owner.wait_for_hosts(2);
     let addresses = [share(owner, "first"), claim_from_the_past(late)];
     for node in &cluster.nodes {
         for address in &addresses {

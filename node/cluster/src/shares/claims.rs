@@ -8,7 +8,7 @@ use dfnode_source::share::Name;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use crate::entries::share::claim;
+use crate::entries::share::{UNWITNESSED, claim};
 use crate::jobs::{Jobs, ReadClock};
 use crate::record::sync::pull_all;
 
@@ -18,9 +18,13 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member whose clock differs by more is no witness, because this host may take its entries for lapsed.
 const MAX_SKEW_MS: u64 = 3_600_000;
 
-/// Fetches the claims that members know, if `name` seems free. Returns whether most hosts are witnesses of that.
+/// Fetches the claims that members know, unless `name` has a witnessed one. Returns whether most hosts have answered.
 pub(super) async fn is_witnessed(jobs: &Jobs, name: Option<&Name>) -> bool {
-    if name.is_none_or(|name| claim(&jobs.record.lock(), unix_millis(), name).is_some()) {
+    let Some(name) = name else {
+        return false;
+    };
+    let known = claim(&jobs.record.lock(), unix_millis(), name);
+    if known.is_some_and(|it| it.owner.since < UNWITNESSED) {
         return false;
     }
     jobs.members.await_newcomers().await;

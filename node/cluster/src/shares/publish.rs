@@ -21,7 +21,7 @@ use crate::actor::Actor;
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, Files, IDS, feed_key, new_id};
 use crate::entries::share::{
-    KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, UNWITNESSED, among, claim, in_effect,
+    KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, UNWITNESSED, among, claim, in_effect, rival,
 };
 use crate::error::Error;
 use crate::jobs::{self, Jobs, listing};
@@ -283,6 +283,9 @@ fn next_version(
         share.replicas = request.replicas.unwrap_or(newest.replicas);
         share.keep = request.keep.or(newest.keep);
         share.owner = newest.owner;
+        if is_witnessed && rival(&jobs.record.lock(), now, &share).is_none() {
+            share.owner.since %= UNWITNESSED;
+        }
         share.created = now.max(newest.created.saturating_add(1));
         share.expires = share.expires.max(newest.expires);
     }
