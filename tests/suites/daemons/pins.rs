@@ -258,5 +258,10 @@ fn other_filters_or_hosts_make_another_pin() {
         let pin = node.json(&line.split(' ').collect::<Vec<_>>());
         assert_eq!(pin["replaced"].is_array(), replaces, "{flags}");
     }
+    let whole = node.run(&["pin", "hf://team/model"]);
+    assert!(
+        whole.stderr.contains("of the same names stays"),
+        "{whole:#?}"
+    );
     node.wait_for_line(&["jobs"], &["--exclude \"b\""]);
 }

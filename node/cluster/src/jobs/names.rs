@@ -8,7 +8,7 @@ use dfnode_content::Target;
 use dfnode_node::get::Fetch;
 
 use super::{Jobs, variant};
-use crate::entries::job::{Job, Spec, Variant};
+use crate::entries::job::{AllJobs, Job, Spec, Variant};
 use crate::error::printable;
 
 /// How a name relates to a job, the closest first. A name means only its closest jobs.
@@ -44,6 +44,22 @@ pub(super) fn key(name: &str) -> String {
 ///
 /// The number of copies is no part of a pin's identity, so pinning again can change it.
 pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
+    is_alike(new, old) && new.filters == old.filters && new.hosts.names == old.hosts.names
+}
+
+/// Names the oldest pin that a new one might be expected to replace.
+pub(super) fn staying_beside(new: &Spec, all: &AllJobs) -> Option<String> {
+    let staying = all
+        .values()
+        .filter(|old| is_alike(new, &old.spec) && !replaces(new, &old.spec));
+    let id = staying.min_by_key(|old| old.spec.created)?.id;
+    Some(format!(
+        "pin {id} of the same names stays, because it was recorded with other filters or hosts; `dfnode unpin {id}` ends it"
+    ))
+}
+
+/// Whether two pins that were made by hand differ at most in their filters and host names.
+fn is_alike(new: &Spec, old: &Spec) -> bool {
     let is_by_hand = |pin: &Spec| pin.is_pin && pin.share.is_none() && pin.wish.is_none();
     let names = |pin: &Spec| {
         let mut names = BTreeSet::new();
@@ -60,8 +76,6 @@ pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
     is_by_hand(new)
         && is_by_hand(old)
         && names(new) == names(old)
-        && new.filters == old.filters
-        && new.hosts.names == old.hosts.names
         && new.hosts.labels == old.hosts.labels
         && new.hosts.zone == old.hosts.zone
 }

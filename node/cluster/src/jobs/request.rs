@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::Jobs;
 use super::ending::replaced_by;
-use super::names::replaces;
+use super::names::{replaces, staying_beside};
 use super::placement::place;
 use super::resolve::{Found, resolve};
 use super::source::JobSource;
@@ -260,7 +260,7 @@ pub(crate) async fn start_job(
         files,
         skipped,
         resolved,
-        warnings,
+        mut warnings,
     } = Box::pin(resolve(&jobs, &actor, &mut request)).await?;
     spec.typed = std::mem::replace(&mut spec.names, names);
     spec.typed
@@ -274,6 +274,7 @@ pub(crate) async fn start_job(
     jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
     jobs.record.audit.flush().await;
     let view = super::manage::view_of(&jobs, id).await?;
+    warnings.extend(staying_beside(&spec, &jobs.all()));
     Ok(JobView {
         skipped,
         replaced,

@@ -74,7 +74,7 @@ pub struct JobView {
     /// Only in the reply to its start: the ids of the pins that it replaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<u32>,
-    /// Only in the reply to a pin's start: which of its names will not be served during an outage.
+    /// Only in the reply to a pin's start: which similar pin stays, and which of its names will not be served during an outage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
