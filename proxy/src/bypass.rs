@@ -166,7 +166,7 @@ impl Bypass {
             Self::NoSpace => (
                 "node-failed",
                 "the node's cache has no room for the file, and no other host could supply it, so each host may read its own copy; \
-                 raise cache-size or free disk space, or use `dfnode get`, whose output needs no room in the cache",
+                 raise cache-size or free disk space, or use `dfnode get` with an output on the cache's file system",
             ),
             Self::NodeFailed => ("node-failed", "the node could not serve the content"),
         };

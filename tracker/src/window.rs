@@ -11,6 +11,8 @@ use crate::blocks::BlockSet;
 pub enum Availability {
     /// A neighbour has it, or is downloading the file.
     Near,
+    /// The task has no window, so its ordinary download fetches the block.
+    Certain,
     /// That is not known yet.
     Unknown,
     /// The coordinator knows nobody who has it or reads it.
@@ -23,7 +25,9 @@ pub(crate) struct Window {
     pub(crate) wanted: BlockSet,
     /// The held blocks that are only in memory.
     pub(crate) in_memory: BlockSet,
-    /// The blocks that this node was asked to read from the source.
+    /// The blocks whose lease this node has returned.
+    pub(crate) declined: BlockSet,
+    /// Those that it was then asked to read again, because no other host has taken them.
     pub(crate) unread: BlockSet,
     /// The blocks whose digests the store has.
     pub(crate) digests_stored: BlockSet,

@@ -23,7 +23,7 @@ pub fn takes_stream(request: &Fetch) -> bool {
 }
 
 /// Whether `range` covers a file of any length.
-pub const fn wants_all(range: Option<Part>) -> bool {
+const fn wants_all(range: Option<Part>) -> bool {
     matches!(range, None | Some((0, None)))
 }
 

@@ -36,7 +36,6 @@ pub(crate) struct Windows {
 #[derive(Default)]
 struct State {
     open: BTreeMap<Key, BTreeMap<BlockIndex, Bytes>>,
-    /// The oldest cursor comes first.
     places: BTreeMap<u64, Place>,
     last_number: u64,
     spoilt: VecDeque<Key>,
@@ -53,6 +52,8 @@ struct Place {
     availability: Availability,
     /// Whether one of its blocks has arrived since it last asked.
     has_gained: bool,
+    /// Its place in the line for memory, while it lacks its block.
+    turn: Option<u64>,
     changed: Arc<Notify>,
 }
 
@@ -70,6 +71,8 @@ pub(super) struct Cursor {
     number: u64,
     changed: Arc<Notify>,
     written: Option<watch::Receiver<Progress>>,
+    /// Whether the store has gained a block since [`Self::take_gain`].
+    has_stored: bool,
 }
 
 impl Windows {
@@ -101,6 +104,7 @@ impl Windows {
             rest: blocks,
             availability: Availability::Unknown,
             has_gained: false,
+            turn: None,
             changed: Arc::clone(&changed),
         };
         let mut state = self.state.lock();
@@ -114,6 +118,7 @@ impl Windows {
             number,
             changed,
             written: None,
+            has_stored: false,
         }
     }
 
@@ -166,7 +171,7 @@ impl Windows {
 }
 
 impl State {
-    /// Gives each cursor an equal share of the memory. If that is less than a block, the newest ones wait. Returns the
+    /// Gives each cursor an equal share of the memory. If that is less than a block, those that wait take turns. Returns the
     /// wanted and the dropped blocks of each window.
     fn divide(&mut self) -> Vec<(TaskId, BlockSet, BlockSet)> {
         let places = self.places.values();
@@ -174,7 +179,9 @@ impl State {
         let share = MAX_WINDOW_BYTES / readers.count().max(1) as u64;
         let mut left = MAX_WINDOW_BYTES;
         let mut plans: BTreeMap<Key, (BlockSet, BlockSet)> = BTreeMap::new();
-        for place in self.places.values_mut() {
+        let mut line: Vec<&mut Place> = self.places.values_mut().collect();
+        line.sort_by_key(|place| place.turn.unwrap_or(u64::MAX));
+        for place in line {
             let Some(blocks) = self.open.get(&place.key) else {
                 continue;
             };
@@ -227,14 +234,25 @@ impl Drop for OpenWindow {
 impl Cursor {
     /// Moves forward to `block`, and returns it if it is here.
     pub(super) async fn read(&mut self, block: BlockIndex) -> Result<Bytes, ReadError> {
-        self.move_to(block);
+        self.move_to(block, false);
         self.written = self.store.progress(self.key.0);
-        self.windows.read(&self.store, self.key, block).await
+        let read = self.windows.read(&self.store, self.key, block).await;
+        if read.is_ok() {
+            self.move_to(block, true);
+        }
+        read
     }
 
-    fn move_to(&self, block: BlockIndex) {
-        if let Some(place) = self.windows.state.lock().places.get_mut(&self.number) {
+    fn move_to(&self, block: BlockIndex, has_it: bool) {
+        let state = &mut *self.windows.state.lock();
+        state.last_number += 1;
+        if let Some(place) = state.places.get_mut(&self.number) {
             place.rest.start = block.0;
+            place.turn = if has_it {
+                None
+            } else {
+                place.turn.or(Some(state.last_number))
+            };
             if block.0 >= place.moves_at {
                 self.windows.moved.notify_one();
             }
@@ -249,10 +267,11 @@ impl Cursor {
     }
 
     /// Whether one of its blocks has arrived since the last call.
-    pub(super) fn take_gain(&self) -> bool {
+    pub(super) fn take_gain(&mut self) -> bool {
+        let has_stored = std::mem::take(&mut self.has_stored);
         let mut state = self.windows.state.lock();
         let place = state.places.get_mut(&self.number);
-        place.is_some_and(|place| std::mem::take(&mut place.has_gained))
+        place.is_some_and(|place| std::mem::take(&mut place.has_gained)) || has_stored
     }
 
     /// Waits briefly for the next block, or for news of it. Cancel safe.
@@ -260,7 +279,7 @@ impl Cursor {
         let written = self.written.take();
         tokio::select! {
             () = self.changed.notified() => {}
-            Some(()) = async move { written?.changed().await.ok() } => {}
+            Some(()) = async move { written?.changed().await.ok() } => self.has_stored = true,
             () = sleep(POLL_PERIOD) => self.windows.moved.notify_one(),
         }
     }
@@ -291,6 +310,7 @@ mod tests {
                     moves_at: 0,
                     availability: Availability::Near,
                     has_gained: false,
+                    turn: (number == readers - 1).then_some(1),
                     changed: Arc::default(),
                 };
                 state.places.insert(number.into(), place);
@@ -298,7 +318,7 @@ mod tests {
             state.open.insert(key, BTreeMap::new());
             for next in 0..50 {
                 let (_, wanted, _) = state.divide().remove(0);
-                assert!(wanted.contains(BlockIndex(next)));
+                assert!(wanted.contains(BlockIndex((readers - 1) * 100 + next)));
                 let blocks = state.open.get_mut(&key).unwrap();
                 blocks.extend(wanted.iter().map(|block| (block, Bytes::new())));
                 assert!(blocks.len() as u64 * block_bytes <= MAX_WINDOW_BYTES);

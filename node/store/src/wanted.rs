@@ -7,6 +7,6 @@ pub enum Wanted {
     Whole,
     /// So many more bytes.
     Part(u64),
-    /// Nothing, if the only caller offers its draft.
+    /// Nothing, if one caller offers its draft. The others can stream from that.
     Output,
 }

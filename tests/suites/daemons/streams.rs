@@ -123,6 +123,66 @@ fn outputs_need_no_room_in_the_cache() {
 }
 
 #[test]
+fn further_callers_stream_from_the_first_output() {
+    let cluster = Cluster::start(&["cache-size = '1M'"]);
+    let [node] = cluster.each();
+    let (content, rest) = (noise(1, 4_000_000), CancellationToken::new());
+    let file = Resource {
+        halt: Some((2_000_000, rest.clone())),
+        ..Resource::file(&content)
+    };
+    let url = cluster.source.put("file", &file);
+    thread::scope(|scope| {
+        let _resumes = rest.clone().drop_guard();
+        for name in ["one", "two"] {
+            let url = &url;
+            scope.spawn(move || node.ok(&["get", url, "-o", name]));
+        }
+        wait_until("one follows the other", || {
+            node.log().contains("streaming it")
+        });
+        node.ok(&["get", &url, "-o", "head", "--range", "0-7"]);
+    });
+    for (name, bytes) in [
+        ("one", &content[..]),
+        ("two", &content[..]),
+        ("head", &content[..8]),
+    ] {
+        assert!(fs::read(node.path(name)).unwrap() == bytes);
+    }
+    assert_eq!(cluster.source.bytes_to(node), content.len() as u64);
+    assert!(node.has(&url));
+}
+
+#[test]
+fn a_stream_stores_again_once_there_is_room() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let content = noise(1, 30_000_000);
+    let url = cluster
+        .source
+        .put("file", &Resource::file(&content).slowly(500_000));
+    thread::scope(|scope| {
+        scope.spawn(|| assert!(node.get(&url) == content));
+        wait_until("it stores", || {
+            node.json(&["tasks"])[0]["done"].as_u64() > Some(0)
+        });
+        node.fill_disk(true);
+        let read = || {
+            node.json(&["status"])["bytes"]["from_source"]
+                .as_u64()
+                .unwrap()
+        };
+        wait_until("it streams", || node.log().contains("streamed file"));
+        let before = read();
+        wait_until("the source sends", || read() > before);
+        cluster.source.publish("file", &content);
+        node.fill_disk(false);
+    });
+    assert!(node.has(&url), "{}", node.log());
+}
+
+#[test]
 fn a_large_output_evicts_nothing() {
     let cluster = Cluster::start(&["cache-size = '70M'"]);
     let [node] = cluster.each();

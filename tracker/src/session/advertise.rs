@@ -77,6 +77,9 @@ impl Session {
             self.arm_tick(cx.now);
         }
         if grew {
+            if let Some(window) = &mut self.window {
+                window.unread = BlockSet::new();
+            }
             self.request_offers(cx);
         }
         self.offer(cx);

@@ -122,6 +122,9 @@ impl Session {
     }
 
     pub(crate) fn availability(&self, now: Now, block: BlockIndex) -> Availability {
+        let Some(window) = &self.window else {
+            return Availability::Certain;
+        };
         let supplies = |peer: &Neighbour| {
             let is_growing = peer.wants
                 && !peer.have.is_empty()
@@ -132,10 +135,7 @@ impl Session {
             return Availability::Near;
         }
         let has_answered = |peer: &Neighbour| peer.state == HandshakeState::Known;
-        let window = self.window.as_ref();
-        if window.is_some_and(|window| window.unread.contains(block))
-            && self.peers.values().all(has_answered)
-        {
+        if window.unread.contains(block) && self.peers.values().all(has_answered) {
             Availability::Absent
         } else {
             Availability::Unknown

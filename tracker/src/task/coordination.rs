@@ -240,7 +240,7 @@ impl Task {
         };
         if !self.may_read()
             || is_of_other_version
-            || self.leaves_unread(&lease.extent)
+            || self.leaves_unread(cx.now, &lease.extent)
             || self.reads.len() >= MAX_READS
         {
             return self.decline_lease(cx, from, lease.id);

@@ -1,5 +1,7 @@
 //! A task that this node cannot store. It takes blocks from peers for a moving window, and reads none for the cluster.
 
+use dfnode_gossip::Now;
+
 use super::Task;
 use super::arbitration::Dispute;
 use crate::blocks::BlockSet;
@@ -10,13 +12,17 @@ use crate::output::Output;
 impl Task {
     /// Goes on with a window and the `stored` blocks. Requests that only ask about the version continue.
     pub(crate) fn open_window(&mut self, cx: &mut Context<'_>, stored: &BlockSet) {
-        let mut unread = self.session.awaited.clone();
+        let mut declined = self.session.awaited.clone();
         if self.dispute.fresh_blocks > 0 {
-            unread.unite(&self.session.have);
+            declined.unite(&self.session.have);
         }
+        let is_alone = self.session.neighbour_count() == 0;
         self.session.open_window(cx, stored);
         if let Some(window) = &mut self.session.window {
-            window.unread = unread;
+            if is_alone {
+                window.unread.clone_from(&declined);
+            }
+            window.declined = declined;
         }
         let reads = self.reads.iter().filter(|(_, read)| !read.run.is_empty());
         let leases: Vec<u64> = reads.map(|(lease, _)| *lease).collect();
@@ -47,8 +53,8 @@ impl Task {
         }
     }
 
-    /// Returns whether a window keeps this node from reading `extent`, and notes that no peer has those blocks.
-    pub(super) fn leaves_unread(&mut self, extent: &Extent) -> bool {
+    /// Returns whether a window keeps this node from reading `extent`, and notes its blocks.
+    pub(super) fn leaves_unread(&mut self, now: Now, extent: &Extent) -> bool {
         let blocks = self.session.blocks().unwrap_or(0);
         let Some(window) = &mut self.session.window else {
             return false;
@@ -58,7 +64,15 @@ impl Task {
             Extent::Probe if self.current => 0..blocks,
             Extent::Probe | Extent::Validate { .. } => return false,
         };
-        window.unread.insert_run(run);
+        let mut offered = BlockSet::new();
+        offered.insert_run(run);
+        let again: BlockSet = offered.iter_matching([&window.declined], []).collect();
+        if again.is_empty() && !offered.is_empty() {
+            // The answer shows whether a host with room has taken the lease.
+            self.registration.register_now(now);
+        }
+        window.unread.unite(&again);
+        window.declined.unite(&offered);
         true
     }
 }

@@ -36,24 +36,24 @@ impl Connection {
             download.hold(is_behind);
             let wait = download.wait_reason();
             let event = tokio::select! {
-                            biased;
-                            number = self.read_handled() => {
-                                match number? {
-                                    Some(number) => {
-            handled = Some(number);
-            if number > 0 { download.output().withdraw_invitation(); }
-            }
-                                    None => download.output().offer(self.channel.offered.take()),
-                                }
-                                continue;
-                            }
-                            event = download.next() => event,
-                            () = sleep(CATCH_UP_INTERVAL), if is_behind => continue,
-                            _ = timeout(KEEPALIVE_INTERVAL, wait.retried()) => {
-                                self.keep_alive(wait.get(), wait.source()).await?;
-                                continue;
-                            }
-                        };
+                biased;
+                number = self.read_handled() => {
+                    match number? {
+                        Some(number) => handled = Some(number),
+                        None => download.output().offer(self.channel.offered.take()),
+                    }
+                    if handled > Some(0) {
+                        download.output().withdraw_invitation();
+                    }
+                    continue;
+                }
+                event = download.next() => event,
+                () = sleep(CATCH_UP_INTERVAL), if is_behind => continue,
+                _ = timeout(KEEPALIVE_INTERVAL, wait.retried()) => {
+                    self.keep_alive(wait.get(), wait.source()).await?;
+                    continue;
+                }
+            };
             let is_last = matches!(event, Some(Ok(GetEvent::Done(_))));
             if let Some(placed) = download.output().take_answer() {
                 self.report(DownloadEvent::Placed(placed)).await?;

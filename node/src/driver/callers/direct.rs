@@ -31,7 +31,7 @@ const MAX_RESTARTS: u32 = 3;
 
 /// A download returns to the cache only while it has delivered at most 1/N of what remains. The caller has to wait
 /// while the delivered bytes are fetched again.
-const MAX_GIVEN_PART: u64 = 4;
+pub(super) const MAX_GIVEN_PART: u64 = 4;
 
 /// Serves one caller from the source until the download ends or the caller leaves.
 ///

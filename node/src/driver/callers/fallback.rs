@@ -109,7 +109,7 @@ impl Session {
         Ok(Some(Exit::Direct(Bypass::NoSpace, reached)))
     }
 
-    fn fall_back(&mut self, error: &GetError, what: &str) -> Result<(), Gone> {
+    pub(super) fn fall_back(&mut self, error: &GetError, what: &str) -> Result<(), Gone> {
         let url = dfnode_source::Redacted(&self.request.url);
         tracing::warn!(%url, error = error.to_string(), task = %self.caller.task.short(), "{what}");
         self.announce_restart()

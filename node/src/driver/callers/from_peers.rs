@@ -1,20 +1,16 @@
 //! Streams a version that the cache has no room for: from this host's blocks and its peers', and from the source only
 //! where those are missing or slow.
-//!
-//! The caller stays in its task, so the rules for access and for versions apply as they do to the cache.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_api::access::{Decision, must_await_digest};
 use dfnode_api::get::{GetError, GetEvent, GetSummary, SourcePolicy};
-use dfnode_api::wanted::{takes_stream, wanted};
-use dfnode_base::ambient::Clock;
+use dfnode_api::wanted::wanted;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_http::Incident;
 use dfnode_source::{ReadStep, Redacted, ResumableRead};
-use dfnode_store::ReadError;
+use dfnode_store::{ReadError, Returns, SpaceWatch};
 use dfnode_tracker::source_retries::MAX_FAILURES;
 use dfnode_tracker::{Availability, BlockIndex, Extent, Meta, SourceFailure};
 use futures::StreamExt as _;
@@ -22,14 +18,12 @@ use futures::stream::{BoxStream, unfold};
 use tokio::time::Instant;
 use tracing::info;
 
-use super::direct::{RETRIES, limits_of};
+use super::direct::{MAX_GIVEN_PART, RETRIES, limits_of};
 use super::peer_pace::{PeerPace, Reason, Sight};
 use super::report::{Context, Report};
-use super::session::{Exit, Session, Step};
 use super::sink::{Sink, internal};
 use super::stream::{Origin, Recipient, Stream};
 use crate::driver::stats::Bypass;
-use crate::driver::tasks::TaskState;
 use crate::driver::windows::{Cursor, POLL_PERIOD};
 
 /// A read of the source ends when the peers are this far ahead of it.
@@ -37,8 +31,11 @@ const OVERTAKEN_BYTES: u64 = 16 * 1024 * 1024;
 /// If the source cannot be tried in the middle of a version, the caller leaves peers that send fewer bytes per second.
 const UNBEARABLE_RATE: u64 = 1_000_000;
 
+/// How often a caller that lacks its next byte is told that later blocks arrive.
+const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(1);
+
 /// Why a stream ends early.
-enum Stop {
+pub(super) enum Stop {
     /// The task or the caller's rights have changed.
     Interrupted,
     /// The caller needs a download of its own from the source.
@@ -61,166 +58,67 @@ struct SourceRead {
     responded: Instant,
 }
 
+/// What has happened to a caller before its stream.
+pub(super) struct History {
+    /// Whether the caller had begun to read the cache file.
+    pub(super) was_started: bool,
+    /// The ranges that were cached when the caller came.
+    pub(super) had: Vec<Range<u64>>,
+    /// The stored bytes that this host has read from the source since then, less those already delivered.
+    pub(super) read_earlier: u64,
+    /// Whether the source has confirmed the version, and so is not down.
+    pub(super) is_confirmed: bool,
+}
+
 /// Finds the bytes of one stream.
-struct Supplier<'a> {
+pub(super) struct Supplier<'a> {
     context: &'a Context,
     to: Recipient<'a>,
     meta: &'a Meta,
     cursor: Cursor,
     /// Present once the caller has been told that it starts.
-    stream: Option<Stream<'a>>,
-    /// Whether the caller had begun to read the cache file.
-    was_started: bool,
-    /// The ranges that were cached when the caller came.
-    had: Vec<Range<u64>>,
-    /// The stored bytes that this host has read from the source since then, less those already delivered.
-    read_earlier: u64,
+    pub(super) stream: Option<Stream<'a>>,
+    history: History,
     pace: PeerPace,
+    keep_alive_at: Instant,
+    space: SpaceWatch,
     limits: Vec<Limiter>,
     source: Option<SourceRead>,
     source_failure: Option<SourceFailure>,
-    /// Whether the source has confirmed the version, and so is not down.
-    is_confirmed: bool,
     /// Whether a read of the source has been counted as a bypass.
     is_counted: bool,
 }
 
-impl Session {
-    /// Whether the task has a window from which this caller can be served. A guest would have to wait for all of the file.
-    pub(super) fn can_stream(&self, state: &TaskState) -> bool {
-        state.streamed.as_ref().is_some_and(|meta| {
-            let file = self.request.expected();
-            takes_stream(&self.request)
-                && file
-                    .is_none_or(|file| file.check_length(meta.layout.length().unwrap_or(0)).is_ok())
-                && (!must_await_digest(&self.request, meta) || self.may_have(meta))
-        })
-    }
-
-    /// The version to stream now, if any.
-    pub(super) fn to_stream(&self) -> Option<Box<Meta>> {
-        let state = self.state.borrow();
-        let meta = state.streamed.as_ref()?;
-        (self.can_stream(&state) && self.may_have(meta)).then(|| meta.clone())
-    }
-
-    fn may_have(&self, meta: &Meta) -> bool {
-        let admitted = self.admission.borrow().map(|admission| admission.version);
-        *self.decision.borrow() == Decision::Granted(meta.version) && admitted == Some(meta.version)
-    }
-
-    /// Streams `meta`. Returns `None` if the session must look at its task again.
-    pub(super) async fn stream(&mut self, meta: &Meta) -> Step {
-        let (context, task) = (self.context.clone(), self.caller.task);
-        let (request, sender) = (Arc::clone(&self.request), Arc::clone(&self.sender));
-        let to = Recipient {
-            context: &context,
-            request: &request,
-            sender: &sender,
-            task,
-            began: self.reported.began,
-        };
-        let blocks = blocks_of(meta, &wanted(request.read_range(), meta.layout.length()));
-        let from_source = self.state.borrow().from_source;
-        let is_confirmed = self
-            .admission
-            .borrow()
-            .is_some_and(|admission| admission.is_confirmed);
-        let mut supplier = Supplier {
-            context: &context,
+impl<'a> Supplier<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        to: Recipient<'a>,
+        meta: &'a Meta,
+        history: History,
+    ) -> Self {
+        let task = to.task;
+        let blocks = blocks_of(meta, &wanted(to.request.read_range(), meta.layout.length()));
+        Self {
+            context,
             to,
             meta,
             cursor: context.windows.cursor(&context.store, task, meta, blocks),
             stream: None,
-            was_started: self.reported.started.is_some(),
-            had: self.reported.had.clone(),
-            read_earlier: from_source.saturating_sub(self.reported.from_source),
+            history,
             pace: PeerPace::default(),
+            keep_alive_at: Instant::now(),
+            space: context
+                .store
+                .space_watches()
+                .watch(Some(task), Returns::default()),
             limits: limits_of(to),
             source: None,
             source_failure: None,
-            is_confirmed,
             is_counted: false,
-        };
-        let ended = tokio::select! {
-            biased;
-            stop = self.interruption(meta) => Err(stop),
-            ended = to.attend(supplier.run()) => ended,
-        };
-        if let Some(stream) = supplier.stream.take() {
-            self.reported.started = Some(stream.started());
-            self.reported.written = None;
-            self.has_waited = true;
-        }
-        drop(supplier);
-        let state = self.state.borrow().clone();
-        let no_space = state.failure.clone().unwrap_or(GetError::NoSpace);
-        match ended {
-            Ok(summary) => {
-                self.note_streamed(meta).await;
-                self.succeed(&state, summary)?;
-            }
-            Err(Stop::Interrupted) => return Ok(None),
-            Err(Stop::NeedsSource) => {
-                return self.fail_for_lack_of_space(no_space, meta.layout.length());
-            }
-            Err(Stop::Failed(error @ GetError::DigestMismatch { .. })) => {
-                // A digest that only this caller names may be its mistake.
-                if request.digest.is_none() {
-                    context.windows.spoil(task, meta.version);
-                }
-                return self.fail_for_lack_of_space(error, meta.layout.length());
-            }
-            Err(Stop::Failed(error)) => sender.fail(error),
-        }
-        Ok(Some(Exit::Ended))
-    }
-
-    /// Waits until the caller may no longer get `meta`, or its task fails.
-    async fn interruption(&mut self, meta: &Meta) -> Stop {
-        loop {
-            let state = self.state.borrow_and_update().clone();
-            if self.new_failure(&state).is_some()
-                || state.attempt != self.reported.attempt
-                || !self.may_have(meta)
-            {
-                return Stop::Interrupted;
-            }
-            let changed = tokio::select! {
-                changed = self.state.changed() => changed,
-                changed = self.decision.changed() => changed,
-                changed = self.admission.changed() => changed,
-            };
-            if changed.is_err() {
-                return GetError::Cancelled.into();
-            }
         }
     }
 
-    /// Records the version, so that an outage does not bring an older one back from the cache.
-    fn note_streamed(&self, meta: &Meta) -> impl Future<Output = ()> + Send + use<> {
-        let (context, task, version) = (self.context.clone(), self.caller.task, meta.version);
-        let mut named = None;
-        if let Some(admission) = *self.admission.borrow()
-            && admission.is_confirmed
-            && self.request.content.is_none()
-            && !meta.has_no_source()
-        {
-            let age = admission.age.unwrap_or_default() + (Clock::now() - self.reported.began);
-            named = Instant::now().checked_sub(age);
-        }
-        async move {
-            if let Some(named) = named {
-                context
-                    .request(|noted| Report::Bypassed(task, version, named, noted))
-                    .await;
-            }
-        }
-    }
-}
-
-impl<'a> Supplier<'a> {
-    async fn run(&mut self) -> Result<GetSummary, Stop> {
+    pub(super) async fn run(&mut self) -> Result<GetSummary, Stop> {
         let mut last = Bytes::new();
         while !self.rest().is_empty() {
             let (at, bytes, origin) = self.next().await?;
@@ -252,7 +150,7 @@ impl<'a> Supplier<'a> {
             absent @ None => {
                 info!(url = %Redacted(&to.request.url), task = %to.task.short(), "cannot store the file; streaming it without the cache");
                 to.context.stats.streamed.add(1);
-                if self.was_started {
+                if self.history.was_started {
                     to.tell(GetEvent::Restarted)?;
                 }
                 to.sender.set_has_digest(self.meta.digest.is_some());
@@ -270,7 +168,10 @@ impl<'a> Supplier<'a> {
         let rest = self.rest();
         let block = BlockIndex(blocks_of(self.meta, &rest).start);
         loop {
-            let is_near = self.cursor.availability() == Availability::Near;
+            let is_near = matches!(
+                self.cursor.availability(),
+                Availability::Near | Availability::Certain
+            );
             self.source.take_if(|read| {
                 read.reason == Reason::Absent && is_near || read.at + OVERTAKEN_BYTES < rest.start
             });
@@ -296,7 +197,8 @@ impl<'a> Supplier<'a> {
                 let waited = began.elapsed();
                 // A late timer shows that this host is busy, which is not the peers' fault.
                 self.pace.note_wait(waited.min(2 * POLL_PERIOD));
-                if waited >= POLL_PERIOD && self.cursor.take_gain() {
+                if began >= self.keep_alive_at && self.cursor.take_gain() {
+                    self.keep_alive_at = began + KEEP_ALIVE_PERIOD;
                     self.started()?.keep_alive()?;
                 }
                 continue;
@@ -306,16 +208,43 @@ impl<'a> Supplier<'a> {
                 () = self.cursor.changed() => continue,
             };
             if let Some((at, bytes)) = self.handle_step(step) {
+                self.return_to_cache().await;
                 return Ok((at, bytes, Origin::Source));
             }
         }
     }
 
+    /// Lets the task store again once there is room, so that hosts which all read the source share it again.
+    async fn return_to_cache(&mut self) {
+        let (rest, task) = (self.rest(), self.to.task);
+        let (length, left) = (
+            self.meta.layout.length().unwrap_or(0),
+            rest.end - rest.start,
+        );
+        if self.space.is_there(length, left).await {
+            let to_repeat = rest
+                .start
+                .saturating_sub(self.context.store.readable_bytes(task));
+            if to_repeat <= left / MAX_GIVEN_PART {
+                self.context.report(Report::HasRoom(task)).await;
+            }
+        }
+    }
+
     fn origin_of(&mut self, block: &Range<u64>) -> Origin {
-        if self.had.iter().any(|run| run.contains(&block.start)) {
+        if self
+            .history
+            .had
+            .iter()
+            .any(|run| run.contains(&block.start))
+        {
             Origin::Cache
-        } else if let Some(left) = self.read_earlier.checked_sub(block.end - block.start) {
-            self.read_earlier = left;
+        } else if let Some(left) = self
+            .history
+            .read_earlier
+            .checked_sub(block.end - block.start)
+        {
+            self.history.read_earlier = left;
             Origin::Source
         } else {
             Origin::Peers
@@ -354,7 +283,7 @@ impl<'a> Supplier<'a> {
         match reason {
             Some(reason) if can_join => self.read_source(reason),
             Some(Reason::Trial { peer_rate, .. })
-                if peer_rate >= UNBEARABLE_RATE || !self.is_confirmed => {}
+                if peer_rate >= UNBEARABLE_RATE || !self.history.is_confirmed => {}
             None => {}
             Some(_) => return Err(Stop::NeedsSource),
         }

@@ -23,6 +23,7 @@ mod serve;
 mod session;
 mod sink;
 mod stream;
+mod streamed;
 mod wait_reason;
 mod waits;
 
@@ -163,6 +164,7 @@ impl Callers {
                 drop(stage.send(self.route(now, machines, tasks, job, moved)));
             }
             Report::IsAlone(reply) => drop(reply.send(is_alone)),
+            Report::HasRoom(task) => tasks.ensure_file(now, machines, task),
             Report::Left(caller) => {
                 self.waiting.remove(&caller);
                 self.replicas.remove(&caller);

@@ -72,6 +72,7 @@ impl PeerPace {
     pub(super) fn judge(&mut self, sight: Sight) -> Option<Reason> {
         let before = *self.host_bytes.get_or_insert(sight.host_bytes);
         match sight.availability {
+            Availability::Certain => return None,
             Availability::Absent => return Some(Reason::Absent),
             Availability::Unknown if self.stalled >= PATIENCE => return Some(Reason::Absent),
             Availability::Near if self.stalled >= LONG_PATIENCE && sight.limit >= FAST_RATE => {

@@ -25,6 +25,8 @@ pub(in crate::driver) enum Report {
     },
     /// The caller asks whether this node has no peers.
     IsAlone(oneshot::Sender<bool>),
+    /// The cache seems to have room for a task that is being streamed.
+    HasRoom(TaskId),
     /// The caller has left its task.
     Left(CallerId),
     /// A direct download has delivered this version, which the source named at that time. The caller learns of its

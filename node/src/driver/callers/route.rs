@@ -204,6 +204,7 @@ impl Callers {
             hub_check: HubCheck::default(),
             reader,
             has_waited: false,
+            follows_draft: false,
         }
     }
 }

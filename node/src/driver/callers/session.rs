@@ -57,6 +57,8 @@ pub(in crate::driver) struct Session {
     pub(super) reader: Reader,
     /// Whether the caller has already waited for free space.
     pub(super) has_waited: bool,
+    /// Whether the task's blocks go into another caller's draft, from which this one gets a stream.
+    pub(super) follows_draft: bool,
 }
 
 /// How a caller leaves its task.
@@ -195,6 +197,9 @@ impl Session {
             Verdict::Wrong(mismatch) => return self.reject(mismatch.into(), &state),
             Verdict::Failed(error) => return self.fail_for_lack_of_space(error, Some(0)),
         };
+        if self.must_follow_draft(&ready.meta) {
+            return Ok(None);
+        }
         self.start(ready)?;
         self.progress(&state, ready, is_complete && is_checked)
     }

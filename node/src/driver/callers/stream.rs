@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dfnode_api::get::{
     DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, SourcePolicy, Started,
 };
-use dfnode_api::wanted::{wanted, wants_all};
+use dfnode_api::wanted::wanted;
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_source::hubs::{Expected, FileHasher};
@@ -96,7 +96,8 @@ impl<'a> Recipient<'a> {
     ) -> Result<Stream<'a>, GetError> {
         let mut expected = Vec::new();
         let mut git = None;
-        if wants_all(range) {
+        let length = meta.layout.length();
+        if wanted(range, length) == wanted(None, length) {
             expected = self.named_digests();
             if expected.is_empty() {
                 expected.extend(meta.digest.clone());

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_api::access::must_await_digest;
-use dfnode_api::get::GetError;
-use dfnode_api::wanted::checks_git_digest;
+use dfnode_api::get::{Fetch, GetError};
+use dfnode_api::wanted::{checks_git_digest, takes_stream};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
 use dfnode_store::{About, Against, PutError, ReserveError, UnsavedHold, Wanted};
@@ -74,7 +74,7 @@ impl Tasks {
     }
 
     /// Reserves space for a task whose version is known, unless that is done or in progress.
-    pub(super) fn ensure_file(&mut self, now: Now, machines: &Machines, task: TaskId) {
+    pub(in crate::driver) fn ensure_file(&mut self, now: Now, machines: &Machines, task: TaskId) {
         let validated_at_ms = self.confirmed_at(now, &machines.tracker, task);
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
@@ -125,12 +125,14 @@ impl Tasks {
         else {
             return Wanted::Whole;
         };
-        let mut requests = entry.requests.values();
         // A caller that must wait for a digest is asked for its draft too late.
-        if let (Some(only), None) = (requests.next(), requests.next())
-            && only.may_offer_draft()
-            && !must_await_digest(only, meta)
-            && !checks_git_digest(only)
+        let offers_draft = |request: &Arc<Fetch>| {
+            request.may_offer_draft()
+                && !must_await_digest(request, meta)
+                && !checks_git_digest(request)
+        };
+        if entry.requests.values().any(offers_draft)
+            && entry.requests.values().all(|request| takes_stream(request))
             && self.context.writes_outputs()
         {
             return Wanted::Output;

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use dfnode_api::access::CallerId;
 use dfnode_api::get::Fetch;
 use dfnode_api::names::TaskUrl;
+use dfnode_api::wanted::takes_stream;
 pub(super) use dfnode_api::wanted::{part_of, same_kind, wanted};
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
@@ -144,9 +145,10 @@ impl Tasks {
         if let Some(content) = &request.content {
             entry.named.get_or_insert_with(|| content.digest.clone());
         }
+        let needs_no_room = takes_stream(&request) && store.is_unreserved(task);
         entry.requests.insert(caller.number, request);
         entry.in_use.get_or_insert_with(|| store.pin(task));
-        if entry.file == FileState::Ready && store.is_part(task) {
+        if entry.file == FileState::Ready && store.is_part(task) && !needs_no_room {
             // The reservation covers only the ranges of earlier callers.
             entry.file = FileState::Absent;
         }

@@ -41,6 +41,7 @@ pub(super) use self::verification::{Digests, Stamp};
 use crate::about::About;
 use crate::error::{PutError, ReserveError};
 use crate::index::Indexed;
+use crate::outside::Fallback;
 use crate::progress::WriteFailure;
 use crate::record::BegunBlock;
 
@@ -90,7 +91,11 @@ enum Stage {
 /// The state of a task without a reservation, which expects a draft.
 enum Unreserved {
     /// Blocks wait in memory. The sender is dropped once the caller has answered.
-    Waiting(Option<oneshot::Sender<()>>),
+    Waiting {
+        answer: Option<oneshot::Sender<()>>,
+        /// Whether a caller has been chosen to offer its draft.
+        is_claimed: bool,
+    },
     /// Blocks go to the writers.
     Writing,
 }
@@ -291,7 +296,11 @@ impl Entry {
 
     pub(super) fn set_part(&self, is_part: bool) {
         self.is_part.store(is_part, Ordering::Relaxed);
-        self.lock().unreserved = None;
+        let unreserved = self.lock().unreserved.take();
+        if unreserved.is_some() {
+            // The reservation is for somebody who needs the cache file.
+            self.seal(Some(Fallback::SecondCaller));
+        }
     }
 
     /// The bytes to reserve: the whole version, or only the written bytes if the reservation is partial.

@@ -10,7 +10,10 @@ impl Entry {
     pub(crate) fn await_draft(&self) -> oneshot::Receiver<()> {
         let (answer, answered) = oneshot::channel();
         self.set_part(true);
-        self.lock().unreserved = Some(Unreserved::Waiting(Some(answer)));
+        self.lock().unreserved = Some(Unreserved::Waiting {
+            answer: Some(answer),
+            is_claimed: false,
+        });
         answered
     }
 
@@ -19,12 +22,20 @@ impl Entry {
     }
 
     pub(crate) fn awaits_draft(&self) -> bool {
-        matches!(self.lock().unreserved, Some(Unreserved::Waiting(_)))
+        matches!(self.lock().unreserved, Some(Unreserved::Waiting { .. }))
+    }
+
+    /// Returns `true` to the first caller that could offer its draft.
+    pub(crate) fn claim_draft(&self) -> bool {
+        match &mut self.lock().unreserved {
+            Some(Unreserved::Waiting { is_claimed, .. }) => !std::mem::replace(is_claimed, true),
+            Some(Unreserved::Writing) | None => false,
+        }
     }
 
     /// Notes that the caller has offered its draft, or will offer none.
     pub(crate) fn note_draft_answer(&self) {
-        if let Some(Unreserved::Waiting(answer)) = &mut self.lock().unreserved {
+        if let Some(Unreserved::Waiting { answer, .. }) = &mut self.lock().unreserved {
             drop(answer.take());
         }
     }

@@ -58,7 +58,7 @@ impl Invitation {
             return Err(Fallback::Unsuitable);
         }
         let mut lists = inner.outside.lock();
-        if lists.readers.get(&entry.task) != Some(&1) {
+        if lists.readers.get(&entry.task) != Some(&1) && !entry.is_unreserved() {
             return Err(Fallback::SecondCaller);
         }
         if lists.has_most_outputs() {

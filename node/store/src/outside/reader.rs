@@ -21,7 +21,8 @@ const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 /// An output is a copy if the cache has more than its length divided by this.
 const MAX_CACHED_SHARE: u64 = 4;
 
-/// A caller that reads a task's file by descriptor. Blocks go into a draft only while its caller is the only one.
+/// A caller that reads a task's file by descriptor. Blocks go into a draft only while its caller is the only one,
+/// or the task has no reservation.
 #[derive(Debug)]
 pub struct Reader {
     store: Store,
@@ -51,12 +52,22 @@ impl Store {
         }
     }
 
+    /// Whether a task has no room in the cache, because its blocks go into one caller's draft.
+    #[doc(hidden)]
+    pub fn is_unreserved(&self, task: TaskId) -> bool {
+        self.inner()
+            .entry(task)
+            .is_some_and(|entry| entry.is_unreserved())
+    }
+
     /// Counts a reader of `task`, which need not be in the store yet.
     #[doc(hidden)]
     pub fn reader(&self, task: TaskId) -> Reader {
         let mut lists = self.inner().outside.lock();
         *lists.readers.entry(task).or_default() += 1;
-        if let Some(entry) = lists.entries.get(&task) {
+        if let Some(entry) = lists.entries.get(&task)
+            && !entry.is_unreserved()
+        {
             entry.seal(Some(Fallback::SecondCaller));
         }
         Reader {
@@ -111,6 +122,14 @@ impl Inner {
 }
 
 impl Reader {
+    /// Whether this reader is the one whose draft an [unreserved](Store::is_unreserved) task gets. That holds only once.
+    pub fn claim_draft(&self) -> bool {
+        self.store
+            .inner()
+            .entry(self.task)
+            .is_some_and(|entry| entry.claim_draft())
+    }
+
     /// Lets this reader offer a draft. Call it only for a caller that may read all of the version.
     ///
     /// Returns `None` for a small file that has room in the cache, and one of unknown length.
@@ -163,6 +182,8 @@ impl Drop for Reader {
         let readers = &mut self.store.inner().outside.lock().readers;
         if let Some(count) = readers.remove(&self.task).filter(|count| *count > 1) {
             readers.insert(self.task, count - 1);
+        } else if let Some(entry) = self.store.inner().entry(self.task) {
+            entry.note_draft_answer();
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::{ReserveError, Wanted, WriteFailure};
 /// A smaller draft is not preallocated, and so cannot be accepted.
 const MIN_DRAFT_BYTES: u64 = 1024 * 1024;
 /// How long blocks wait for a caller that does not answer. They hold up the writes of other downloads.
-const DRAFT_TIMEOUT: Duration = Duration::from_secs(2);
+const DRAFT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Inner {
     /// Reserves the space that `wanted` needs. A large output evicts nothing, and a smaller one goes without a

@@ -1,0 +1,189 @@
+//! The part of a session in which its caller gets a stream instead of the cache file.
+//!
+//! The caller stays in its task, so the rules for access and for versions apply as they do to the cache.
+
+use std::sync::Arc;
+
+use dfnode_api::access::{Decision, Dismissal, Unavailable, must_await_digest};
+use dfnode_api::get::{GetError, GetSummary, SourcePolicy};
+use dfnode_api::wanted::takes_stream;
+use dfnode_base::ambient::Clock;
+use dfnode_tracker::Meta;
+use tokio::time::Instant;
+
+use super::from_peers::{History, Stop, Supplier};
+use super::report::Report;
+use super::session::{Exit, Session, Step};
+use super::stream::Recipient;
+use crate::driver::stats::Bypass;
+use crate::driver::tasks::TaskState;
+
+impl Session {
+    /// Whether the task has a window from which this caller can be served. A guest would have to wait for all of the file.
+    pub(super) fn can_stream(&self, state: &TaskState) -> bool {
+        state.streamed.as_ref().is_some_and(|meta| {
+            let file = self.request.expected();
+            takes_stream(&self.request)
+                && file
+                    .is_none_or(|file| file.check_length(meta.layout.length().unwrap_or(0)).is_ok())
+                && (!must_await_digest(&self.request, meta) || self.may_have(meta))
+        })
+    }
+
+    /// Decides whether a caller that is about to start gets a stream, because the cache file will stay empty.
+    pub(super) fn must_follow_draft(&mut self, meta: &Meta) -> bool {
+        let request = &self.request;
+        self.follows_draft = self.reported.started.is_none()
+            && meta.layout.length().is_some()
+            && takes_stream(request)
+            && self.context.store.is_unreserved(self.caller.task)
+            && !(request.may_offer_draft() && self.reader.claim_draft());
+        self.follows_draft
+    }
+
+    /// The version to stream now, if any.
+    pub(super) fn to_stream(&self) -> Option<Box<Meta>> {
+        let state = self.state.borrow();
+        if let Some(ready) = &state.ready
+            && self.follows_draft
+            && self.may_have(&ready.meta)
+            && ready.meta.layout.length().is_some()
+        {
+            return Some(Box::new(ready.meta.clone()));
+        }
+        let meta = state.streamed.as_ref()?;
+        (self.can_stream(&state) && self.may_have(meta)).then(|| meta.clone())
+    }
+
+    fn may_have(&self, meta: &Meta) -> bool {
+        let admitted = self.admission.borrow().map(|admission| admission.version);
+        *self.decision.borrow() == Decision::Granted(meta.version) && admitted == Some(meta.version)
+    }
+
+    /// Streams `meta`. Returns `None` if the session must look at its task again.
+    pub(super) async fn stream(&mut self, meta: &Meta) -> Step {
+        let (context, task) = (self.context.clone(), self.caller.task);
+        let (request, sender) = (Arc::clone(&self.request), Arc::clone(&self.sender));
+        let to = Recipient {
+            context: &context,
+            request: &request,
+            sender: &sender,
+            task,
+            began: self.reported.began,
+        };
+        let from_source = self.state.borrow().from_source;
+        let is_confirmed = self
+            .admission
+            .borrow()
+            .is_some_and(|admission| admission.is_confirmed);
+        let history = History {
+            was_started: self.reported.started.is_some(),
+            had: self.reported.had.clone(),
+            read_earlier: from_source.saturating_sub(self.reported.from_source),
+            is_confirmed,
+        };
+        let mut supplier = Supplier::new(&context, to, meta, history);
+        let ended = tokio::select! {
+            biased;
+            stop = self.interruption(meta) => Err(stop),
+            ended = to.attend(supplier.run()) => ended,
+        };
+        if let Some(stream) = supplier.stream.take() {
+            self.reported.started = Some(stream.started());
+            self.reported.written = None;
+            self.has_waited = true;
+        }
+        drop(supplier);
+        self.follows_draft = false;
+        if ended.is_ok() {
+            self.note_streamed(meta).await;
+        }
+        self.end_stream(meta, is_confirmed, ended)
+    }
+
+    fn end_stream(
+        &mut self,
+        meta: &Meta,
+        is_confirmed: bool,
+        ended: Result<GetSummary, Stop>,
+    ) -> Step {
+        let state = self.state.borrow().clone();
+        let no_space = state.failure.clone().unwrap_or(GetError::NoSpace);
+        match ended {
+            Ok(summary) => self.succeed(&state, summary)?,
+            Err(Stop::Interrupted) => return Ok(None),
+            Err(Stop::NeedsSource | Stop::Failed(GetError::SourceFailed { .. }))
+                if !is_confirmed && meta.public =>
+            {
+                let what = "it is down, and no other host has all of the file".to_owned();
+                let why = Unavailable {
+                    error: GetError::SourceFailed { what },
+                    private: None,
+                };
+                return self.leave(Dismissal::Unavailable(Box::new(why)), &state);
+            }
+            Err(Stop::NeedsSource) => {
+                return self.fail_for_lack_of_space(no_space, meta.layout.length());
+            }
+            Err(Stop::Failed(error @ GetError::DigestMismatch { .. })) => {
+                // A digest that only this caller names may be its mistake.
+                if self.request.digest.is_none() {
+                    self.context.windows.spoil(self.caller.task, meta.version);
+                }
+                if self.request.pipe && self.request.source != SourcePolicy::Never {
+                    // The source may have a newer version, or a peer may have signed wrong bytes.
+                    self.fall_back(
+                        &error,
+                        "the streamed file does not match its digest; reading the source",
+                    )?;
+                    return Ok(Some(Exit::Direct(Bypass::Inconsistent, None)));
+                }
+                self.sender.fail(error);
+            }
+            Err(Stop::Failed(error)) => self.sender.fail(error),
+        }
+        Ok(Some(Exit::Ended))
+    }
+
+    /// Waits until the caller may no longer get `meta`, or its task fails.
+    async fn interruption(&mut self, meta: &Meta) -> Stop {
+        loop {
+            let state = self.state.borrow_and_update().clone();
+            if self.new_failure(&state).is_some()
+                || state.attempt != self.reported.attempt
+                || !self.may_have(meta)
+            {
+                return Stop::Interrupted;
+            }
+            let changed = tokio::select! {
+                changed = self.state.changed() => changed,
+                changed = self.decision.changed() => changed,
+                changed = self.admission.changed() => changed,
+            };
+            if changed.is_err() {
+                return GetError::Cancelled.into();
+            }
+        }
+    }
+
+    /// Records the version, so that an outage does not bring an older one back from the cache.
+    fn note_streamed(&self, meta: &Meta) -> impl Future<Output = ()> + Send + use<> {
+        let (context, task, version) = (self.context.clone(), self.caller.task, meta.version);
+        let mut named = None;
+        if let Some(admission) = *self.admission.borrow()
+            && admission.is_confirmed
+            && self.request.content.is_none()
+            && !meta.has_no_source()
+        {
+            let age = admission.age.unwrap_or_default() + (Clock::now() - self.reported.began);
+            named = Instant::now().checked_sub(age);
+        }
+        async move {
+            if let Some(named) = named {
+                context
+                    .request(|noted| Report::Bypassed(task, version, named, noted))
+                    .await;
+            }
+        }
+    }
+}
