@@ -71,7 +71,7 @@ async fn begin_once(
     request: Fetch,
     watch: Watcher<'_>,
 ) -> Result<Begun, GetError> {
-    let mut download = Box::pin(node.fetch(caller, request.clone())).await?;
+    let mut download = Box::pin(node.fetch(caller, request.clone().for_keeping())).await?;
     watch(Step::Requested(download.wait_reason()));
     let started = loop {
         match timeout(START_POLL, start_of(&mut download)).await {

@@ -40,6 +40,8 @@ pub struct Fetch {
     #[serde(skip)]
     is_background: bool,
     #[serde(skip)]
+    is_to_keep: bool,
+    #[serde(skip)]
     is_unconfirmed: bool,
     #[serde(skip)]
     is_proved: bool,
@@ -183,6 +185,20 @@ impl Fetch {
     pub const fn in_background(mut self) -> Self {
         self.is_background = true;
         self
+    }
+
+    /// Marks the request as one for a file that a hold will keep.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_keeping(mut self) -> Self {
+        self.is_to_keep = true;
+        self
+    }
+
+    /// Whether a hold will keep the file.
+    #[doc(hidden)]
+    pub const fn is_to_keep(&self) -> bool {
+        self.is_to_keep
     }
 
     /// Whether the request yields to all others.
@@ -409,6 +425,7 @@ impl Fetch {
             key_roots: None,
             claim: _,
             is_background: _,
+            is_to_keep: _,
             is_unconfirmed: _,
             is_proved: _,
             draft: _,
@@ -444,6 +461,7 @@ impl From<GetRequest> for Fetch {
             key_roots: None,
             claim: None,
             is_background: false,
+            is_to_keep: false,
             is_unconfirmed: false,
             is_proved: false,
             draft: DraftOffer::Impossible,

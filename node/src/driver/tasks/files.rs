@@ -99,9 +99,12 @@ impl Tasks {
             validated_at_ms,
         };
         entry.url.note_supplier(&about, &meta);
-        // A job learns its task only after the reservation, for which the file must count as kept already.
-        let is_for_job = entry.requests.values().any(|it| it.is_background());
-        let kept = is_for_job.then(|| UnsavedHold::of(&self.context.store, task, Against::Removal));
+        // A job or volume learns its task only after the reservation, for which the file must count as kept already.
+        let is_to_keep = entry
+            .requests
+            .values()
+            .any(|it| it.is_to_keep() || it.is_background());
+        let kept = is_to_keep.then(|| UnsavedHold::of(&self.context.store, task, Against::Removal));
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
         let needed = self.needed_space(task, &meta);
         let reserved = self.context.store.reserve_for(task, &meta, about, needed);
