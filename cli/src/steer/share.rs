@@ -7,11 +7,11 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use dfnode_base::ambient::random_bytes;
+use dfnode_base::ambient::{random_bytes, seed};
 use dfnode_base::descriptor::is_on_fuse;
 use dfnode_cluster::jobs::JobState;
 use dfnode_cluster::shares::{
-    FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareView, SharedPart,
+    Batch, FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareView, SharedPart,
 };
 use dfnode_content::share::{List, Part, Source, Tree, open_file};
 use dfnode_node::control::Client;
@@ -34,6 +34,9 @@ struct Sharer<'a> {
     steer: &'a Steer,
     args: &'a ShareArgs,
     key: Option<Key>,
+    batch_id: u64,
+    /// The length of the folder's large files, if the cache copies them.
+    copied_bytes: Cell<u64>,
     /// Whether a restart of the node would lose a file.
     is_fragile: Cell<bool>,
 }
@@ -54,6 +57,8 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         steer: &steer,
         args,
         key: args.secret.then(|| Key(random_bytes())),
+        batch_id: seed(),
+        copied_bytes: Cell::new(0),
         is_fragile: Cell::new(false),
     };
     let (address, mut parts, files) = if is_folder {
@@ -164,6 +169,10 @@ impl Sharer<'_> {
             Source::File(path) => Some(path),
             Source::Pack | Source::Kept(_) => None,
         });
+        if self.args.copy {
+            let found = paths.clone().filter_map(|path| path.metadata().ok());
+            self.copied_bytes.set(found.map(|it| it.len()).sum());
+        }
         let offers = stream::iter(paths).map(|path| self.offer_file(path, follows));
         let large: Vec<_> = offers.buffered(FILES_AT_ONCE).try_collect().await?;
         let mut large = large.into_iter();
@@ -213,17 +222,21 @@ impl Sharer<'_> {
         let mut request = OfferFile {
             key: self.key,
             copy,
-            name: self.args.name.clone(),
+            batch: Some(Batch {
+                id: self.batch_id,
+                name: self.args.name.clone(),
+                bytes: self.copied_bytes.get(),
+            }),
             file: None,
         };
         let mut client = Client::connect(&self.steer.data_dir.socket()).await?;
         let mut offered = client.call_with(&request, Some(file)).await?;
-        // A node of release 0.3.0 or earlier takes no name.
+        // A node of release 0.3.0 or earlier takes no batch.
         if offered
             .as_ref()
             .is_err_and(|it| it.message.contains("unknown field"))
         {
-            request.name = None;
+            request.batch = None;
             client = Client::connect(&self.steer.data_dir.socket()).await?;
             offered = client.call_with(&request, Some(file)).await?;
         }

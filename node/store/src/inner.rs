@@ -2,6 +2,7 @@
 //!
 //! Lock order: the catalog first, then a task's state. Neither lock is held during disk I/O.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_base::limits::ByteSize;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::about::About;
@@ -38,6 +40,8 @@ pub(super) struct Inner {
     /// No other lock is taken while this one is held.
     config: Mutex<StoreConfig>,
     share_space: Mutex<Portion>,
+    /// When each task was last uploaded, for the last few seconds.
+    uploads: Mutex<BTreeMap<TaskId, Instant>>,
     pub(super) queue: WriteQueue,
     pub(super) committer: Committer,
     pub(super) index: Index,
@@ -68,6 +72,7 @@ impl Inner {
             clock: SteadyClock::load(&folder),
             folder,
             config: Mutex::new(config),
+            uploads: Mutex::default(),
             share_space: Mutex::new(DEFAULT_SHARE_SPACE),
             queue: WriteQueue::new(),
             committer: Committer::new(),
@@ -97,6 +102,10 @@ impl Inner {
         self.share_space
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn uploads(&self) -> MutexGuard<'_, BTreeMap<TaskId, Instant>> {
+        self.uploads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn set_config(&self, config: StoreConfig) {
@@ -219,7 +228,10 @@ impl Inner {
     /// Whether a task of this size would fit. Blocking.
     pub(super) fn would_fit(&self, task: Option<TaskId>, bytes: u64) -> bool {
         let free = self.free_bytes();
-        self.catalog().would_fit(&self.config(), task, bytes, free)
+        let mut config = self.config();
+        let catalog = self.catalog();
+        config.cache_bytes = catalog.whole_quota(&config);
+        catalog.would_fit(&config, task, bytes, free)
     }
 
     pub(super) fn free_bytes(&self) -> u64 {

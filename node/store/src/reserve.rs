@@ -1,14 +1,19 @@
 //! The methods of [`Store`] that reserve space and pin, evict or remove tasks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_base::ambient;
 use dfnode_tracker::{Meta, TaskId};
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 use super::entry::Opening;
 use super::inner::Inner;
 use super::{About, Portion, ReserveError, SpaceWatches, Store, Wanted, disk_bytes};
+
+/// For how long the store remembers an upload.
+const UPLOAD_MEMORY: Duration = Duration::from_secs(15);
 
 impl Store {
     /// Reserves space and creates the file for a version of a task.
@@ -88,6 +93,7 @@ impl Store {
 
     /// Like [`pin`](Self::pin), but does not update the last-use time. Meant for frequent calls.
     pub fn hold(&self, task: TaskId) -> Pin {
+        self.inner().uploads().insert(task, Instant::now());
         self.new_pin(task, Purpose::Upload)
     }
 
@@ -98,6 +104,12 @@ impl Store {
             task,
             purpose,
         }
+    }
+
+    /// When a task was last [held](Self::hold) for an upload, if that was in the last few seconds.
+    #[doc(hidden)]
+    pub fn recent_upload(&self, task: TaskId) -> Option<Instant> {
+        self.inner().uploads().get(&task).copied()
     }
 
     /// Updates the task's last-use time. The least recently used task is evicted first.
@@ -113,6 +125,9 @@ impl Store {
     /// Evicts unpinned tasks that exceed the quota or were idle for
     /// [`idle_ttl`](super::StoreConfig::idle_ttl). Call this periodically.
     pub fn evict_idle(&self) {
+        self.inner()
+            .uploads()
+            .retain(|_, at| at.elapsed() < UPLOAD_MEMORY);
         self.inner().catalog().pack();
         self.inner().enforce_quota();
         if let Some(ttl) = self.inner().config().idle_ttl {

@@ -140,3 +140,47 @@ fn an_ended_share_is_no_lack_of_space() {
     let done = node.run(&["get", printed.trim(), "-o", "got"]);
     assert_eq!(done.code, Some(10), "{done:#?}");
 }
+
+#[test]
+fn a_running_download_outlasts_its_version() {
+    let cluster = Cluster::start(&["", ""]);
+    let [trainer, reader] = cluster.each();
+    let first = publish(trainer, 1, &["--keep=1"]);
+    let mut get = reader.spawn(&["get", &first, "-o", "got", "--local-limit=80K"]);
+    wait_until("the first block", || reader.figure("from_peers") > 0);
+    let second = publish(trainer, 2, &["--wait"]);
+    assert_eq!(versions(trainer), [second]);
+    assert!(get.wait().success(), "{}", get.log());
+}
+
+#[test]
+fn a_deleted_newest_version_gets_room() {
+    let cluster = Cluster::start(&["cache-size = '2500K'\nshare-space = '99%'"]);
+    let [node] = cluster.each();
+    publish(node, 1, &[]);
+    publish(node, 2, &[]);
+    fs::write(node.path("third"), noise(3, MEGABYTE)).unwrap();
+    node.ok(&["share", "third", "--name=run"]);
+    fs::remove_file(node.path("third")).unwrap();
+    wait_until("the copy", || {
+        node.log().contains("the cache takes its content")
+    });
+    node.stop();
+    node.start();
+    assert!(node.get("dfnode://run") == noise(3, MEGABYTE));
+}
+
+#[test]
+fn a_folders_refusal_counts_all_its_files() {
+    let cluster = Cluster::start(&["share-space = '10M'"]);
+    let [node] = cluster.each();
+    fs::create_dir(node.path("in")).unwrap();
+    for seed in 0..3 {
+        fs::write(node.path(&format!("in/{seed}")), noise(seed, 9 << 20)).unwrap();
+    }
+    let refused = node.run(&["share", "in", "--copy"]);
+    assert!(
+        refused.stderr.contains("share-space to 29M"),
+        "{refused:#?}"
+    );
+}

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 pub use self::manage::{FindShare, ListShares, ShareOwner, ShareVersion, ShareView};
 pub(crate) use self::manage::{find, list};
-pub use self::offer::{OfferFile, OfferedFile};
+pub use self::offer::{Batch, OfferFile, OfferedFile};
 pub(crate) use self::offer::{Shares, offer_file};
 pub(crate) use self::publish::publish;
 pub use self::publish::{Publish, Published, SharedPart};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_base::descriptor::{Descriptor, run_aside};
 use dfnode_node::hooks::{Keeping, Offered};
 use dfnode_node::ops::{OpError, Principal};
-use dfnode_node::store::UnsavedHold;
+use dfnode_node::store::{Store, UnsavedHold, WriteFailure};
 use dfnode_source::share::{Address, Key, Name};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use super::versions::{self, Versions};
 use crate::actor::Actor;
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::keeping::{check_room, wait_for_release};
+use crate::jobs::keeping::check_room;
 use crate::jobs::shares::versions_of;
 
 /// A user's files are given up this long after the last of them, unless a share names them.
@@ -39,12 +39,23 @@ pub struct OfferFile {
     pub key: Option<Key>,
     /// Whether the cache takes a copy.
     pub copy: bool,
-    /// The name whose earlier versions may make room for that copy.
+    /// The share of which it is a part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub name: Option<Name>,
+    pub batch: Option<Batch>,
     /// Set by the node.
     #[serde(skip)]
     pub file: Option<Arc<Descriptor>>,
+}
+
+/// What one command offers.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Batch {
+    /// A random number that all its files have.
+    pub id: u64,
+    /// The name whose earlier versions may make room for the copies.
+    pub name: Option<Name>,
+    /// The length of its copies, as far as that is known. Only a refusal uses it.
+    pub bytes: u64,
 }
 
 /// The reply to [`OfferFile`].
@@ -105,6 +116,7 @@ struct Waiting {
 #[derive(Debug)]
 struct Offer {
     at: Instant,
+    batch: u64,
     /// What it takes of the cache.
     copied_bytes: u64,
     pin: Option<UnsavedHold>,
@@ -192,7 +204,9 @@ pub(crate) async fn offer_file(
         is_lasting,
         pin,
     } = offered;
+    let batch = request.batch.unwrap_or_default();
     let offer = Offer {
+        batch: batch.id,
         at: Instant::now(),
         copied_bytes: if request.copy { length } else { 0 },
         pin: Some(pin),
@@ -203,27 +217,21 @@ pub(crate) async fn offer_file(
     offers.of_user(uid, |it| it.add(task, offer, room));
     offers.changed.notify_one();
     let mut notes = Vec::new();
-    while request.copy && !store.has_whole(task, Keeping::OwnCopy) {
-        let holds = store.holds().len();
-        if length <= room
-            && store.copy_outside(task).await
-            && store.has_whole(task, Keeping::OwnCopy)
-        {
-            break;
-        }
-        let _turn = shares.publishing.lock().await;
-        // Another file of the same folder may have made room meanwhile.
-        if store.holds().len() < holds {
-            continue;
-        }
-        match Box::pin(make_room(&shares, uid, request.name.as_ref(), length)).await {
-            Ok(note) => notes.push(note),
-            Err(error) => {
-                offers.end(uid, [task].into_iter());
-                notes.insert(0, error.to_string());
-                return Err(OpError::failed(notes.join("; ")));
-            }
-        }
+    if request.copy
+        && let Err(error) = Box::pin(copy(&shares, &store, uid, &batch, task, &mut notes)).await
+    {
+        let mut tasks = Vec::new();
+        offers.of_user(uid, |it| {
+            tasks.extend(
+                it.files
+                    .iter()
+                    .filter(|it| it.1.batch == batch.id)
+                    .map(|it| *it.0),
+            )
+        });
+        offers.end(uid, tasks.into_iter());
+        notes.insert(0, error.to_string());
+        return Err(OpError::failed(notes.join("; ")));
     }
     Ok(OfferedFile {
         address,
@@ -233,34 +241,69 @@ pub(crate) async fn offer_file(
     })
 }
 
-/// Ends the user's oldest spare version of `name` for a copy of `length` bytes, and says so. It ends none if the copy
-/// would not fit even then.
-async fn make_room(
+/// Has the cache copy an offered file, and adds a note for each version that makes room for it.
+async fn copy(
     shares: &Shares,
+    store: &Store,
     uid: u32,
-    name: Option<&Name>,
-    length: u64,
-) -> Result<String, Error> {
+    batch: &Batch,
+    task: TaskId,
+    notes: &mut Vec<String>,
+) -> Result<(), Error> {
+    if store.has_whole(task, Keeping::OwnCopy) {
+        return Ok(());
+    }
     let jobs = &shares.jobs;
-    let versions = name.map(|name| versions_of(jobs, name)).unwrap_or_default();
-    let mut spare = versions::spare(shares, &versions).await;
-    // The newest version has no successor yet.
-    spare.retain(|it| it.share.uid == uid && it.share.id != versions[0].1.id);
-    let ids: Vec<_> = spare.iter().map(|it| it.share.id).collect();
-    check_room(jobs, &[], length, &ids).await?;
-    let Some(old) = spare.first() else {
-        let copies = shares
-            .offers
-            .of_user(uid, |it| it.files.values().map(|it| it.copied_bytes).sum());
-        check_room(jobs, &[], copies, &[]).await?;
-        return Err(Error::Failed(
-            "the cache cannot take a copy of it, because it has changed, files in use take the room, or the disk fails; try again".to_owned(),
-        ));
-    };
-    versions::end(shares, old).await?;
-    let note = versions::tell(&old.share, "this host");
-    wait_for_release(jobs, old.share.id).await;
-    Ok(note)
+    let bytes: u64 = shares.offers.of_user(uid, |waiting| {
+        let own = waiting.files.iter().filter(|(_, it)| it.batch == batch.id);
+        let new = own.filter(|(it, _)| **it == task || !store.is_held(**it));
+        new.map(|(_, it)| it.copied_bytes).sum()
+    });
+    // Nothing is copied or evicted for a share that would not fit even in place of all versions of its name.
+    let versions = batch
+        .name
+        .as_ref()
+        .map(|name| versions_of(jobs, name))
+        .unwrap_or_default();
+    let ids: Vec<_> = versions.iter().map(|(job, _)| job.id).collect();
+    if let Err(refusal) = check_room(jobs, &[], bytes, &ids).await {
+        // The advice must be enough for the whole share beside the newest version.
+        check_room(
+            jobs,
+            &[],
+            bytes.max(batch.bytes),
+            ids.get(1..).unwrap_or_default(),
+        )
+        .await?;
+        return Err(refusal);
+    }
+    let failed =
+        |why: &str| Error::Failed(format!("the cache cannot take a copy of it, because {why}"));
+    loop {
+        let holds = store.holds().len();
+        if store.copy_outside(task).await && store.has_whole(task, Keeping::OwnCopy) {
+            return Ok(());
+        }
+        if !store.has_whole(task, Keeping::MayRefer) {
+            return Err(failed(
+                "it has changed or cannot be read; share it when it is complete",
+            ));
+        }
+        let failure = store.held(task).and_then(|it| it.failure);
+        if !store.is_part(task) && failure != Some(WriteFailure::NoSpace) {
+            return Err(failed(
+                "a write has failed; check the disk of the node's data folder",
+            ));
+        }
+        let _turn = shares.publishing.lock().await;
+        // Another file of the same folder may have made room meanwhile.
+        if store.holds().len() >= holds {
+            let note = versions::make_room(shares, uid, batch.name.as_ref(), bytes).await?;
+            notes.push(
+                note.ok_or_else(|| failed("downloads or volumes take the room; try again later"))?,
+            );
+        }
+    }
 }
 
 /// A user's file system may never answer.

@@ -58,6 +58,13 @@ async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
         offered.extend(&waiting);
         let (all, now) = (changes.borrow_and_update().clone(), Instant::now());
         known.extend(waiting.iter().map(|task| (*task, now)));
+        known.extend(
+            shares
+                .versions
+                .still_read(jobs, &store)
+                .into_iter()
+                .map(|task| (task, now)),
+        );
         let is_blocked = |share: &_| check_blocks(hooks.policy(), share).is_err();
         let mut unwanted = unwanted_files(&mut known, &all, is_blocked, now);
         // The files of a refused or abandoned command get no grace, because every user could list and read them.

@@ -7,29 +7,38 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_node::store::Store;
 use dfnode_source::share::Name;
+use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::Shares;
 use crate::entries::job::Job;
-use crate::entries::share::{KEPT_VERSIONS, Share};
+use crate::entries::share::{KEPT_VERSIONS, Share, check_blocks};
 use crate::error::Error;
-use crate::jobs::keeping::wait_for_release;
+use crate::jobs::keeping::{check_room, wait_for_release};
 use crate::jobs::shares::{all, versions_of};
-use crate::jobs::{self, JobState, JobView, is_lack_of_room};
+use crate::jobs::{self, JobState, JobView, Jobs, is_lack_of_room};
 
 /// How often the names are looked at for which no command waits.
 const PERIOD: Duration = Duration::from_secs(2);
 /// How long a replica has to use the room of an ended version, before it counts as short again.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a version that has given way waits for its first upload.
+const READER_TIMEOUT: Duration = Duration::from_secs(6);
 
 type Version = (Arc<Job>, Share);
 
-/// What this run of the daemon knows of the shares in effect, by id.
-#[derive(Debug, Default)]
-pub(super) struct Versions(Mutex<BTreeMap<u32, Known>>);
+/// What this run of the daemon knows of the shares of names.
+#[derive(Default)]
+pub(super) struct Versions {
+    /// Those in effect, by id.
+    known: Mutex<BTreeMap<u32, Known>>,
+    /// Those that have just given way, and when.
+    retired: Mutex<Vec<(Version, Instant)>>,
+}
 
 #[derive(Debug, Default, Clone)]
 struct Known {
@@ -50,7 +59,7 @@ pub(super) struct Spare {
 
 impl Versions {
     fn of(&self, id: u32) -> Known {
-        self.0.lock().get(&id).cloned().unwrap_or_default()
+        self.known.lock().get(&id).cloned().unwrap_or_default()
     }
 
     /// Notes a `new` share. If it has the content of one that it has `ended`, it stands in for that one's promise.
@@ -58,12 +67,37 @@ impl Versions {
         let is_promised = ended.iter().any(|(_, old)| {
             old.address == new.address && self.of(old.id).is_acknowledged != Some(false)
         });
-        let mut all = self.0.lock();
+        let mut all = self.known.lock();
         let known = all.entry(new.id).or_default();
         if !is_promised {
             known.is_acknowledged.get_or_insert(false);
         }
         known.notes = notes;
+        drop(all);
+        self.retired
+            .lock()
+            .extend(ended.iter().map(|it| (it.clone(), Instant::now())));
+    }
+
+    /// The tasks of the versions that have given way while another host downloads them. No hold keeps them any more.
+    pub(super) fn still_read(&self, jobs: &Jobs, store: &Store) -> Vec<TaskId> {
+        let mut tasks = Vec::new();
+        self.retired.lock().retain(|((job, share), ended)| {
+            let has_name = share
+                .name
+                .as_ref()
+                .is_some_and(|it| !versions_of(jobs, it).is_empty());
+            if !has_name || check_blocks(jobs.cx.node.hooks().policy(), share).is_err() {
+                return false;
+            }
+            let own = || job.files.iter().map(|it| it.task);
+            let is_read = own().any(|task| store.recent_upload(task) > Some(*ended));
+            if is_read {
+                tasks.extend(own());
+            }
+            is_read || ended.elapsed() < READER_TIMEOUT
+        });
+        tasks
     }
 
     /// Says which versions have made room for this one.
@@ -76,7 +110,7 @@ impl Versions {
 pub(super) async fn views(shares: &Shares, found: &[Version]) -> Vec<JobView> {
     let asked = found.iter().map(|(job, _)| Arc::clone(job)).collect();
     let views = Box::pin(jobs::views(&shares.jobs, asked)).await;
-    let mut known = shares.versions.0.lock();
+    let mut known = shares.versions.known.lock();
     known.retain(|id, _| shares.jobs.get(*id).is_some());
     for view in views.iter().filter(|it| it.state == JobState::Ready) {
         known.entry(view.id).or_default().is_acknowledged = Some(true);
@@ -113,7 +147,7 @@ pub(super) fn tell(old: &Share, host: &str) -> String {
 }
 
 /// Signs the end of a version. The caller has the turn to publish.
-pub(super) async fn end(shares: &Shares, old: &Spare) -> Result<(), Error> {
+async fn end(shares: &Shares, old: &Spare) -> Result<(), Error> {
     let record = &shares.jobs.record;
     let end = record.sign(
         &record.identity,
@@ -124,9 +158,57 @@ pub(super) async fn end(shares: &Shares, old: &Spare) -> Result<(), Error> {
     shares.jobs.refresh();
     // On a full disk an end takes effect although it cannot be saved.
     if shares.jobs.get(old.share.id).is_none() {
+        let version = (Arc::clone(&old.job), old.share.clone());
+        shares
+            .versions
+            .retired
+            .lock()
+            .push((version, Instant::now()));
         return Ok(());
     }
     outcome.map(drop)
+}
+
+/// Ends the user's oldest spare version of `name` for `bytes` on this host, and says so. Returns `None` if there is none,
+/// and fails if the bytes would not fit even without all of them. The caller has the turn to publish.
+pub(super) async fn make_room(
+    shares: &Shares,
+    uid: u32,
+    name: Option<&Name>,
+    bytes: u64,
+) -> Result<Option<String>, Error> {
+    let jobs = &shares.jobs;
+    let versions = name.map(|name| versions_of(jobs, name)).unwrap_or_default();
+    let mut spare = spare(shares, &versions).await;
+    // The newest version has no successor yet.
+    spare.retain(|it| it.share.uid == uid && it.share.id != versions[0].1.id);
+    let ids: Vec<_> = spare.iter().map(|it| it.share.id).collect();
+    check_room(jobs, &[], bytes, &ids).await?;
+    let Some(old) = spare.first() else {
+        return Ok(None);
+    };
+    end(shares, old).await?;
+    let note = tell(&old.share, "this host");
+    wait_for_release(jobs, old.share.id).await;
+    Ok(Some(note))
+}
+
+/// Makes room for the files of a name's newest version that their user has deleted.
+async fn make_room_for_deleted(shares: &Shares, job: &Job, newest: &Share) {
+    let Some(store) = shares.jobs.cx.node.hooks().store() else {
+        return;
+    };
+    let bytes: u64 = job
+        .files
+        .iter()
+        .filter(|it| store.awaits_room(it.task))
+        .map(|it| it.length)
+        .sum();
+    if bytes > 0 && check_room(&shares.jobs, &[], bytes, &[]).await.is_err() {
+        let _turn = shares.publishing.lock().await;
+        // Without room, the node goes on serving the deleted files.
+        let _ = make_room(shares, newest.uid, newest.name.as_ref(), bytes).await;
+    }
 }
 
 /// Ends the versions that must give way to `newest`. Its `view` becomes running again if a replica gets room by that.
@@ -167,7 +249,7 @@ pub(super) async fn settle(shares: &Shares, newest: &Share, view: &mut JobView) 
                 break;
             }
             if let Some(host) = crowded {
-                let mut all = shares.versions.0.lock();
+                let mut all = shares.versions.known.lock();
                 let known = all.entry(newest.id).or_default();
                 known.notes.push(tell(&old.share, &host));
                 known.made_room = Some(Instant::now());
@@ -193,7 +275,7 @@ fn crowded_host(new: &JobView, old: &JobView) -> Option<String> {
     crowded.map(|host| host.name.clone())
 }
 
-/// Settles the names of which this host has an earlier version.
+/// Settles the names of which this host has a version, and notices when the newest is acknowledged.
 pub(super) async fn follow(shares: Arc<Shares>) {
     let jobs = &shares.jobs;
     let mut changes = jobs.subscribe();
@@ -210,14 +292,17 @@ pub(super) async fn follow(shares: Arc<Shares>) {
                 names.entry(name).or_default().push((job, share));
             }
         }
-        let roster = jobs.members.roster();
         let mut due = Vec::new();
         for mut versions in names.into_values() {
             let (job, newest) = versions.remove(0);
             let has_surplus = versions.len() >= newest.keep.unwrap_or(KEPT_VERSIONS);
-            let is_declined = shares.versions.of(job.id).is_acknowledged != Some(true)
-                && roster.live().any(|host| roster.declines(host, job.id));
-            if (has_surplus || is_declined) && versions.iter().any(|(job, _)| is_own(job)) {
+            let is_open =
+                newest.replicas > 0 && shares.versions.of(job.id).is_acknowledged != Some(true);
+            let has_earlier = versions.iter().any(|(job, _)| is_own(job));
+            if has_earlier && is_own(&job) {
+                Box::pin(make_room_for_deleted(&shares, &job, &newest)).await;
+            }
+            if has_earlier && has_surplus || is_open && (has_earlier || is_own(&job)) {
                 due.push((job, newest));
             }
         }

@@ -307,6 +307,13 @@ impl Store {
         self.inner().outside.lock().reference_count() < limit - limit / 4
     }
 
+    /// Whether a task lies in a referenced file that was deleted, and has no room in the cache yet.
+    #[doc(hidden)]
+    pub fn awaits_room(&self, task: TaskId) -> bool {
+        let entry = self.inner().outside.entry(task);
+        entry.is_some_and(|it| it.custody() == Some(Custody::Released) && it.is_part())
+    }
+
     /// Whether some of a task's blocks may lie in an outside file.
     #[doc(hidden)]
     pub fn has_outside(&self, task: TaskId) -> bool {
