@@ -220,7 +220,7 @@ impl<'a> Hooks<'a> {
     }
 
     /// Says of each file whether a cache has all of one of its tasks. That is `None` if the file was not found, but some
-    /// members were not asked or are too old to tell.
+    /// members were not asked, have not answered, or are too old to tell.
     pub async fn find_files(
         self,
         topic: &Url,

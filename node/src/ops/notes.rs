@@ -19,7 +19,7 @@ use url::Url;
 
 use super::cluster::ask;
 use super::dispatch::Operations;
-use super::operation::{Call, OpError, OpErrorKind, Operation};
+use super::operation::{Call, OpError, Operation};
 use crate::driver::Command;
 
 /// How many members keep a topic's notes.
@@ -260,7 +260,7 @@ impl<'a> Topic<'a> {
             while !lacking.is_empty()
                 && let Some(reply) = replies.next().await
             {
-                is_sure &= !matches!(&reply, Err(error) if error.kind == OpErrorKind::TooOld);
+                is_sure &= reply.is_ok();
                 for position in reply.unwrap_or_default() {
                     if let Some((at, _)) = batch.get(position) {
                         lacking.remove(at);
