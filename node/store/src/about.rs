@@ -25,9 +25,9 @@ pub struct About {
 
 impl About {
     /// Notes a confirmation, unless its time is unknown.
-    pub(super) fn confirm(&mut self, unix_ms: u64) {
-        if unix_ms > 0 {
-            self.validated_at_ms = unix_ms;
+    pub(super) fn confirm(&mut self, time: u64) {
+        if time > 0 {
+            self.validated_at_ms = time;
         }
     }
 

@@ -139,9 +139,9 @@ impl Store {
 
     /// Records when the source last confirmed `version`, if that is the stored one.
     #[doc(hidden)]
-    pub fn note_confirmed(&self, task: TaskId, version: Option<VersionId>, unix_ms: u64) {
+    pub fn note_confirmed(&self, task: TaskId, version: Option<VersionId>, time: u64) {
         if version.is_some_and(|version| self.inner().version(task, version).is_some()) {
-            self.update_about(task, |about| about.confirm(unix_ms));
+            self.update_about(task, |about| about.confirm(time));
         }
     }
 

@@ -2,12 +2,9 @@
 
 use std::fs;
 
-use dfnode_node::control::{Client, SOCKET_NAME};
-use dfnode_node::get::{Fetch, GetEvent};
 use dfnode_tests::files::noise;
 use dfnode_tests::servers::counting::Resource;
 use dfnode_tests::wait::wait_until;
-use dfnode_tracker::VersionId;
 use tokio_util::sync::CancellationToken;
 
 use crate::fixture::{Cluster, Node};
@@ -32,24 +29,6 @@ fn lengths(node: &Node) -> Vec<u64> {
         .iter()
         .filter(|it| it["done"] != 0);
     begun.filter_map(|it| it["length"].as_u64()).collect()
-}
-
-/// Downloads a file, and returns its version and length.
-fn fetch(node: &Node, request: Fetch) -> (VersionId, u64) {
-    tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = Client::connect(&node.data().join(SOCKET_NAME))
-            .await
-            .unwrap();
-        let mut download = client.fetch(request).await.unwrap();
-        let mut version = None;
-        loop {
-            match download.next().await.unwrap().unwrap() {
-                GetEvent::Started(started) => version = Some(started.version),
-                GetEvent::Done(summary) => return (version.unwrap(), summary.bytes),
-                GetEvent::Progress(_) | GetEvent::Restarted => {}
-            }
-        }
-    })
 }
 
 #[test]
@@ -102,23 +81,18 @@ fn a_pinned_folder_keeps_its_versions() {
     let cluster = Cluster::prepare(&["zone = 'z'", "", "zone = 'z'"]);
     cluster.start_first(2);
     let [holder, other, late] = cluster.each();
-    let page = Resource {
-        headers: vec![("content-type", "text/html".to_owned())],
-        ..Resource::file(br#"<a href="file">file</a>"#)
-    };
-    let folder = cluster.source.put("data/", &page);
-    let url = cluster.source.publish("data/file", &noise(1, LENGTH));
-    holder.ok(&["pin", "-r", &folder, "--zone", "z", "--wait"]);
-    let request = Fetch::new(url.parse().unwrap());
-    let pinned = fetch(holder, request.clone());
-    cluster.source.publish("data/file", &noise(2, 2 * LENGTH));
-    refresh(other, &url);
-    cluster.source.stop();
+    let (store, url) = (&cluster.source.store, "s3://bucket/data/file");
+    store.put("bucket/data/file", &noise(1, LENGTH));
+    holder.ok(&["pin", "s3://bucket/data/", "--zone", "z", "--wait"]);
+    store.put("bucket/data/file", &noise(2, 2 * LENGTH));
+    refresh(other, url);
+    store.switch_off();
     late.start();
     holder.wait_for_line(&["jobs"], &["ready", "2/2"]);
     holder.stop();
-    assert_eq!(fetch(other, request.at_version(pinned.0)), pinned);
-    assert!(without_source(other, &url) == noise(2, 2 * LENGTH));
+    other.ok(&["get", "s3://bucket/data/", "-o", "all"]);
+    assert!(fs::read(other.path("all/file")).unwrap() == noise(1, LENGTH));
+    assert!(without_source(other, url) == noise(2, 2 * LENGTH));
 }
 
 #[test]

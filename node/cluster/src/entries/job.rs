@@ -54,7 +54,7 @@ pub(crate) struct Feed {
     /// What its names stand for, once all files are read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) resolved: Vec<Resolved>,
-    /// Whether it is a pin that keeps the listed version of each file in a folder. Releases up to 0.3.0 make none.
+    /// Whether it is a pin that keeps the listed version of each file in an S3 folder. Releases up to 0.3.0 make none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keeps_versions: bool,
     /// Why the job has failed.

@@ -25,6 +25,8 @@ pub(super) const FILES_AT_ONCE: usize = 8;
 /// The pauses between the attempts at a file, and then between the passes over all files.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 const ATTEMPTS: u32 = 4;
+/// How often a copy that needs the listed version looks which one is arriving.
+const VERSION_POLL: Duration = Duration::from_millis(50);
 /// A pass ends after this many failed files.
 const MAX_FAILURES: usize = 16;
 /// How often a host looks whether it still has all of a job. Files can be damaged, or lie in outputs that are deleted.
@@ -285,7 +287,7 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
             Err(GetError::NoSource | GetError::SourceFailed { .. }) => {
                 job.is_listed && attempt > 1 && file.length > 0
             }
-            Err(_) => false,
+            Err(error) => *error == GetError::Changed,
         };
         if is_elsewhere && can_change(file) {
             outcome = Box::pin(copy_displaced(jobs, &job, file, outcome.is_ok())).await;
@@ -382,5 +384,28 @@ async fn replicate(
         Held::Other => Some(jobs.cx.node.hooks().store()?.summary(file.task)?.bytes),
     };
     let copying = Box::pin(jobs.cx.node.hooks().replicate(replica));
-    jobs.stalls.watch(job.id, bytes, copying).await
+    tokio::select! {
+        biased;
+        () = another_version(jobs, file), if offered.is_none() && !follows(job, file) => Err(GetError::Changed),
+        outcome = jobs.stalls.watch(job.id, bytes, copying) => outcome,
+    }
+}
+
+/// Returns when another version than the listed one begins to arrive in a file's task.
+async fn another_version(jobs: &Jobs, file: &File) {
+    let stored = || {
+        Some(
+            jobs.cx
+                .node
+                .hooks()
+                .store()?
+                .summary(file.task)?
+                .meta
+                .version,
+        )
+    };
+    let before = stored();
+    while [None, before, Some(file.version)].contains(&stored()) {
+        sleep(VERSION_POLL).await;
+    }
 }

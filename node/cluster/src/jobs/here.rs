@@ -113,8 +113,10 @@ fn count(jobs: &Jobs, job: &Job, needs_versions: bool) -> Here {
     };
     let is_estimate =
         (!needs_versions || !job.is_listed || is_secured) && job.files.len() > MAX_EXACT_FILES;
+    // A caller may have replaced a file with a newer version since this host finished a preheat.
+    let has_finished = is_secured && !job.spec.is_pin;
     for file in &job.files {
-        let held = if is_estimate && store.has_all(file.task) {
+        let held = if (is_estimate || has_finished) && store.has_all(file.task) {
             Held::All
         } else {
             versions.held(&store, file)

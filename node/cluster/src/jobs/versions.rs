@@ -34,14 +34,25 @@ pub(super) fn can_change(file: &File) -> bool {
         && file.url.parse::<Address>().is_err()
 }
 
-/// Whether a newer version may take the place of the listed one. The files of a pinned folder belong together.
-pub(super) fn follows(job: &Job, file: &File) -> bool {
-    fn path(url: &str) -> &str {
-        url.split(['?', '#']).next().unwrap_or(url)
+/// Whether a listing names the file's version, so that a caller can ask for that version during an outage.
+fn has_listed_version(file: &File) -> bool {
+    file.url.starts_with("s3://") && can_change(file)
+}
+
+/// The id by which a file takes room. Pins keep different listed versions side by side.
+pub(super) fn room_id(file: &File) -> TaskId {
+    if has_listed_version(file) {
+        version_id(file.task, file.version)
+    } else {
+        file.task
     }
-    let names = || job.spec.names.iter().map(|name| path(name));
-    let has_folder = names().any(|name| name.ends_with('/'));
-    !job.feed.keeps_versions || !has_folder || names().any(|name| name == path(&file.url))
+}
+
+/// Whether a newer version may take the place of the listed one. The versions in a folder's listing belong together.
+pub(super) fn follows(job: &Job, file: &File) -> bool {
+    let path = file.url.split(['?', '#']).next();
+    let is_named = |name: &String| name.split('?').next() == path;
+    !job.feed.keeps_versions || !has_listed_version(file) || job.spec.names.iter().any(is_named)
 }
 
 impl Versions {
@@ -51,8 +62,15 @@ impl Versions {
         for file in job.files.iter().filter(|file| can_change(file)) {
             let is_held = |version| ids.binary_search(&version_id(file.task, version)).is_ok();
             if !is_held(file.version) {
-                let mut whole = store.whole_versions(file.task).into_iter();
-                if let Some(stored) = whole.find(|it| is_held(it.meta.version)) {
+                let whole = store.whole_versions(file.task);
+                let mut kept = whole.iter().find(|it| is_held(it.meta.version));
+                if kept.is_none() && !job.feed.keeps_versions {
+                    // A hold of release 0.3.0 names only the task, whose version may have followed the source.
+                    kept = whole
+                        .iter()
+                        .find(|it| it.about.validated_at_ms >= job.spec.created);
+                }
+                if let Some(stored) = kept {
                     versions.set(file, stored.meta.version);
                 }
             }

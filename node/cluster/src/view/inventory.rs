@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
+use dfnode_node::store::version_id;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
@@ -46,7 +47,11 @@ fn list(
     let mut list = List {
         tasks: cached.map(|it| (it.task, it)).collect(),
         pinned: pins
-            .flat_map(|job| job.files.iter().map(|file| file.task))
+            .flat_map(|job| {
+                job.files
+                    .iter()
+                    .flat_map(|file| [file.task, version_id(file.task, file.version)])
+            })
             .collect(),
         ..List::default()
     };

@@ -346,7 +346,9 @@ impl Holdings {
                 continue;
             }
             let outcome = self.holds.take(&work.job).await;
-            drop(next);
+            if outcome.is_err() && next.is_some() {
+                self.jobs.local.lock().entry(id).or_default().next_hold = next;
+            }
             work.write_at = outcome.is_err().then(|| Instant::now() + RETRY_PAUSE);
             match &outcome {
                 Ok(()) => work.unsaved.clear(),

@@ -9,6 +9,7 @@ use indicatif::BinaryBytes;
 use super::rule::Kept;
 use crate::entries::job::{AllJobs, File};
 use crate::jobs::progress::NO_ROOM;
+use crate::jobs::versions::room_id;
 
 /// Whose room a job takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +94,7 @@ impl Cache<'_> {
         holds.any(|kept| {
             files
                 .iter()
-                .all(|it| kept.tasks.binary_search(&it.task).is_ok())
+                .all(|it| kept.tasks.binary_search(&room_id(it)).is_ok())
         })
     }
 }
@@ -101,7 +102,9 @@ impl Cache<'_> {
 impl Usage {
     /// What a job of `bytes` adds, of which these `files` are known.
     fn needed(&self, files: &[File], bytes: u64) -> u64 {
-        let counted = files.iter().filter(|it| self.counted.contains(&it.task));
+        let counted = files
+            .iter()
+            .filter(|it| self.counted.contains(&room_id(it)));
         counted.fold(bytes, |bytes, file| bytes.saturating_sub(file.length))
     }
 }
@@ -159,7 +162,7 @@ impl Room {
             Budget::Shares => &mut self.shares,
         };
         usage.used = usage.used.saturating_add(usage.needed(files, bytes));
-        usage.counted.extend(files.iter().map(|it| it.task));
+        usage.counted.extend(files.iter().map(room_id));
     }
 }
 
