@@ -16,15 +16,22 @@ pub struct WantedVersion {
     pub only: Option<VersionId>,
     /// This version would not do.
     pub except: Option<VersionId>,
+    /// The source must have confirmed it less than this long ago.
+    pub max_age: Option<Duration>,
     /// Whether a private version would do.
     pub may_be_private: bool,
 }
 
 impl WantedVersion {
-    /// Whether `version` would do.
-    pub fn accepts(&self, version: VersionId, is_public: bool) -> bool {
+    /// Whether a version would do.
+    pub fn accepts(
+        &self,
+        OfferedVersion { version, age }: OfferedVersion,
+        is_public: bool,
+    ) -> bool {
         self.only.is_none_or(|only| only == version)
             && self.except != Some(version)
+            && self.max_age.is_none_or(|max_age| age < max_age)
             && (is_public || self.may_be_private)
     }
 }

@@ -132,3 +132,22 @@ fn a_new_pin_takes_no_unconfirmed_version() {
     node.wait_for_line(&["jobs"], &["ready", "1/1"]);
     assert_eq!(node.json(&["jobs"])[0]["bytes"], 5);
 }
+
+#[test]
+fn no_stale_copy_hides_a_pinned_version() {
+    let cluster = Cluster::start(&["zone = 'z'", "", ""]);
+    let [holder, stale, reader] = cluster.each();
+    let url = cluster.source.publish("file", b"stale");
+    stale.get(&url);
+    cluster.source.publish("file", b"pinned");
+    holder.ok(&["pin", &url, "--zone", "z", "--wait"]);
+    cluster.source.publish("file", &noise(3, 20 * LENGTH));
+    reader.ok(&["get", &url, "-o", "out", "--range", "0-9", "--max-age", "0"]);
+    assert_eq!(without_source(reader, &url), b"pinned");
+    // After this, only the stale copy lies under the file's task, and no coordinator knows of another.
+    cluster.each::<3>().iter().for_each(Node::stop);
+    holder.start();
+    stale.start();
+    stale.wait_for_hosts(2);
+    assert_eq!(without_source(stale, &url), b"pinned");
+}

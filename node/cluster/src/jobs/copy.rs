@@ -341,6 +341,7 @@ async fn copy_displaced(
         task: file.task,
         only: (!follows).then_some(file.version),
         except: own.as_ref().map(|it| it.meta.version),
+        max_age: None,
         may_be_private: true,
     };
     let offered = if job.spec.is_pin {

@@ -70,9 +70,10 @@ fn kept(jobs: &Jobs, id: u32, wanted: WantedVersion) -> Option<OfferedVersion> {
         let version = jobs.local.lock().get(&id)?.versions.of(file);
         let stored = store.summary(store.find_version(file.task, version)?)?;
         let age = store.clock().age_of(stored.about.validated_at_ms);
+        let offered = OfferedVersion { version, age };
         wanted
-            .accepts(version, stored.meta.public)
-            .then_some(OfferedVersion { version, age })
+            .accepts(offered, stored.meta.public)
+            .then_some(offered)
     })
 }
 
@@ -121,7 +122,10 @@ impl Holders for OfPins {
             let jobs = self.0.upgrade()?;
             let mut pins: Vec<_> = jobs.all().values().cloned().collect();
             pins.retain(|job| job.spec.is_pin && job.spec.share.is_none() && job.is_active());
-            pins.retain(|job| job.files.iter().any(|it| it.task == wanted.task));
+            pins.retain(|job| {
+                let listed = job.files.iter().find(|it| it.task == wanted.task);
+                listed.is_some_and(|it| Some(it.version) != wanted.except)
+            });
             let mut found = Vec::new();
             for job in pins {
                 match offer(&jobs, job.id, wanted).await {

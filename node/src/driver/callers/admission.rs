@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use dfnode_api::access::{Decision, Dismissal, Unavailable};
+use dfnode_api::access::{CallerId, Decision, Destination, Dismissal, Unavailable};
 use dfnode_api::get::{GetError, NO_VALIDATOR, SourcePolicy};
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, Need, Ruling, SourceFailure, TaskFailure, TaskId, VersionId};
 use tracing::info;
 
 use super::session::Admission;
-use super::{Callers, Waiting};
+use super::{Callers, Waiting, earlier};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
 use crate::replica::unconfirmed_for_job;
@@ -83,6 +83,11 @@ impl Callers {
                     let what = what.to_owned();
                     access.dismiss(caller, Dismissal::Failed(GetError::SourceFailed { what }));
                 }
+                (Ruling::Unconfirmed, Some(meta)) if meta.public && !waiting.is_compared => {
+                    let age = tracker.confirmation_age(now, &task);
+                    let compare = || earlier::compare(&self.context, caller, meta.version, age);
+                    waiting.comparison.call_once(compare);
+                }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta)) => {
                     let admission = Admission {
                         version: meta.version,
@@ -104,6 +109,31 @@ impl Callers {
         if has_admitted {
             tasks.note_confirmed(now, tracker, task);
         }
+    }
+
+    /// Moves a caller that still waits to a `newer` version, or else lets it have the task's.
+    pub(super) fn end_comparison(
+        &mut self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        caller: CallerId,
+        newer: Option<Destination>,
+    ) {
+        let Some(waiting) = self.waiting.get_mut(&caller) else {
+            return;
+        };
+        if matches!(*waiting.decision.borrow(), Decision::Dismissed(_)) {
+            return;
+        }
+        if let Some(newer) = newer
+            && waiting.admission.borrow().is_none()
+        {
+            return machines.access.dismiss(caller, Dismissal::Moved(newer));
+        }
+        waiting.is_compared = true;
+        self.admit(now, machines, tasks, caller.task);
+        self.complete_for_admitted(now, machines, tasks, caller.task);
     }
 
     /// Fails the callers whose requests the policy blocks.

@@ -1,10 +1,11 @@
-//! Finds an earlier version for a caller whose task has none to give.
+//! Finds an earlier version for a caller whose task has none to give, or only a stale one.
 
 use std::time::Duration;
 
-use dfnode_api::access::Destination;
+use dfnode_api::access::{CallerId, Destination};
+use dfnode_tracker::VersionId;
 
-use super::report::Context;
+use super::report::{Context, Report};
 use crate::holders::{OfferedVersion, WantedVersion};
 
 /// The last confirmed version that would do, of those that lie aside here and the one that a pin holds.
@@ -12,9 +13,10 @@ pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Des
     let mut found = Vec::new();
     for stored in context.store.whole_versions(wanted.task) {
         let version = stored.meta.version;
-        if stored.task != wanted.task && wanted.accepts(version, stored.meta.public) {
-            let age = context.store.clock().age_of(stored.about.validated_at_ms);
-            found.push(OfferedVersion { version, age });
+        let age = context.store.clock().age_of(stored.about.validated_at_ms);
+        let own = OfferedVersion { version, age };
+        if stored.task != wanted.task && wanted.accepts(own, stored.meta.public) {
+            found.push(own);
         }
     }
     let is_settled = wanted.only.is_some() && !found.is_empty();
@@ -30,4 +32,26 @@ pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Des
     }
     let newest = found.into_iter().min_by_key(|it| it.age)?;
     Some(Destination::Earlier(newest.version, newest.age))
+}
+
+/// Reports whether a version that lies aside is newer than the task's, which the source confirmed `age` ago. The
+/// coordinator does not see such versions.
+pub(super) fn compare(
+    context: &Context,
+    caller: CallerId,
+    version: VersionId,
+    age: Option<Duration>,
+) {
+    let wanted = WantedVersion {
+        task: caller.task,
+        only: None,
+        except: Some(version),
+        max_age: Some(age.unwrap_or_default()),
+        may_be_private: false,
+    };
+    let own = context.clone();
+    context.spawn(async move {
+        let newer = find(&own, wanted).await;
+        own.report(Report::Compared(caller, newer)).await;
+    });
 }

@@ -28,7 +28,7 @@ mod wait_reason;
 mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use dfnode_api::access::{CallerId, Decision};
 use dfnode_api::claims::{ClaimRequest, OpenClaims};
@@ -74,6 +74,9 @@ struct Waiting {
     asked_for: TaskId,
     /// The earlier version of that task, if it waits for one.
     earlier: Option<VersionId>,
+    /// Starts the comparison with the versions that lie aside, which must end before it gets an unconfirmed one.
+    comparison: Once,
+    is_compared: bool,
     has_secrets: bool,
     /// When the caller came, for the rule for versions.
     came: Now,
@@ -165,6 +168,9 @@ impl Callers {
             }
             Report::IsAlone(reply) => drop(reply.send(is_alone)),
             Report::HasRoom(task) => tasks.ensure_file(now, machines, task),
+            Report::Compared(caller, newer) => {
+                self.end_comparison(now, machines, tasks, caller, newer)
+            }
             Report::Left(caller) => {
                 self.waiting.remove(&caller);
                 self.replicas.remove(&caller);

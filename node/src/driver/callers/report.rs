@@ -27,6 +27,8 @@ pub(in crate::driver) enum Report {
     IsAlone(oneshot::Sender<bool>),
     /// The cache seems to have room for a task that is being streamed.
     HasRoom(TaskId),
+    /// The versions that lie aside have been compared with that of the caller's task. One may be newer.
+    Compared(CallerId, Option<Destination>),
     /// The caller has left its task.
     Left(CallerId),
     /// A direct download has delivered this version, which the source named at that time. The caller learns of its

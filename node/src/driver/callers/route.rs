@@ -1,6 +1,6 @@
 //! Accepts a caller's request, finds its task and adds the caller to that.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use dfnode_api::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
 use dfnode_api::get::{Claim, GetError, GetRequest, SourcePolicy};
@@ -177,6 +177,8 @@ impl Callers {
             request: Arc::clone(request),
             asked_for,
             earlier,
+            comparison: Once::new(),
+            is_compared: request.version().is_some(),
             has_secrets: credential.is_secret(),
             came: came.map_or(now, |came| Clock::at(came).min(now)),
             admission: admit,

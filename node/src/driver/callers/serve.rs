@@ -147,6 +147,7 @@ impl Serving {
             task: caller.task,
             only: self.job.request.version(),
             except: why.private,
+            max_age: None,
             may_be_private: false,
         };
         let Some(to) = earlier::find(&self.context, wanted).await else {
