@@ -1,4 +1,4 @@
-//! Gets a pinned version from its holders when the file's task stands for another version in the cluster.
+//! Gets a pinned or listed version from its holders when the file's task stands for another version in the cluster.
 //!
 //! Peers exchange only one version under a task. So a holder moves its copy to the version's own id, and the host that
 //! has asked fetches it under that id like any other file.
@@ -17,19 +17,22 @@ use super::Jobs;
 use super::placement::place;
 use super::versions::can_change;
 use crate::entries::job::Job;
+use crate::members::roster::Host;
 
 /// The limit on the hosts that are asked for one file, among the chosen ones and among the next in rank.
 const MAX_ASKED_HOLDERS: usize = 8;
+/// The limit on the hosts that are asked for a version that no pin holds.
+const MAX_ASKED_CACHES: usize = 64;
 /// How long a holder waits for its own callers to leave the task, and how often it looks.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(3);
 const IN_USE_PAUSE: Duration = Duration::from_millis(50);
 /// After this long, the next holder is asked.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks a member to offer the version of a file that it keeps for a pin.
+/// Asks a member to offer the version of a file that it keeps for a pin, or without a job one in its cache.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OfferVersion {
-    job: u32,
+    job: Option<u32>,
     wanted: WantedVersion,
 }
 
@@ -41,10 +44,13 @@ pub(crate) async fn offer_version(
     Ok(offer(&jobs, job, wanted).await)
 }
 
-async fn offer(jobs: &Jobs, id: u32, wanted: WantedVersion) -> Option<OfferedVersion> {
+async fn offer(jobs: &Jobs, job: Option<u32>, wanted: WantedVersion) -> Option<OfferedVersion> {
     let deadline = Instant::now() + IN_USE_TIMEOUT;
     while Instant::now() < deadline {
-        let offered = kept(jobs, id, wanted)?;
+        let offered = match job {
+            Some(id) => kept(jobs, id, wanted)?,
+            None => cached(jobs, wanted)?,
+        };
         if jobs
             .cx
             .node
@@ -77,6 +83,17 @@ fn kept(jobs: &Jobs, id: u32, wanted: WantedVersion) -> Option<OfferedVersion> {
     })
 }
 
+/// The one version that would do, if it is public and whole in this cache. Only a store's listing names such versions.
+fn cached(jobs: &Jobs, wanted: WantedVersion) -> Option<OfferedVersion> {
+    let version = wanted.only?;
+    let store = jobs.cx.node.hooks().store()?;
+    let stored = store.summary(store.find_version(wanted.task, version)?)?;
+    let age = store.clock().age_of(stored.about.validated_at_ms);
+    let offered = OfferedVersion { version, age };
+    let is_listed = stored.meta.public && stored.about.url.starts_with("s3://");
+    (is_listed && wanted.accepts(offered, true)).then_some(offered)
+}
+
 /// Asks the other hosts that may hold a pin, until one offers a version.
 pub(super) async fn ask(jobs: &Jobs, job: &Job, wanted: WantedVersion) -> Option<OfferedVersion> {
     let roster = jobs.members.roster();
@@ -95,16 +112,22 @@ pub(super) async fn ask(jobs: &Jobs, job: &Job, wanted: WantedVersion) -> Option
         );
     }
     hosts.extend(roster.get(&job.asking_host));
+    ask_in_turn(jobs, hosts, Some(job.id), wanted).await
+}
+
+async fn ask_in_turn(
+    jobs: &Jobs,
+    hosts: Vec<&Host>,
+    job: Option<u32>,
+    wanted: WantedVersion,
+) -> Option<OfferedVersion> {
     let mut asked = BTreeSet::from([jobs.cx.node.peer()]);
     for host in hosts {
         if host.down_since.is_some() || host.member.labels.leech || !asked.insert(host.member.peer)
         {
             continue;
         }
-        let request = OfferVersion {
-            job: job.id,
-            wanted,
-        };
+        let request = OfferVersion { job, wanted };
         if let Some(Some(offered)) = jobs.members.ask(host, request, HOLDER_TIMEOUT).await {
             return Some(offered);
         }
@@ -128,10 +151,16 @@ impl Holders for OfPins {
             });
             let mut found = Vec::new();
             for job in pins {
-                match offer(&jobs, job.id, wanted).await {
+                match offer(&jobs, Some(job.id), wanted).await {
                     Some(own) => found.push(own),
                     None => found.extend(ask(&jobs, &job, wanted).await),
                 }
+            }
+            // The rule for names counts the files of every cache.
+            if found.is_empty() && wanted.only.is_some() {
+                let roster = jobs.members.roster();
+                let hosts = roster.all().take(MAX_ASKED_CACHES).collect();
+                return ask_in_turn(&jobs, hosts, None, wanted).await;
             }
             found.into_iter().min_by_key(|it| it.age)
         })
