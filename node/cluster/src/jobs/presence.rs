@@ -129,10 +129,12 @@ async fn answer(
     if let Some(meaning) = &meaning
         && has != Some(true)
     {
-        has_meant = match at_version(&target, &meaning.version) {
-            Some(exact) => by_catalogue(jobs, asker, &exact).await,
-            None => Box::pin(jobs.notes.has_folder(&target)).await,
-        };
+        if let Some(exact) = at_version(&target, &meaning.version) {
+            has_meant = by_catalogue(jobs, asker, &exact).await;
+        }
+        if has_meant.is_none() {
+            has_meant = Box::pin(jobs.notes.has_folder(&target)).await;
+        }
     }
     // While the source answers, the version that it named last counts. So its state matters only if the answers differ.
     if let Some(meaning) = &meaning

@@ -337,3 +337,41 @@ fn a_job_takes_no_unconfirmed_tag() {
     assert_eq!(node.pull(&image, &[]).unwrap(), [b"old"]);
     assert_ne!(node.run(&["pin", &image, "--hosts", "all"]).code, Some(0));
 }
+
+#[test]
+fn a_folders_later_file_comes_from_any_cache() {
+    let cluster = Cluster::start(&["max-age = '1ms'"; 2]);
+    let [asking, other] = cluster.each();
+    let (store, folder) = (&cluster.source.store, "s3://bucket/data/");
+    let publish = |content: &[u8]| {
+        store.put("bucket/data/a", content);
+        store.put("bucket/data/b", content);
+    };
+    publish(b"old");
+    asking.ok(&["pin", folder, "--hosts", asking.name(), "--wait"]);
+    publish(b"new");
+    asking.ok(&["get", folder, "--include", "a", "-o", "part"]);
+    other.ok(&["get", folder, "--include", "b", "-o", "part"]);
+    store.fail_with(503);
+    wait_until("the later listing", || {
+        asking.run(&["get", folder, "-o", "part"]).code == Some(0)
+    });
+    assert_eq!(std::fs::read(asking.path("part/b")).unwrap(), b"new");
+}
+
+#[test]
+fn has_knows_a_model_that_came_during_an_outage() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [first, second] = cluster.each();
+    let (id, model) = commit(&cluster, NAME, 1);
+    first.ok(&["get", MODEL]);
+    fail_once_noted(
+        &cluster,
+        second,
+        &format!("/hf/api/models/{NAME}/tree/{id}"),
+    );
+    wait_until("the first file", || read(second, "config.json").is_some());
+    assert!(!second.has(MODEL));
+    wait_until("the model", || serves(second, &model));
+    wait_until("a yes", || second.has(MODEL));
+}

@@ -83,9 +83,16 @@ impl Notes {
         Box::pin(folder::would_mean(self, &Fetch::new(url))).await
     }
 
-    /// Whether this host has all of what a store's folder would mean, if that can be told.
-    pub async fn has_folder(&self, target: &Target) -> Option<bool> {
+    /// Whether this host has all of what a model or a store's folder would mean, if that can be told.
+    pub async fn has_folder(self: &Arc<Self>, target: &Target) -> Option<bool> {
         let url = self.node.hooks().normalized(target.url()?).await;
+        if let Some(place) = Target::of_url(&url, false).place() {
+            if !target.is_folder() {
+                return None;
+            }
+            let repository = Repository::of(self, &place, None)?;
+            return Box::pin(repository.is_here()).await;
+        }
         Box::pin(folder::is_here(self, &Fetch::new(url))).await
     }
 

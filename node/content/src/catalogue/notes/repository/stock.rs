@@ -7,9 +7,10 @@ use dfnode_node::notes::Reach;
 use dfnode_node::ops::Sought;
 use dfnode_source::hubs::{File, Place};
 
-use super::{FILES, Record, Repository};
+use super::{FILES, Record, Repository, Wanted};
+use crate::Selection;
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::topic::Closure;
+use crate::catalogue::notes::topic::{CLOSED, Closure};
 use crate::catalogue::notes::tree::folders_of;
 use crate::catalogue::rule::{Claim, Stock};
 
@@ -136,6 +137,22 @@ impl Repository {
         }
         let sought = [self.tasks_of(file).await];
         self.topic.find_files(&sought, true).await.pop()?
+    }
+
+    /// Whether this host has all that the folder at the place would mean, if that is listed.
+    pub(crate) async fn is_here(&self) -> Option<bool> {
+        let all = Selection::default();
+        let search = Search {
+            closure: self.topic.closure(CLOSED, Reach::Keepers).await,
+            reach: Reach::Keepers,
+            asks_members: false,
+        };
+        let meaning = Box::pin(self.would_mean(Wanted::Selected(&all))).await?;
+        let mut paths = self.paths(&meaning.version, search).await?;
+        paths.retain(|path| path.starts_with(&self.place.path));
+        let claim = Claim::after(&[], &meaning.version);
+        let stock = Box::pin(self.stock(&claim, paths, false, search)).await;
+        Some(stock.lacking.is_empty() && !stock.available.is_empty())
     }
 
     async fn tasks_of(&self, file: &File) -> Vec<Sought> {
