@@ -90,7 +90,7 @@ fn cached(jobs: &Jobs, wanted: WantedVersion) -> Option<OfferedVersion> {
     let stored = store.summary(store.find_version(wanted.task, version)?)?;
     let age = store.clock().age_of(stored.about.validated_at_ms);
     let offered = OfferedVersion { version, age };
-    let is_listed = stored.meta.public && stored.about.url.starts_with("s3://");
+    let is_listed = stored.meta.public && stored.about.url?.starts_with("s3://");
     (is_listed && wanted.accepts(offered, true)).then_some(offered)
 }
 
