@@ -28,6 +28,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a version that has given way waits for its first upload.
 const READER_TIMEOUT: Duration = Duration::from_secs(6);
+/// The limit on the versions whose files stay for running downloads. The oldest is dropped.
+const MAX_RETIRED: usize = 64;
 
 type Version = (Arc<Job>, Share);
 
@@ -82,7 +84,10 @@ impl Versions {
     /// The tasks of the versions that have given way while another host downloads them. No hold keeps them any more.
     pub(super) fn still_read(&self, jobs: &Jobs, store: &Store) -> Vec<TaskId> {
         let mut tasks = Vec::new();
-        self.retired.lock().retain(|((job, share), ended)| {
+        let mut retired = self.retired.lock();
+        let surplus = retired.len().saturating_sub(MAX_RETIRED);
+        retired.drain(..surplus);
+        retired.retain(|((job, share), ended)| {
             let has_name = share
                 .name
                 .as_ref()
