@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::Now;
 use dfnode_store::{Progress, ReadError, Store};
-use dfnode_tracker::{Availability, BlockIndex, BlockSet, LocalTracker, Meta, TaskId, VersionId};
+use dfnode_tracker::{
+    Availability, BlockIndex, BlockSet, LocalTracker, Meta, TaskId, VersionId, WaitReason,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -55,6 +57,15 @@ struct Place {
     /// Its place in the line for memory, while it lacks its block.
     turn: Option<u64>,
     changed: Arc<Notify>,
+}
+
+/// All cursors of one window.
+#[derive(Default)]
+pub(super) struct Readers {
+    /// The sum of their offsets.
+    pub(super) passed_bytes: u64,
+    /// `None` if they wait only for their callers.
+    pub(super) wait_reason: Option<WaitReason>,
 }
 
 /// Keeps a window open.
@@ -148,6 +159,28 @@ impl Windows {
 
     pub(super) fn is_spoilt(&self, task: TaskId, version: VersionId) -> bool {
         self.state.lock().spoilt.contains(&(task, version))
+    }
+
+    /// How the readers of a task's window are doing, if it has any.
+    pub(super) fn readers_of(&self, task: TaskId) -> Option<Readers> {
+        let state = self.state.lock();
+        let mut found: Option<Readers> = None;
+        for place in state.places.values() {
+            if place.key.0 != task || !state.open.contains_key(&place.key) {
+                continue;
+            }
+            let readers = found.get_or_insert_default();
+            readers.passed_bytes += u64::from(place.rest.start) * place.block_bytes;
+            if place.turn.is_some() {
+                let is_absent = place.availability == Availability::Absent;
+                readers.wait_reason = Some(if is_absent {
+                    WaitReason::Source
+                } else {
+                    WaitReason::Peers
+                });
+            }
+        }
+        found
     }
 
     /// Waits until [`Self::follow_cursors`] is due.

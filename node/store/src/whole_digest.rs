@@ -203,7 +203,8 @@ pub async fn of_task(
     {
         return Ok(vec![digest]);
     }
-    if let Some(entry) = entry.filter(|entry| entry.has_outside()) {
+    // All blocks may have arrived before the draft for which they wait.
+    if let Some(entry) = entry.filter(|entry| entry.is_unreserved() || entry.has_outside()) {
         return follow_blocks(store.inner(), &entry, Hasher::new(&algorithms)).await;
     }
     let (file, progress) = store

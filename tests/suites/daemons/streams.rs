@@ -92,8 +92,9 @@ fn outputs_need_no_room_in_the_cache() {
     let [first, second, late] = cluster.each();
     let content = noise(1, LENGTH);
     let url = cluster.source.publish("file", &content);
+    let digest = format!("sha256:{}", sha256(&content));
     let get = |node: &Node, name| {
-        node.ok(&["get", &url, "-o", name]);
+        node.ok(&["get", &url, "-o", name, "--digest", &digest]);
         assert!(fs::read(node.path(name)).unwrap() == content);
     };
     thread::scope(|scope| {
@@ -168,11 +169,7 @@ fn a_stream_stores_again_once_there_is_room() {
             node.json(&["tasks"])[0]["done"].as_u64() > Some(0)
         });
         node.fill_disk(true);
-        let read = || {
-            node.json(&["status"])["bytes"]["from_source"]
-                .as_u64()
-                .unwrap()
-        };
+        let read = || node.figure("from_source");
         wait_until("it streams", || node.log().contains("streamed file"));
         let before = read();
         wait_until("the source sends", || read() > before);

@@ -60,7 +60,10 @@ impl Callers {
         if tasks.is_reserving(task) {
             return Some(WaitReason::Room);
         }
-        let Some(reason) = tracker.wait_reason(&task) else {
+        let readers = self.context.windows.readers_of(task);
+        let reason =
+            readers.map_or_else(|| tracker.wait_reason(&task), |readers| readers.wait_reason);
+        let Some(reason) = reason else {
             let mut callers = self.callers_of(task);
             let is_pending = callers.any(|(_, one)| *one.decision.borrow() == Decision::Pending);
             return is_pending.then_some(WaitReason::Validation);
@@ -118,7 +121,8 @@ impl Callers {
                     .then_some(WaitReason::Digest);
                 caller.wait_reason.set(own.or(reason));
             }
-            let bytes = self.context.store.readable_bytes(task);
+            let readers = self.context.windows.readers_of(task).unwrap_or_default();
+            let bytes = self.context.store.readable_bytes(task) + readers.passed_bytes;
             let stalled = self
                 .active
                 .get_mut(&task)
