@@ -19,6 +19,7 @@ mod callers;
 mod commands;
 mod compat;
 mod context;
+mod eviction;
 mod exchange;
 mod mesh;
 mod outputs;
@@ -41,7 +42,6 @@ use dfnode_transport::{Arrival, Incoming};
 use futures::FutureExt as _;
 use tokio::select;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
 pub(crate) use self::activity::Activity;
@@ -280,15 +280,11 @@ impl Driver {
             let store = self.context.store.clone();
             let shrinks = self.context.settings.borrow().shrinks_to_floor();
             let idle_floor = self.context.settings.borrow().idle_floor();
-            let evict = move || {
-                store.evict_idle();
-                if shrinks {
-                    store.evict_to_floors(idle_floor);
-                }
-            };
-            // Large files take long to remove.
-            self.context
-                .spawn(async move { drop(spawn_blocking(evict).await) });
+            self.context.spawn(eviction::run(
+                store,
+                shrinks.then_some(idle_floor),
+                HOUSEKEEPING,
+            ));
             self.drain(now);
         }
         let is_busy = self.callers.is_busy() || self.exchange.sends().len() > 0;

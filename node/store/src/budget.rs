@@ -102,6 +102,11 @@ impl Store {
         self.inner().space(free.unwrap_or(u64::MAX))
     }
 
+    /// Whether the disk was last found below the floor for idle files, on a host where files in use may go lower.
+    pub fn is_tight(&self) -> bool {
+        self.inner().is_tight.load(Ordering::Relaxed)
+    }
+
     /// Changes the shares' budget.
     pub fn set_share_space(&self, portion: Portion) {
         *self.inner().share_space() = portion;

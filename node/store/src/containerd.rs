@@ -18,7 +18,7 @@ use rustix::fs::{Mode, OFlags, open};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
 use crate::Store;
@@ -28,6 +28,10 @@ use crate::outside::HashedFile;
 pub const BLOBS_FOLDER: &str = "io.containerd.content.v1.content/blobs/sha256";
 /// How often the folder is listed.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
+/// The same on a tight disk, for [`RECENT_USE_MS`] after a download. The cache gives up its copy of a layer at once there,
+/// so peers need containerd's, however young it is.
+const TIGHT_SCAN_INTERVAL: Duration = Duration::from_millis(250);
+const RECENT_USE_MS: u64 = 10_000;
 /// The limit on the files that one scan looks at.
 const MAX_LISTED_FILES: usize = 65_536;
 /// Smaller files are manifests, or cost the registry less to send once than to prove to every host.
@@ -122,9 +126,21 @@ impl Scanner {
             self.scan().await;
             self.root.as_ref()?;
             if self.queue.is_empty() {
-                sleep(SCAN_INTERVAL).await;
+                self.pause().await;
             }
         }
+    }
+
+    async fn pause(&self) {
+        let end = Instant::now() + SCAN_INTERVAL;
+        while self.store.is_tight() && Instant::now() < end {
+            sleep(TIGHT_SCAN_INTERVAL).await;
+            let last_use_ms = self.store.inner().catalog().last_use_ms;
+            if ambient::unix_millis().abs_diff(last_use_ms) < RECENT_USE_MS {
+                return;
+            }
+        }
+        sleep_until(end).await;
     }
 
     /// Lists the folder, and queues the files to hash.
@@ -204,7 +220,9 @@ fn survey(root: Option<PathBuf>, store: &Store) -> (Layers, Vec<Blob>) {
             if store.has_outside(task) {
                 found.offered += 1;
                 found.offered_bytes += blob.length;
-            } else if age >= MIN_AGE_SECS && !store.summary(task).is_some_and(|it| it.pinned) {
+            } else if (age >= MIN_AGE_SECS || store.is_tight())
+                && !store.summary(task).is_some_and(|it| it.pinned)
+            {
                 new.push(blob);
             }
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -52,6 +52,7 @@ pub(super) struct Inner {
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
     pub(super) refused_bytes: AtomicU64,
+    pub(super) is_tight: AtomicBool,
     catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
     admission: Mutex<()>,
@@ -81,6 +82,7 @@ impl Inner {
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
             refused_bytes: AtomicU64::new(0),
+            is_tight: AtomicBool::new(false),
             catalog,
             admission: Mutex::new(()),
             events,
@@ -274,6 +276,9 @@ impl Inner {
         // The disk is measured once, because some file systems show the space of a removed file only seconds later.
         let (free, floor) = (self.free_bytes(), self.config().free_floor_bytes);
         let idle_floor = idle_floor.max(floor);
+        let left = free.saturating_sub(self.catalog().unwritten_bytes());
+        self.is_tight
+            .store(idle_floor > floor && left < idle_floor, Ordering::Relaxed);
         let idle_before_ms = unix_millis().saturating_sub(IDLE_AFTER_MS);
         let mut freed = 0;
         loop {

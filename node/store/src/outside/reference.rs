@@ -211,6 +211,10 @@ impl Store {
             return Some(file);
         };
         inner.refer(&entry, file.file, digests);
+        if self.is_tight() {
+            // An eviction would come before the next look at the outside files, and end the reference too.
+            inner.drop_own_copy(&entry);
+        }
         None
     }
 

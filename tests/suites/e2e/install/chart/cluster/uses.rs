@@ -3,9 +3,9 @@
 use std::fs;
 
 use dfnode_tests::binary::dfnode_path;
-use dfnode_tests::kubernetes::wait_for;
+use dfnode_tests::kubernetes::{idle_pod, wait_for};
 use dfnode_tests::lab::Host;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::site::{Site, api, metric};
 
@@ -51,9 +51,13 @@ pub(super) fn three_pulls_cost_one_copy(site: &mut Site<'_>) {
 pub(super) fn cost_of_three_pods(site: &Site<'_>, repository: &str, bytes: usize) -> u64 {
     let image = site.image(repository, bytes);
     let (layer, name) = (&image.layers[1].blob, format!("token.test/{repository}"));
-    for host in site.hosts {
-        site.cluster.create_pod(host.name(), host, &name);
-    }
+    let pods: Vec<_> = site
+        .hosts
+        .iter()
+        .map(|host| idle_pod(host.name(), host, &name))
+        .collect();
+    site.cluster
+        .create(&json!({"apiVersion": "v1", "kind": "List", "items": pods}));
     for host in site.hosts {
         site.cluster.wait_for_pod(host.name());
     }
