@@ -356,7 +356,7 @@ fn a_folders_later_file_comes_from_any_cache() {
     wait_until("the later listing", || {
         asking.run(&["get", folder, "-o", "part"]).code == Some(0)
     });
-    assert_eq!(std::fs::read(asking.path("part/b")).unwrap(), b"new");
+    assert_eq!(fs::read(asking.path("part/b")).unwrap(), b"new");
 }
 
 #[test]
