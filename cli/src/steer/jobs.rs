@@ -63,6 +63,7 @@ where
     };
     logins.warn();
     print::warnings(&job.warnings);
+    print::warnings(progress::unconfirmed(&job));
     print::warnings(job.skipped.iter().map(|it| format!("skipped {it}")));
     if job.pin && job.wanted == 0 {
         print::warnings([format!(
@@ -122,7 +123,11 @@ pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
             let only_pins = false;
             steer.write(CancelJob { job, only_pins }).await
         }
-        Some(job) if args.wait => progress::wait(&steer, steer.call(ShowJob { job }).await?).await,
+        Some(job) if args.wait => {
+            let job = steer.call(ShowJob { job }).await?;
+            print::warnings(progress::unconfirmed(&job));
+            progress::wait(&steer, job).await
+        }
         Some(job) if steer.is_json => print::json(&steer.call(ShowJob { job }).await?),
         None if steer.is_json => print::json(&steer.call(ListJobs {}).await?),
         job => show(&steer, job).await,
@@ -171,7 +176,8 @@ fn list(jobs: &[JobView]) -> String {
         let version = version
             .map(|it| format!(" ({})", Meaning::shown(it)))
             .unwrap_or_default();
-        let what = format!("{} on {}{version}", progress::name(job), job.place);
+        let mark = if job.unconfirmed { ", unconfirmed" } else { "" };
+        let what = format!("{} on {}{version}{mark}", progress::name(job), job.place);
         [
             job.id.to_string(),
             kind,

@@ -46,6 +46,13 @@ pub(super) fn heading(job: &JobView) -> String {
     )
 }
 
+/// The warning for a job that has taken a version without its source.
+pub(super) fn unconfirmed(job: &JobView) -> Option<String> {
+    let why = "its source was down, so it took the version that the cluster had; start it again when the source is back";
+    job.unconfirmed
+        .then(|| format!("{} {} is unconfirmed: {why}", kind(job), job.id))
+}
+
 /// The size of a job that has just begun. A source may name a length only once the file is read.
 pub(super) fn extent(job: &JobView) -> String {
     let files = counted(job.files as u64, "file");
@@ -129,6 +136,7 @@ pub(super) fn details(job: &JobView) -> String {
     for (name, version) in &job.versions {
         lines.push(format!("{name} is at {version}"));
     }
+    lines.extend(unconfirmed(job));
     lines.push(hosts);
     let text = lines.join("\n");
     format!("{}\n", text.trim_end())
@@ -156,6 +164,7 @@ impl Lines {
 /// Shows the progress until the job has come to rest. With `--json` that is one object on each line.
 pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
     let (id, ended_unix_ms) = (job.id, job.ended_unix_ms);
+    let was_unconfirmed = job.unconfirmed;
     let lines = if steer.is_json {
         Lines::Json
     } else {
@@ -182,6 +191,9 @@ pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
             return Err(Failure::new(Exit::Interrupted, anyhow!("the job goes on; `dfnode jobs {id} --cancel` ends it")));
         }
     };
+    if !was_unconfirmed {
+        print::warnings(unconfirmed(&job));
+    }
     if steer.is_json {
         print::line(serde_json::to_string(&job)?)?;
     } else if job.state == JobState::Ready {

@@ -132,6 +132,16 @@ impl File {
         }
     }
 
+    /// Whether it is a part of an image whose tag the cluster has resolved, because the registry is down.
+    pub fn is_unconfirmed(&self) -> bool {
+        matches!(&self.source, Source::Image(_, reader, _) if reader.is_unconfirmed())
+    }
+
+    /// Whether its own URL was named, and not that of a folder or image.
+    pub const fn is_named(&self) -> bool {
+        matches!(self.source, Source::Url(_))
+    }
+
     /// The request that downloads it, with the caller's credentials.
     ///
     /// # Errors

@@ -120,17 +120,22 @@ fn no_wrong_clock_brings_a_version_back() {
 }
 
 #[test]
-fn a_new_pin_takes_no_unconfirmed_version() {
-    let cluster = Cluster::start(&[""]);
-    let [node] = cluster.each();
+fn a_pin_in_an_outage_takes_the_cached_file() {
+    let cluster = Cluster::start(&["", ""]);
+    let [node, other] = cluster.each();
     let url = cluster.source.publish("file", b"old");
     node.get(&url);
     cluster.source.publish("file", b"newer");
     cluster.source.set_reachable(false);
-    node.ok(&["pin", &url, "--hosts", "1"]);
+    let done = other.run(&["pin", &url, "--hosts", "all"]);
+    assert!(done.stderr.contains("is unconfirmed"), "{done:#?}");
+    node.wait_for_line(&["jobs"], &["ready", "2/2", "unconfirmed"]);
+    assert!(other.has(&url));
     cluster.source.set_reachable(true);
-    node.wait_for_line(&["jobs"], &["ready", "1/1"]);
-    assert_eq!(node.json(&["jobs"])[0]["bytes"], 5);
+    let id = node.json(&["pin", &url, "--hosts", "all"])["id"].to_string();
+    node.ok(&["jobs", &id, "--wait"]);
+    let job = node.json(&["jobs", &id]);
+    assert!(job["bytes"] == 5 && job["unconfirmed"].is_null(), "{job}");
 }
 
 #[test]
@@ -150,4 +155,13 @@ fn no_stale_copy_hides_a_pinned_version() {
     stale.start();
     stale.wait_for_hosts(2);
     assert_eq!(without_source(stale, &url), b"pinned");
+    // A new pin takes that version too, and offers it under the file's name.
+    cluster.source.set_reachable(false);
+    let first = stale.json(&["jobs"])[0]["id"].to_string();
+    stale.ok(&["pin", &url, "--hosts", stale.name(), "--wait"]);
+    stale.ok(&["unpin", &first]);
+    holder.stop();
+    reader.start();
+    reader.wait_for_line(&["jobs"], &["ready", "unconfirmed"]);
+    assert_eq!(without_source(reader, &url), b"pinned");
 }

@@ -126,12 +126,14 @@ impl Host {
         };
         let mut client = control::Client::connect(&self.data.join(SOCKET_NAME)).await?;
         let mut job = client.call(&WithKey { key: None, command }).await???;
+        let mut marked = job.unconfirmed.then(Instant::now);
         while job.state == JobState::Running {
             sleep(POLL_INTERVAL).await;
             let command = ShowJob {
                 job: job.id.to_string(),
             };
             job = client.call(&WithKey { key: None, command }).await???;
+            marked = marked.or_else(|| job.unconfirmed.then(Instant::now));
         }
         ensure!(
             job.state == JobState::Ready,
@@ -142,7 +144,7 @@ impl Host {
         Ok(Delivery {
             got: Got::of_size(&self.network.0.versions, job.bytes.try_into()?),
             was_rescued: false,
-            unconfirmed: Vec::new(),
+            unconfirmed: Vec::from_iter(marked.filter(|_| job.unconfirmed)),
         })
     }
 }

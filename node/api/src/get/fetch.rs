@@ -207,13 +207,15 @@ impl Fetch {
         self.is_background
     }
 
-    /// Marks the request as one for the version that the notes name, because its source is down.
-    pub(crate) const fn unconfirmed(mut self) -> Self {
+    /// Marks the request as one for the version that the cluster knows, because its source is down.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn unconfirmed(mut self) -> Self {
         (self.is_unconfirmed, self.request.source) = (true, SourcePolicy::Never);
         self
     }
 
-    /// Whether the notes have named the version, and not the source.
+    /// Whether the cluster names the version, and not the source.
     #[doc(hidden)]
     pub const fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed || self.version.is_some()

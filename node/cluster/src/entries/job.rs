@@ -57,6 +57,9 @@ pub(crate) struct Feed {
     /// Whether it is a pin that keeps the listed version of each file in an S3 folder. Releases up to 0.3.0 make none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keeps_versions: bool,
+    /// Whether it has taken a tag or file from the cluster, because the source was down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unconfirmed: bool,
     /// Why the job has failed.
     pub(crate) error: Option<String>,
     /// The end of a preheat.

@@ -156,6 +156,7 @@ impl Found {
         };
         let mut resolved = Resolved {
             name: target.key(),
+            is_unconfirmed: contents.files.iter().any(File::is_unconfirmed),
             ..Resolved::default()
         };
         if let Some(sent) = &sent {

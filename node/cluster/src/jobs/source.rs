@@ -2,6 +2,7 @@
 
 use std::collections::LinkedList;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dfnode_api::names::url_for_replicas;
@@ -54,6 +55,7 @@ pub(super) struct JobSource {
     caller: Caller,
     known: Mutex<Known>,
     is_pin: bool,
+    is_unconfirmed: AtomicBool,
     /// The files stay here until the hosts have them.
     hold: Mutex<UnsavedHold>,
 }
@@ -77,9 +79,9 @@ impl JobSource {
         let first = files
             .first()
             .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
-        let mut begun = begin(jobs, caller, first, &|_| {}).await;
+        let mut begun = begin(jobs, caller, first, false, &|_| {}).await;
         if waits_out(first, begun.as_ref().err()).await {
-            begun = begin(jobs, caller, first, &|_| {}).await;
+            begun = begin(jobs, caller, first, false, &|_| {}).await;
         }
         let lengths = files.iter().filter_map(|file| file.entry.length);
         let bytes = lengths.fold(0, u64::saturating_add);
@@ -92,6 +94,7 @@ impl JobSource {
         Ok(Self {
             first,
             count: files.len(),
+            is_unconfirmed: AtomicBool::new(files.iter().any(Wanted::is_unconfirmed)),
             bytes,
             files,
             resolved,
@@ -103,10 +106,15 @@ impl JobSource {
     }
 
     pub(super) fn feed(&self) -> Feed {
+        let begins_unconfirmed = self
+            .first
+            .as_ref()
+            .is_some_and(|it| it.request.is_unconfirmed());
         Feed {
             bytes: self.bytes,
             files: self.count,
             keeps_versions: self.is_pin,
+            is_unconfirmed: begins_unconfirmed || self.is_unconfirmed.load(Ordering::Relaxed),
             ..Feed::default()
         }
     }
@@ -190,9 +198,12 @@ impl JobSource {
         let mut retries = Retries::new(self.is_pin, wanted.part().is_some());
         let reading = Mutex::new(Reading::default());
         let attempts = async {
-            let mut was_logged = false;
+            let mut is_retry = false;
             loop {
-                let Err(error) = self.read_once(jobs, &wanted, begun.take(), &reading).await else {
+                let Err(error) = self
+                    .read_once(jobs, &wanted, begun.take(), is_retry, &reading)
+                    .await
+                else {
                     return Ok(());
                 };
                 let attempt = reading.lock().end_attempt();
@@ -201,13 +212,13 @@ impl JobSource {
                 let Some(pause) = pause else {
                     return Err(error);
                 };
-                if !was_logged {
+                if !is_retry {
                     info!(
                         job = id,
                         "a job cannot read a file, and keeps trying: {}",
                         error.for_record()
                     );
-                    was_logged = true;
+                    is_retry = true;
                 }
                 sleep(pause).await;
             }
@@ -221,6 +232,7 @@ impl JobSource {
         jobs: &Jobs,
         wanted: &Wanted,
         begun: Option<Begun>,
+        is_retry: bool,
         reading: &Mutex<Reading>,
     ) -> Result<(), GetError> {
         let record = |step: Step<'_>| match step {
@@ -230,14 +242,17 @@ impl JobSource {
         };
         let begun = match begun {
             Some(begun) => begun,
-            None => begin(jobs, self.caller, wanted, &record).await?,
+            None => begin(jobs, self.caller, wanted, is_retry, &record).await?,
         };
+        // The cluster may lack a part of such a version, so it is listed only when it is whole.
+        let is_unconfirmed = begun.request.is_unconfirmed();
         let mut url = plain(&begun.request.url);
         url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
         let list = |version, length| self.note(jobs, version, length, (&url, wanted.base), reading);
         let watch = |step: Step<'_>| {
             if let Step::Started(started) = &step
                 && let Some(length) = started.length
+                && !is_unconfirmed
             {
                 list((started.task, started.version), length);
             }
@@ -248,6 +263,8 @@ impl JobSource {
         };
         let fetched = begun.finish(&jobs.cx.node, &self.hold, &watch).await?;
         let fetched = fetched.ok_or_else(unshared)?;
+        self.is_unconfirmed
+            .fetch_or(is_unconfirmed, Ordering::Relaxed);
         // Hosts often have a layer from another registry, so they need a note that this source holds it too. A data set
         // has too many files for a note on each.
         let with_supplier = wanted.part().is_some() || self.count <= MAX_PROVED;
@@ -311,14 +328,24 @@ impl JobSource {
     }
 }
 
+/// While its source is down, a file that the job names gets the cluster's version. A retry does not, because the source
+/// may have shown a later version before it failed.
 async fn begin(
     jobs: &Jobs,
     caller: Caller,
     wanted: &Wanted,
+    is_retry: bool,
     watch: Watcher<'_>,
 ) -> Result<Begun, GetError> {
     let request = wanted.request().await?.in_background();
-    Box::pin(fetch::begin(&jobs.cx.node, caller, request, watch)).await
+    let node = &jobs.cx.node;
+    match Box::pin(fetch::begin(node, caller, request.clone(), watch)).await {
+        Err(error) if error == unconfirmed_for_job() && wanted.is_named() && !is_retry => {
+            let cached = Box::pin(fetch::begin(node, caller, request.unconfirmed(), watch));
+            cached.await.map_err(|_| error)
+        }
+        begun => begun,
+    }
 }
 
 /// Waits if a store or hub has asked for a long pause. Returns whether it has.

@@ -37,6 +37,9 @@ pub struct JobView {
     /// The commit or digest of each model and image, once the source has been read.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub versions: BTreeMap<String, String>,
+    /// Whether it has taken the cluster's version of a tag or file, because the source was down.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unconfirmed: bool,
     /// Which hosts are to have them, in words.
     pub place: String,
     /// The flags that select its files and platforms, if any.
@@ -148,6 +151,7 @@ impl JobView {
             export: spec.is_exported,
             names: spec.names.clone(),
             versions: versions_of(job),
+            unconfirmed: feed.is_unconfirmed,
             place: spec.hosts.to_string(),
             by,
             created_unix_ms: spec.created,

@@ -36,6 +36,9 @@ pub struct Resolved {
     /// Whether it was read without credentials.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_public: bool,
+    /// Whether the cluster has named the version, because the source was down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
 }
 
 /// The URL, the task and the length of a job's file.
@@ -199,6 +202,11 @@ impl Catalogue {
             for resolved in names {
                 let _ = match resolved.name.parse::<Target>() {
                     Ok(target) if is_removed(target.top()) => Ok(()),
+                    Ok(Target::Image(name))
+                        if resolved.is_unconfirmed && images::by_digest(shelf, &name).is_some() =>
+                    {
+                        Ok(())
+                    }
                     Ok(Target::Image(name)) => {
                         // An older release names no digest.
                         let mut own = roots

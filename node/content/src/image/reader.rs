@@ -1,7 +1,7 @@
 //! Reads an image as a container engine would through the proxy, so the tasks and notes are those of a later pull.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use dfnode_http::{Body, copy};
@@ -22,7 +22,7 @@ use super::manifest::{Part, listed, own_platform};
 use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
 use crate::registry::authorize::{self, Verdict};
-use crate::registry::outage::NeedsRegistry;
+use crate::registry::outage::Unconfirmed;
 use crate::registry::question::{self, MAX_MANIFEST_BYTES};
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
 use crate::upstream::credential::{Credential, for_source};
@@ -40,6 +40,8 @@ pub struct ImageReader {
     login: RegistryLogin,
     authorization: Mutex<Option<HeaderValue>>,
     is_lookup: bool,
+    /// Set if the cluster has resolved the tag, because the registry is down.
+    unconfirmed: OnceLock<Unconfirmed>,
 }
 
 impl ImageReader {
@@ -73,6 +75,7 @@ impl ImageReader {
             authorization: Mutex::new(login.first()),
             login,
             is_lookup: false,
+            unconfirmed: OnceLock::new(),
         })
     }
 
@@ -138,7 +141,17 @@ impl ImageReader {
 
     /// The claims of a job that has just listed these `parts`.
     pub(crate) async fn claims(&self, parts: &[&Part]) -> Vec<JobNote> {
-        tag::for_job(&self.registries.client.node, &self.name, parts).await
+        tag::for_job(
+            &self.registries.client.node,
+            &self.name,
+            parts,
+            self.is_unconfirmed(),
+        )
+        .await
+    }
+
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.unconfirmed.get().is_some()
     }
 
     /// Whether the image, whose manifest was read, will not be served during an outage.
@@ -211,13 +224,15 @@ impl ImageReader {
         let path = ContentPath::of(&target).ok_or_else(|| failed("the name is invalid"))?;
         let mut has_logged_in = false;
         loop {
-            let mut request = self.get(&target).await?;
-            if path.is_tag() && !self.is_lookup {
-                request.extensions_mut().insert(NeedsRegistry);
-            }
+            let request = self.get(&target).await?;
             let fetching = manifest::fetch(&self.registries, &self.name.origin, &request, path);
             match Box::pin(fetching).await {
-                Ok(answer) => return Ok(answer.into_body()),
+                Ok(answer) => {
+                    if path.is_tag() && answer.extensions().get::<Unconfirmed>().is_some() {
+                        let _ = self.unconfirmed.set(Unconfirmed);
+                    }
+                    return Ok(answer.into_body());
+                }
                 Err(manifest::ManifestError::Unreachable(error)) => return Err(failed(error)),
                 Err(_) => {}
             }

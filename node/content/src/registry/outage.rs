@@ -44,9 +44,9 @@ pub struct IsPull;
 #[derive(Clone, Copy)]
 pub(super) struct WasAuthorized;
 
-/// Marks the request of a job for a tag. A job takes no version that the registry has not confirmed.
+/// Marks a response that comes from the notes.
 #[derive(Clone, Copy)]
-pub(crate) struct NeedsRegistry;
+pub(crate) struct Unconfirmed;
 
 /// Who responds to a request.
 pub enum Asked {
@@ -134,9 +134,7 @@ pub async fn ask(
                 image,
                 digest, "{DOWN}: looking for the image in the cluster, unconfirmed"
             ),
-            None if is_down && request.extensions().get::<NeedsRegistry>().is_none() => {
-                warn!(image, "{DOWN}, and {NOT_NOTED}")
-            }
+            None if is_down => warn!(image, "{DOWN}, and {NOT_NOTED}"),
             None => {}
         }
     }
@@ -227,9 +225,6 @@ async fn recall(
     request: &Request<()>,
     reach: Reach,
 ) -> Option<Content> {
-    if request.extensions().get::<NeedsRegistry>().is_some() {
-        return None;
-    }
     let last = noted(registries, origin, request, reach).await?;
     let meant = Box::pin(meant_instead(registries, origin, request, &last, reach)).await;
     Some(meant.unwrap_or(last))
@@ -364,6 +359,7 @@ fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 pub fn head_of(content: &Content) -> Response<Body> {
     let mut answer = Response::new(body::empty());
     *answer.status_mut() = StatusCode::OK;
+    answer.extensions_mut().insert(Unconfirmed);
     let headers = answer.headers_mut();
     headers.insert(
         "docker-distribution-api-version",

@@ -162,7 +162,12 @@ pub(crate) async fn would_mean(node: &Handle, image: &ImageName) -> Option<Meani
 }
 
 /// The claims of a job that has just listed these `parts`, the named manifest first.
-pub(crate) async fn for_job(node: &Handle, image: &ImageName, parts: &[&Part]) -> Vec<JobNote> {
+pub(crate) async fn for_job(
+    node: &Handle,
+    image: &ImageName,
+    parts: &[&Part],
+    is_unconfirmed: bool,
+) -> Vec<JobNote> {
     let digests: Vec<_> = parts
         .iter()
         .filter(|it| it.length > 0)
@@ -178,9 +183,15 @@ pub(crate) async fn for_job(node: &Handle, image: &ImageName, parts: &[&Part]) -
     for media_type in accepted {
         if let Some(tag) = Tag::accepting(node, image, media_type) {
             let known = tag.known(Reach::Keepers).await;
-            let mut texts = Claims::of(&tag.topic, &tag.name).for_job(&known, digest);
+            let claims = Claims::of(&tag.topic, &tag.name);
+            let mut texts = Vec::new();
             if notes.is_empty() {
                 texts.push((parts_note(digest), digests.join(" ")));
+            }
+            if is_unconfirmed {
+                notes.extend(claims.for_unconfirmed_job(&known, digest).await);
+            } else {
+                texts.extend(claims.for_job(&known, digest));
             }
             notes.extend(tag.topic.for_job(texts).await.unwrap_or_default());
         }

@@ -55,8 +55,7 @@ impl Callers {
                     access.dismiss(caller, why);
                 }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(_))
-                    if waiting.request.is_background()
-                        && (!is_confirmed || waiting.request.is_unconfirmed()) =>
+                    if !is_confirmed && needs_source(waiting) =>
                 {
                     access.dismiss(caller, Dismissal::Failed(unconfirmed_for_job()));
                 }
@@ -207,7 +206,7 @@ impl Callers {
             let request = &waiting.request;
             let is_dismissed = matches!(*waiting.decision.borrow(), Decision::Dismissed(_));
             let has_one_version = request.content.is_some() || waiting.earlier.is_some();
-            if is_dismissed || has_one_version || request.is_background() {
+            if is_dismissed || has_one_version || needs_source(waiting) {
                 continue;
             }
             if request.version().is_some() || age.is_none_or(|age| age > now - waiting.came) {
@@ -217,6 +216,11 @@ impl Callers {
             }
         }
     }
+}
+
+/// A job gets an unconfirmed version only if it asks for one.
+fn needs_source(waiting: &Waiting) -> bool {
+    waiting.request.is_background() && !waiting.request.is_unconfirmed()
 }
 
 fn unavailable(tasks: &Tasks, task: TaskId, error: GetError) -> Dismissal {

@@ -41,7 +41,7 @@ declare namespace Api {
   type Item = { bytes: number; files: number; holders: Names; is_pinned: boolean; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names; uncounted?: Names | null };
   type Job = { created_at: string; id: number; result: unknown; state: string; updated_at: string };
   type JobState = "running" | "ready" | "short" | "lost" | "failed" | "cancelled";
-  type JobView = { by: string; bytes: number; created_unix_ms: number; done_bytes: number; ended_unix_ms: number | null; error: string | null; export: boolean; files: number; filters?: string; forecast: Forecast | null; hosts: Array<HostProgress>; id: number; names: Array<string>; pin: boolean; place: string; ready: number; replaced?: Array<number>; skipped?: Array<string>; state: JobState; too_old: Array<string>; versions?: Record<string, string>; wanted: number; warnings?: Array<string> };
+  type JobView = { by: string; bytes: number; created_unix_ms: number; done_bytes: number; ended_unix_ms: number | null; error: string | null; export: boolean; files: number; filters?: string; forecast: Forecast | null; hosts: Array<HostProgress>; id: number; names: Array<string>; pin: boolean; place: string; ready: number; replaced?: Array<number>; skipped?: Array<string>; state: JobState; too_old: Array<string>; unconfirmed?: boolean; versions?: Record<string, string>; wanted: number; warnings?: Array<string> };
   type KeyView = { expires_unix_ms: number | null; name: string; public_key: string; role: string; state: string };
   type Kind = "image" | "model" | "share" | "folder" | "file";
   type Load = { cache: Cache; downloads: number; problems: number; rates: Rates; uploads: number; uptime_seconds: number };

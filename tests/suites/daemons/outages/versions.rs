@@ -328,14 +328,25 @@ fn a_look_at_a_manifest_hides_no_image() {
 }
 
 #[test]
-fn a_job_takes_no_unconfirmed_tag() {
-    let cluster = Cluster::start(&[""]);
-    let ([node], registry) = (cluster.each(), &cluster.source.registry);
-    let image = registry.push("team/app:1", &[b"old"]).by_tag;
-    node.ok(&["preheat", &image, "--wait"]);
+fn a_pin_in_an_outage_outranks_no_later_image() {
+    let cluster = Cluster::start(&[""; 4]);
+    let [earlier, pinning, later, idle] = cluster.each();
+    let (registry, tag) = (&cluster.source.registry, "registry.test/team/app:1");
+    for (node, layer) in [(earlier, b"1"), (pinning, b"2"), (later, b"3")] {
+        let exact = registry.push("team/app:1", &[layer]).by_digest;
+        node.pull(tag, &[]).unwrap();
+        wait_for(node, tag, "version", exact.split_once('@').unwrap().1);
+    }
     registry.fail_with(404);
-    assert_eq!(node.pull(&image, &[]).unwrap(), [b"old"]);
-    assert_ne!(node.run(&["pin", &image, "--hosts", "all"]).code, Some(0));
+    let done = pinning.run(&["pin", tag, "--hosts", "all", "--wait"]);
+    assert!(
+        done.code == Some(0) && done.stderr.contains("is unconfirmed"),
+        "{done:#?}"
+    );
+    assert_eq!(idle.json(&["jobs"])[0]["unconfirmed"], true);
+    for (node, layer) in [(earlier, b"2"), (idle, b"2"), (later, b"3")] {
+        assert_eq!(node.pull(tag, &[]).unwrap(), [layer], "{}", node.name());
+    }
 }
 
 #[test]

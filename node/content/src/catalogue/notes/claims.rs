@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Found, Note, Reach};
 use tokio::time::Instant;
 
@@ -224,6 +225,21 @@ impl<'a> Claims<'a> {
         // The next turn need not wait for the keepers.
         self.topic.write_here(name.clone(), text.clone()).await;
         Some((name, text))
+    }
+
+    /// The note of a job that has taken `version` without its source. That is no news, so it repeats the last claim.
+    pub(crate) async fn for_unconfirmed_job(&self, known: &Known, version: &str) -> Vec<JobNote> {
+        let mut last = rule::in_order(&known.counting(true));
+        last.retain(|it| it.version == version);
+        let said = known.0.iter().filter(|it| it.version == version);
+        let mut note = Note::new(text_of(&last));
+        note.age = said.map(|it| it.age).min().unwrap_or_default();
+        let notes = vec![(format!("job {}", self.name), note)];
+        self.topic
+            .node
+            .hooks()
+            .for_job(&self.topic.url, notes)
+            .await
     }
 
     /// The notes of a job that has just found `version`.
