@@ -72,6 +72,23 @@ pub(crate) fn own_platform() -> String {
     }
 }
 
+/// The manifests of an index that a host may run, each as `PLATFORM=DIGEST`.
+pub(crate) fn by_platform(bytes: &[u8]) -> Vec<String> {
+    let mut all = Vec::new();
+    for listed in Manifest::parse(bytes).unwrap_or_default().manifests {
+        if let Some(platform) = listed.platform.filter(|it| it.os == "linux") {
+            all.push(format!("{platform}={}", listed.digest));
+        }
+    }
+    all
+}
+
+/// Whether this host runs what is built for `platform`.
+pub(crate) fn is_own_platform(platform: &str) -> bool {
+    let built = Platform::wanted(platform);
+    Platform::wanted(&own_platform()).rank(&built).is_some()
+}
+
 /// Keeps the manifests that suit one of `platforms` best, and those that name no platform.
 fn for_platforms(mut manifests: Vec<Listed>, platforms: &[String]) -> Result<Vec<Listed>, String> {
     let built: Vec<_> = manifests

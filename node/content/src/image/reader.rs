@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::login::{RegistryLogin, failed, refusal};
-use super::manifest::{Part, listed, own_platform};
+use super::manifest::{Part, by_platform, listed, own_platform};
 use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
 use crate::registry::authorize::{self, Verdict};
@@ -42,6 +42,8 @@ pub struct ImageReader {
     is_lookup: bool,
     /// Set if the cluster has resolved the tag, because the registry is down.
     unconfirmed: OnceLock<Unconfirmed>,
+    /// What the named manifest lists [by platform](by_platform).
+    platforms: OnceLock<Vec<String>>,
 }
 
 impl ImageReader {
@@ -76,6 +78,7 @@ impl ImageReader {
             login,
             is_lookup: false,
             unconfirmed: OnceLock::new(),
+            platforms: OnceLock::new(),
         })
     }
 
@@ -118,6 +121,7 @@ impl ImageReader {
                 length,
                 is_manifest: true,
             });
+            self.platforms.get_or_init(|| by_platform(&bytes));
             let listed = listed(&bytes, platforms);
             for part in listed.map_err(|what| GetError::Usage { what })? {
                 if part.is_manifest {
@@ -141,13 +145,9 @@ impl ImageReader {
 
     /// The claims of a job that has just listed these `parts`.
     pub(crate) async fn claims(&self, parts: &[&Part]) -> Vec<JobNote> {
-        tag::for_job(
-            &self.registries.client.node,
-            &self.name,
-            parts,
-            self.is_unconfirmed(),
-        )
-        .await
+        let node = &self.registries.client.node;
+        let platforms = self.platforms.get_or_init(Vec::new);
+        tag::for_job(node, &self.name, parts, platforms, self.is_unconfirmed()).await
     }
 
     pub(crate) fn is_unconfirmed(&self) -> bool {

@@ -1,5 +1,7 @@
 //! Gives the [rule](crate::catalogue::rule) the images that a tag has had, and records further ones.
 
+use std::collections::BTreeSet;
+
 use dfnode_api::stand_in::Meaning;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
@@ -13,6 +15,7 @@ use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::{Claims, Known, Word, words};
 use crate::catalogue::notes::topic::{Closure, Topic};
 use crate::catalogue::rule::{Choice, Claim};
+use crate::image::manifest::is_own_platform;
 use crate::image::{ImageName, Part};
 
 /// The limit on the note of the digests that a job has of an image.
@@ -112,18 +115,20 @@ impl<'a> Tag<'a> {
         Some(found.iter().filter(|it| !it.unwrap_or(is_promised)).count())
     }
 
-    /// The parts that a current job has of `digest`. If this host has read that index, they include the manifest of its
-    /// own platform.
+    /// The parts that a current job has of `digest`, and the manifest of this host's platform, which the job may lack.
     async fn parts_of_job(&self, digest: &str) -> Option<Vec<Vec<Sought>>> {
         let mut found = self.topic.find(&parts_note(digest), Reach::Here).await;
         let note = found.of_pins.pop().or(found.of_job)?;
         let text = self.topic.whole(&note, MAX_PARTS_BYTES).await?;
-        let own = Catalogue::of(self.node)
-            .own_manifests(self.image.at(digest))
-            .await
-            .unwrap_or_default();
-        let digests = text.split(' ').chain(own.iter().map(String::as_str));
-        digests.map(|it| self.sought(it)).collect()
+        let mut digests = BTreeSet::new();
+        for word in text.split(' ') {
+            match word.split_once('=') {
+                Some((platform, digest)) if is_own_platform(platform) => _ = digests.insert(digest),
+                Some(_) => {}
+                None => _ = digests.insert(word),
+            }
+        }
+        digests.into_iter().map(|it| self.sought(it)).collect()
     }
 
     fn sought(&self, digest: &str) -> Option<Vec<Sought>> {
@@ -166,6 +171,7 @@ pub(crate) async fn for_job(
     node: &Handle,
     image: &ImageName,
     parts: &[&Part],
+    platforms: &[String],
     is_unconfirmed: bool,
 ) -> Vec<JobNote> {
     let digests: Vec<_> = parts
@@ -186,7 +192,10 @@ pub(crate) async fn for_job(
             let claims = Claims::of(&tag.topic, &tag.name);
             let mut texts = Vec::new();
             if notes.is_empty() {
-                texts.push((parts_note(digest), digests.join(" ")));
+                texts.push((
+                    parts_note(digest),
+                    [&digests[..], platforms].concat().join(" "),
+                ));
             }
             if is_unconfirmed {
                 notes.extend(claims.for_unconfirmed_job(&known, digest).await);

@@ -328,6 +328,20 @@ fn a_look_at_a_manifest_hides_no_image() {
 }
 
 #[test]
+fn a_job_for_another_platform_hides_no_image() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([holder, other], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("team/app:1", &[b"old"]).by_tag;
+    let pin = ["pin", &image, "--hosts", holder.name(), "--wait"];
+    holder.ok(&pin);
+    registry.push_index("team/app:1", &["amd64", "arm64", "s390x"]);
+    holder.ok(&[&pin[..], &["--platform", "linux/s390x"]].concat());
+    other.wait_for_line(&["jobs"], &["ready", "s390x"]);
+    registry.fail_with(429);
+    assert_eq!(other.pull(&image, &[]).unwrap(), [b"old"]);
+}
+
+#[test]
 fn a_pin_in_an_outage_outranks_no_later_image() {
     let cluster = Cluster::start(&[""; 4]);
     let [earlier, pinning, later, idle] = cluster.each();
