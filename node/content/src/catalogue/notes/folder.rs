@@ -15,7 +15,7 @@ use url::{Position, Url};
 use super::claims::{Claims, Known, Word, words};
 use super::state::Notes;
 use super::topic::{CLOSED, Closure, Topic};
-use super::tree::{Item, Pages, Tree, folders_of};
+use super::tree::{Item, Tree, folders_of};
 use crate::catalogue::Catalogue;
 use crate::catalogue::rule::Choice;
 use crate::{Selection, Target, moved};
@@ -284,15 +284,8 @@ pub(super) async fn note(
         return None;
     };
     let mut tree = None;
-    if lists_versions(request)
-        && page.next.is_none()
-        && !page.entries.iter().any(|it| it.path.ends_with('/'))
-    {
-        let mut pages = Pages::default();
-        pages.add("", page, |_, _| false);
-        tree = pages
-            .finish()
-            .filter(|it| !it.items.is_empty() && is_inside(request, it));
+    if lists_versions(request) && !page.entries.iter().any(|it| it.path.ends_with('/')) {
+        tree = Tree::of_page(page).filter(|it| !it.items.is_empty() && is_inside(request, it));
     }
     let own = Arc::clone(notes);
     let request = request.clone();

@@ -3,13 +3,10 @@
 use std::sync::Arc;
 
 use dfnode_api::stand_in::Meaning;
-use dfnode_http::Wait;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{Hub, Place};
 use dfnode_source::{Entry, Page};
-use dfnode_tracker::{Extent, SourceFailure};
-use tokio::time::timeout;
 
 use super::folder;
 use super::repository::{Repository, Wanted};
@@ -31,30 +28,6 @@ pub(super) fn page_of(folder: &Place, commit: String, tree: Tree) -> Option<Page
 }
 
 impl Notes {
-    /// Whether the source of a folder, a model or one of its files fails, or stays silent.
-    pub async fn is_down(&self, request: &Fetch) -> bool {
-        let mut folder = request.clone();
-        if let Some(Ok(place)) = Place::of(&request.url) {
-            folder.url = place
-                .at(&place.revision, "")
-                .url()
-                .unwrap_or_else(|_| request.url.clone());
-        }
-        let read = folder.for_source(Extent::Probe, Vec::new());
-        let answer = timeout(
-            Wait::PATIENT.silence,
-            Box::pin(self.node.sources().source().list(&read, None)),
-        )
-        .await;
-        matches!(
-            answer,
-            Err(_)
-                | Ok(Err(
-                    SourceFailure::Transient { .. } | SourceFailure::Busy { .. }
-                ))
-        )
-    }
-
     pub(super) fn repository(
         self: &Arc<Self>,
         request: &Fetch,

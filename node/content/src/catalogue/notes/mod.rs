@@ -8,6 +8,7 @@
 //! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
 //!   `tree`. [`crate::registry`] words those of images.
 //! - `stand_in` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
+//!   `noting` writes what a hub has said.
 //! - `meaning` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
@@ -16,6 +17,7 @@ mod folder;
 pub mod job;
 mod long;
 mod meaning;
+mod noting;
 mod repository;
 mod stand_in;
 mod state;

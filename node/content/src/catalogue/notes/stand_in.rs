@@ -8,19 +8,20 @@ use dfnode_api::stand_in::{Answer, Attempt, Filters, Meaning, StandIn, Witness};
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, Place, Question, may_be_on_display};
+use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::{Page, ReadRequest, Redacted, secrets};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::folder;
 use super::meaning::page_of;
-use super::repository::{Recalled, Record, Repository, Wanted, anonymous};
+use super::noting::{note_file, note_listing};
+use super::repository::{Recalled, Repository, Wanted, anonymous};
 use super::state::Notes;
 use super::topic::key_of;
-use super::tree::Pages;
+use super::tree::Tree;
 use crate::Selection;
 
 /// How many retries must fail before a job's listing answers for a folder. The folder may have grown since the job.
@@ -120,6 +121,20 @@ impl Notes {
         } else {
             Allowed::Held
         }
+    }
+
+    /// Whether the source of a folder, a model or one of its files fails, or stays silent.
+    pub async fn is_down(&self, request: &Fetch) -> bool {
+        let mut folder = request.clone();
+        if let Some(Ok(place)) = Place::of(&request.url)
+            && let Ok(top) = place.at(&place.revision, "").url()
+        {
+            folder.url = top;
+        }
+        let read = probe(&folder);
+        let listing = Box::pin(self.node.sources().source().list(&read, None));
+        let answer = timeout(Wait::PATIENT.silence, listing).await;
+        answer.ok().is_none_or(|it| is_down(&it))
     }
 
     /// Whether something else than the hub answers at its address, so that a 404 says nothing about `place`.
@@ -240,16 +255,12 @@ impl Notes {
             Err(SourceFailure::Refused { .. }) if is_bare(request) && place.path.is_empty() => {
                 repository.close().await;
             }
-            Ok(page) if page.next.is_none() && is_ordinary(request) && repository.takes_notes() => {
-                let mut pages = Pages::default();
-                pages.add("", page, |_, _| false);
+            Ok(page) if is_ordinary(request) && repository.takes_notes() => {
                 let commit = page.commit.as_ref().unwrap_or(&place.revision).clone();
-                self.spawn(Box::pin(note_listing(
-                    repository,
-                    request.clone(),
-                    commit,
-                    pages,
-                )));
+                if let Some(tree) = Tree::of_page(page) {
+                    let noting = note_listing(repository, request.clone(), commit, tree);
+                    self.spawn(Box::pin(noting));
+                }
             }
             Ok(_) | Err(_) => {}
         }
@@ -411,41 +422,6 @@ async fn note_owner(notes: Arc<Notes>, repository: Repository, request: Fetch) {
     if let Ok(Some(full)) = source.with_owner(&probe(&request), &repository.place).await {
         repository.write_full_name(full.repository).await;
     }
-}
-
-async fn note_file(repository: Repository, request: Fetch, answer: Result<File, SourceFailure>) {
-    if answer.is_ok() {
-        repository.check_reopening(&request).await;
-    }
-    match answer {
-        Ok(file) if repository.takes_notes() => {
-            let place = repository.place.at(&file.revision, &repository.place.path);
-            if !request.has_credentials() || repository.is_public(&request, &place).await {
-                repository
-                    .write_file(&place.revision, &Record::File(file))
-                    .await;
-            }
-        }
-        Err(SourceFailure::Refused { .. }) => repository.check_refusal(&request).await,
-        Ok(_) | Err(_) => {}
-    }
-}
-
-async fn note_listing(repository: Repository, request: Fetch, commit: String, pages: Pages) {
-    let Some(tree) = pages.finish() else { return };
-    if request.has_credentials() {
-        let folder = &repository.place;
-        let sample = tree
-            .items
-            .iter()
-            .find(|it| !may_be_on_display(&it.path) && !it.path.ends_with('/'));
-        let Some(sample) = sample else { return };
-        let sample = folder.at(&commit, &format!("{}{}", folder.path, sample.path));
-        if !repository.is_public(&request, &sample).await {
-            return;
-        }
-    }
-    repository.write_tree(&commit, &tree).await;
 }
 
 impl StandIn for Notes {

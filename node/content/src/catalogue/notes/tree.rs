@@ -60,6 +60,16 @@ impl Tree {
         }
     }
 
+    /// The tree of a download's listing. Returns `None` if that has further pages, or is too long.
+    pub(super) fn of_page(page: &Page) -> Option<Self> {
+        if page.next.is_some() {
+            return None;
+        }
+        let mut pages = Pages::default();
+        pages.add("", page, |_, _| false);
+        pages.finish()
+    }
+
     /// Reads the text of a note, which a member may have written.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let tree: Self = serde_json::from_str(text).ok()?;

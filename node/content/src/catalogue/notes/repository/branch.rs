@@ -15,7 +15,7 @@ use crate::Selection;
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::{Claims, HAS_CLAIM, Known, words};
 use crate::catalogue::notes::topic::{CLOSED, Closure};
-use crate::catalogue::notes::tree::{Pages, Tree, folders_of};
+use crate::catalogue::notes::tree::{Tree, folders_of};
 use crate::catalogue::rule::{self, Choice, Claim};
 use crate::target::key_of_place;
 
@@ -282,12 +282,8 @@ impl Repository {
             .list(&read, None)
             .await
             .ok()?;
-        if page.next.is_none() {
-            let mut pages = Pages::default();
-            pages.add("", &page, |_, _| false);
-            let tree = pages.finish()?;
-            self.topic.write(self.tree_texts(commit, &tree).await).await;
-        }
+        let tree = Tree::of_page(&page)?;
+        self.topic.write(self.tree_texts(commit, &tree).await).await;
         Some(())
     }
 

@@ -1,0 +1,51 @@
+//! Notes what a hub has told a caller, as far as it tells that to anybody.
+
+use dfnode_node::get::Fetch;
+use dfnode_source::hubs::{File, may_be_on_display};
+use dfnode_tracker::SourceFailure;
+
+use super::repository::{Record, Repository};
+use super::tree::Tree;
+
+pub(super) async fn note_file(
+    repository: Repository,
+    request: Fetch,
+    answer: Result<File, SourceFailure>,
+) {
+    if answer.is_ok() {
+        repository.check_reopening(&request).await;
+    }
+    match answer {
+        Ok(file) if repository.takes_notes() => {
+            let place = repository.place.at(&file.revision, &repository.place.path);
+            if !request.has_credentials() || repository.is_public(&request, &place).await {
+                repository
+                    .write_file(&place.revision, &Record::File(file))
+                    .await;
+            }
+        }
+        Err(SourceFailure::Refused { .. }) => repository.check_refusal(&request).await,
+        Ok(_) | Err(_) => {}
+    }
+}
+
+pub(super) async fn note_listing(
+    repository: Repository,
+    request: Fetch,
+    commit: String,
+    tree: Tree,
+) {
+    if request.has_credentials() {
+        let folder = &repository.place;
+        let sample = tree
+            .items
+            .iter()
+            .find(|it| !may_be_on_display(&it.path) && !it.path.ends_with('/'));
+        let Some(sample) = sample else { return };
+        let sample = folder.at(&commit, &format!("{}{}", folder.path, sample.path));
+        if !repository.is_public(&request, &sample).await {
+            return;
+        }
+    }
+    repository.write_tree(&commit, &tree).await;
+}
