@@ -107,71 +107,207 @@ async fn answer(
         }
     }
     found.retain(|job| job.is_listed || job.is_active());
-    let is_being_read = found.iter().any(|job| !job.is_listed);
-    let mut access = JobAccess {
-        jobs,
-        actor,
-        login,
-        fetch: None,
-        earlier: 0,
-        is_lookup: true,
-    };
-    let mut last = target.clone();
-    let mut has = Box::pin(by_jobs(jobs, asker, found, &mut last, is_id)).await;
-    if is_id {
-        return Ok(plain(has == Some(true)));
-    }
-    if has.is_none() {
-        has = by_catalogue(jobs, asker, &last).await;
-    }
-    let meaning = Box::pin(jobs.notes.would_mean(&target)).await;
-    let mut has_meant = None;
-    if let Some(meaning) = &meaning
-        && has != Some(true)
-    {
-        if let Some(exact) = at_version(&target, &meaning.version) {
-            has_meant = by_catalogue(jobs, asker, &exact).await;
-        }
-        if has_meant.is_none() {
-            has_meant = Box::pin(jobs.notes.has_folder(&target)).await;
-        }
-    }
-    // While the source answers, the version that it named last counts. So its state matters only if the answers differ.
-    if let Some(meaning) = &meaning
-        && !is_offline
-        && !is_being_read
-        && has_meant.is_some()
-        && has != has_meant
-        && Box::pin(is_in_effect(&mut access, &target, meaning)).await
-    {
-        has = has_meant;
-    }
-    let has = match has {
-        Some(has) => has,
-        None => !is_offline && Box::pin(by_source(&mut access, asker, &last)).await?,
-    };
-    // The name of public content may still be another user's secret.
-    Ok(match meaning {
-        Some(meaning) if has || has_meant == Some(true) || asker.0.may_see(Some(&[])) => HasReply {
-            has,
-            meaning: Some(meaning.to_string()),
-            version: Some(meaning.version),
-            passed_over: meaning.passed_over,
+    let mut inquiry = Inquiry {
+        access: JobAccess {
+            jobs,
+            actor,
+            login,
+            fetch: None,
+            earlier: 0,
+            is_lookup: true,
         },
-        Some(_) | None => plain(has),
-    })
+        asker,
+        is_offline,
+    };
+    if !is_id {
+        return Box::pin(inquiry.decide(&target, found)).await;
+    }
+    Ok(plain(match found.first() {
+        Some(job) => inquiry.may_see(job).await && here::here(jobs, job).is_ready,
+        None => false,
+    }))
 }
 
-/// Whether a download would get the version of `meaning` at present.
-async fn is_in_effect(access: &mut JobAccess<'_>, target: &Target, meaning: &Meaning) -> bool {
-    let jobs = access.jobs;
-    let Some(url) = target.url() else {
-        let contents = resolve(target, &Selection::default(), access).await;
-        return contents.is_ok_and(|it| it.version.as_ref() == Some(&meaning.version));
-    };
-    match access.request(&jobs.cx.node.hooks().normalized(url).await) {
-        Ok(request) => jobs.notes.is_down(&request).await,
-        Err(_) => false,
+/// One caller's question about a name.
+struct Inquiry<'a> {
+    access: JobAccess<'a>,
+    asker: (Principal, u32),
+    is_offline: bool,
+}
+
+impl Inquiry<'_> {
+    /// Answers for the name's latest version. While the source is down, the version that the rule chooses counts too.
+    async fn decide(&mut self, target: &Target, found: Vec<Arc<Job>>) -> Result<HasReply, Error> {
+        let jobs = self.access.jobs;
+        let is_being_read = found.iter().any(|job| !job.is_listed);
+        let meaning = Box::pin(jobs.notes.would_mean(target)).await;
+        let mut latest = meaning
+            .as_ref()
+            .map(|it| it.passed_over.as_ref().unwrap_or(&it.version).as_str());
+        // The rule does not hear of the downloads of a data set.
+        if target.place().is_some_and(|it| it.kind != "models") {
+            latest = None;
+        }
+        let mut wanted = target.clone();
+        let mut has = None;
+        if let Some(job) = Box::pin(self.deciding_job(target, found, latest)).await {
+            if Box::pin(self.has_at_least(&job, target, latest)).await {
+                has = Some(true);
+            } else if let Some(own) = one_of_several(&job, target) {
+                wanted = own;
+            } else {
+                has = Some(false);
+            }
+        }
+        if has.is_none() {
+            has = self.has_listed(&wanted).await;
+        }
+        let mut has_meant = None;
+        if let Some(meaning) = &meaning
+            && has != Some(true)
+        {
+            has_meant = self.has_version(target, &meaning.version).await;
+            if has_meant.is_none() {
+                has_meant = Box::pin(jobs.notes.has_folder(target)).await;
+            }
+            // The state of the source matters only if the answers differ.
+            let may_ask = !self.is_offline && !is_being_read;
+            if may_ask
+                && has_meant.is_some()
+                && has != has_meant
+                && Box::pin(self.is_in_effect(target, meaning)).await
+            {
+                has = has_meant;
+            }
+        }
+        let has = match has {
+            Some(has) => has,
+            None => !self.is_offline && Box::pin(self.ask_source(&wanted)).await?,
+        };
+        // The name of public content may still be another user's secret.
+        let may_know = has || has_meant == Some(true) || self.asker.0.may_see(Some(&[]));
+        let meaning = meaning.filter(|_| may_know);
+        Ok(HasReply {
+            has,
+            meaning: meaning.as_ref().map(ToString::to_string),
+            version: meaning.as_ref().map(|it| it.version.clone()),
+            passed_over: meaning.and_then(|it| it.passed_over),
+        })
+    }
+
+    async fn may_see(&self, job: &Job) -> bool {
+        let tasks = job.files.iter().map(|file| file.task).collect();
+        let hooks = self.access.jobs.cx.node.hooks();
+        hooks.may_see(self.asker.0, tasks).await
+    }
+
+    /// The job that says which files are wanted: that of the `latest` version, or else the first that was `found`.
+    async fn deciding_job(
+        &self,
+        target: &Target,
+        mut found: Vec<Arc<Job>>,
+        latest: Option<&str>,
+    ) -> Option<Arc<Job>> {
+        if let Some(latest) = latest {
+            found.sort_by_key(|job| version_in(job, target).is_some_and(|it| it != latest));
+        }
+        for job in found {
+            if !self.may_see(&job).await {
+                break;
+            }
+            if !is_for_other_platform(self.access.jobs, &job, target).await {
+                return Some(job);
+            }
+        }
+        None
+    }
+
+    /// Whether this host has the job's files, or a later version of `target`.
+    async fn has_at_least(&self, job: &Job, target: &Target, latest: Option<&str>) -> bool {
+        let jobs = self.access.jobs;
+        if here::here(jobs, job).is_ready || Box::pin(has_file_of(jobs, job, target)).await {
+            return true;
+        }
+        let has_versions = matches!(target, Target::Image(_) | Target::Model(_));
+        if let Some(latest) = latest
+            && has_versions
+            && job.feed.notes.is_some()
+            && job.is_listed
+        {
+            return self.has_version(target, latest).await == Some(true);
+        }
+        // A listing does not show which files a running job has yet to renew.
+        if !has_versions && (job.is_active() || job.spec.share.is_some()) {
+            return false;
+        }
+        // The rule has no numbers for private content, so only the time tells what came after the job.
+        let later = look_for(&jobs.cx.node, self.asker, target, job.spec.created);
+        Box::pin(later).await == Presence::Whole
+    }
+
+    async fn has_version(&self, target: &Target, version: &str) -> Option<bool> {
+        self.has_listed(&at_version(target, version)?).await
+    }
+
+    /// Returns `None` if the catalogue does not list the files of `target`.
+    async fn has_listed(&self, target: &Target) -> Option<bool> {
+        let jobs = self.access.jobs;
+        enter_jobs(jobs).await;
+        let known = Box::pin(look_for(&jobs.cx.node, self.asker, target, 0)).await;
+        (known != Presence::Unknown).then_some(known == Presence::Whole)
+    }
+
+    /// Whether a download would get the version of `meaning` at present.
+    async fn is_in_effect(&mut self, target: &Target, meaning: &Meaning) -> bool {
+        let jobs = self.access.jobs;
+        let Some(url) = target.url() else {
+            let contents = resolve(target, &Selection::default(), &mut self.access).await;
+            return contents.is_ok_and(|it| it.version.as_ref() == Some(&meaning.version));
+        };
+        let url = jobs.cx.node.hooks().normalized(url).await;
+        match self.access.request(&url) {
+            Ok(request) => jobs.notes.is_down(&request).await,
+            Err(_) => false,
+        }
+    }
+
+    /// Asks the source which files `target` has.
+    async fn ask_source(&mut self, target: &Target) -> Result<bool, Error> {
+        let jobs = self.access.jobs;
+        let node = &jobs.cx.node;
+        let all = Selection::default();
+        let Some(url) = target.url() else {
+            // The registry's answer shows that the asker may know of these parts.
+            let parts = Box::pin(resolve(target, &all, &mut self.access))
+                .await?
+                .files;
+            let store = node.hooks().store().ok_or_else(OpError::stopping)?;
+            // An engine that has pulled the image by its tag may never have asked for a manifest by its digest.
+            let mut blobs = parts
+                .iter()
+                .filter(|file| file.part().is_none_or(|part| !part.is_manifest));
+            return Ok(blobs.all(|it| {
+                tasks_at(&it.entry.url)
+                    .into_iter()
+                    .flatten()
+                    .any(|task| store.has_all(task))
+            }));
+        };
+        let mut folder = url.clone();
+        if !target.is_folder() {
+            folder.set_path(url.path().trim_end_matches(|it| it != '/'));
+        }
+        let (catalogue, folder) = (Catalogue::of(node), Target::Folder(folder));
+        let listing = Box::pin(resolve(&folder, &all, &mut self.access));
+        let listed = catalogue.only_looking(target, listing).await;
+        match listed {
+            Ok(_) => Ok(self.has_listed(target).await == Some(true)),
+            Err(Error::Source(_, GetError::NotFound)) if target.place().is_some() => Ok(false),
+            Err(error) => Err(Error::Failed(format!(
+                "cannot tell: this host has no list of the files of {target} to compare its cache with ({error}); \
+                 `dfnode ls` shows the cached files, and `dfnode has` takes each of them"
+            ))),
+        }
     }
 }
 
@@ -187,92 +323,6 @@ fn at_version(target: &Target, version: &str) -> Option<Target> {
         url = Target::of_url(&url, false).key().parse().ok()?;
     }
     Some(Target::of_url(&url, false))
-}
-
-async fn by_catalogue(jobs: &Jobs, asker: (Principal, u32), target: &Target) -> Option<bool> {
-    enter_jobs(jobs).await;
-    let known = Box::pin(look_for(&jobs.cx.node, asker, target, 0)).await;
-    (known != Presence::Unknown).then_some(known == Presence::Whole)
-}
-
-/// The answer of the jobs that were `found` under the name. Without one, they may have given `target` its version.
-async fn by_jobs(
-    jobs: &Jobs,
-    asker: (Principal, u32),
-    found: Vec<Arc<Job>>,
-    target: &mut Target,
-    is_id: bool,
-) -> Option<bool> {
-    let node = &jobs.cx.node;
-    for job in found {
-        let tasks = job.files.iter().map(|file| file.task).collect();
-        if !node.hooks().may_see(asker.0, tasks).await {
-            break;
-        }
-        let is_ready = here::here(jobs, &job).is_ready;
-        if !is_id && is_for_other_platform(jobs, &job, target).await {
-            continue;
-        }
-        if is_ready || is_id {
-            return Some(is_ready);
-        }
-        if Box::pin(has_file_of(jobs, &job, target)).await {
-            return Some(true);
-        }
-        // This host may have another version by now. A listing does not show which files a running job has yet to renew.
-        let is_version = matches!(target, Target::Image(_) | Target::Model(_));
-        if (is_version || !job.is_active() && job.spec.share.is_none())
-            && Box::pin(look_for(node, asker, target, job.spec.created)).await == Presence::Whole
-        {
-            return Some(true);
-        }
-        let Some(version) = one_of_several(&job, target) else {
-            return Some(false);
-        };
-        *target = version;
-        break;
-    }
-    None
-}
-
-/// Asks the source which files `target` has.
-async fn by_source(
-    access: &mut JobAccess<'_>,
-    asker: (Principal, u32),
-    target: &Target,
-) -> Result<bool, Error> {
-    let jobs = access.jobs;
-    let node = &jobs.cx.node;
-    let all = Selection::default();
-    let Some(url) = target.url() else {
-        // The registry's answer shows that the asker may know of these parts.
-        let parts = Box::pin(resolve(target, &all, access)).await?.files;
-        let store = node.hooks().store().ok_or_else(OpError::stopping)?;
-        // An engine that has pulled the image by its tag may never have asked for a manifest by its digest.
-        let mut blobs = parts
-            .iter()
-            .filter(|file| file.part().is_none_or(|part| !part.is_manifest));
-        return Ok(blobs.all(|it| {
-            tasks_at(&it.entry.url)
-                .into_iter()
-                .flatten()
-                .any(|task| store.has_all(task))
-        }));
-    };
-    let mut folder = url.clone();
-    if !target.is_folder() {
-        folder.set_path(url.path().trim_end_matches(|it| it != '/'));
-    }
-    let (catalogue, folder) = (Catalogue::of(node), Target::Folder(folder));
-    let listing = Box::pin(resolve(&folder, &all, access));
-    match catalogue.only_looking(target, listing).await {
-        Ok(_) => Ok(by_catalogue(jobs, asker, target).await == Some(true)),
-        Err(Error::Source(_, GetError::NotFound)) if target.place().is_some() => Ok(false),
-        Err(error) => Err(Error::Failed(format!(
-            "cannot tell: this host has no list of the files of {target} to compare its cache with ({error}); \
-             `dfnode ls` shows the cached files, and `dfnode has` takes each of them"
-        ))),
-    }
 }
 
 /// Whether `target` is one file of `job`, and this host has the job's version of it or a later one.
@@ -312,8 +362,7 @@ async fn is_for_other_platform(jobs: &Jobs, job: &Job, target: &Target) -> bool 
         return false;
     };
     enter_jobs(jobs).await;
-    let resolved = job.feed.resolved.iter().find(|it| it.name == target.key());
-    let digest = resolved.and_then(|it| it.version.as_deref());
+    let digest = version_in(job, target);
     // The job of an older release names no digest, and its first file is the named manifest.
     let first = job.files.first().filter(|_| job.spec.names.len() == 1);
     let Some(digest) = digest.or_else(|| first?.url.split('#').next()?.rsplit('/').next()) else {
@@ -327,11 +376,15 @@ async fn is_for_other_platform(jobs: &Jobs, job: &Job, target: &Target) -> bool 
 
 /// The version of an image or model that a job has beside other names, which the asker does not wait for.
 fn one_of_several(job: &Job, target: &Target) -> Option<Target> {
-    let (key, mut names) = (target.key(), job.feed.resolved.iter());
-    let own = names.find(|it| it.name == key && job.spec.names.len() > 1)?;
-    let version = own
-        .version
-        .as_ref()
-        .filter(|_| matches!(target, Target::Image(_) | Target::Model(_)))?;
-    at_version(target, version)
+    if job.spec.names.len() < 2 || !matches!(target, Target::Image(_) | Target::Model(_)) {
+        return None;
+    }
+    at_version(target, version_in(job, target)?)
+}
+
+/// The digest or commit that a job has of `target`.
+fn version_in<'a>(job: &'a Job, target: &Target) -> Option<&'a str> {
+    let key = target.key();
+    let resolved = job.feed.resolved.iter().find(|it| it.name == key)?;
+    resolved.version.as_deref()
 }
