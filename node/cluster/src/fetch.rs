@@ -43,6 +43,8 @@ pub(crate) struct Begun {
 /// A version that is in the cache.
 pub(crate) struct Fetched {
     pub(crate) task: TaskId,
+    /// The task of its file. It differs from `task` if the version lies aside.
+    pub(crate) file_task: TaskId,
     pub(crate) version: VersionId,
     /// The inode of its file. An empty version may have none.
     pub(crate) inode: Option<u64>,
@@ -162,6 +164,7 @@ impl Begun {
                 GetEvent::Restarted => watch(Step::Progress(0, None)),
                 GetEvent::Done(summary) => {
                     return Ok(current.map(|(task, version, inode)| Fetched {
+                        file_task: self.download.file_task().unwrap_or(task),
                         task,
                         version,
                         inode,

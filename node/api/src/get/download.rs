@@ -62,6 +62,8 @@ struct Shared {
     output: OutputSlot,
     /// Whether the node compares the whole file with a digest.
     has_digest: AtomicBool,
+    /// See [`Download::file_task`].
+    file_task: OnceLock<TaskId>,
     /// See [`Download::saved`].
     saved: AtomicU64,
     /// See [`Download::has_parent`].
@@ -159,6 +161,12 @@ impl Download {
         self.shared.confirmation_age.get().copied()
     }
 
+    /// The task of the file, if the download gets a version that lies aside under another id.
+    #[doc(hidden)]
+    pub fn file_task(&self) -> Option<TaskId> {
+        self.shared.file_task.get().copied()
+    }
+
     pub(super) fn has_digest(&self) -> bool {
         self.shared.has_digest.load(Relaxed)
     }
@@ -232,6 +240,12 @@ impl DownloadSender {
         if let Some(tally) = &mut *self.shared.tally() {
             tally.set_task(task);
         }
+    }
+
+    /// Sets [`Download::file_task`].
+    #[doc(hidden)]
+    pub fn set_file_task(&self, task: TaskId) {
+        let _ = self.shared.file_task.set(task);
     }
 
     /// Says whether the version that starts next has a digest.

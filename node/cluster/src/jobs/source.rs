@@ -275,7 +275,7 @@ impl JobSource {
             .proofs(fetched.task, with_supplier)
             .await;
         self.known.lock().notes.extend(proofs);
-        list((fetched.task, fetched.version), fetched.length).ok_or_else(unshared)
+        list((fetched.file_task, fetched.version), fetched.length).ok_or_else(unshared)
     }
 
     /// Has a version listed. Returns `None` if the cache does not have it.

@@ -123,6 +123,9 @@ impl Callers {
             number: self.last_number,
         };
         job.sender.set_task(task);
+        if earlier.is_some() {
+            job.sender.set_file_task(asked_for);
+        }
         if job.request.source == SourcePolicy::Only {
             return Stage::Direct {
                 caller,
