@@ -130,7 +130,9 @@ impl Scene {
                         assert_eq!(version, self.meta.version);
                         Is::Granted
                     }
-                    Decision::Dismissed(Dismissal::Failed(_)) => Is::Failed,
+                    Decision::Dismissed(Dismissal::Failed(_) | Dismissal::Unavailable(_)) => {
+                        Is::Failed
+                    }
                     Decision::Dismissed(Dismissal::Moved(_)) => Is::Moved,
                     Decision::Dismissed(Dismissal::Direct) => Is::Direct,
                 },
