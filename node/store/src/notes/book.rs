@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::{Found, MAX_NOTE_BYTES, Note, number_of};
+use super::{Found, MAX_NOTE_BYTES, Note, joined, number_of};
 
 /// The file in the data folder.
 const FILE: &str = "notes";
@@ -208,7 +208,12 @@ impl Book {
                     && !entry.text.is_empty()
                     && had.is_none_or(|had| had.rank() < entry.rank())
                 {
-                    self.insert(&mut pages.own, id, entry.clone());
+                    let mut own = entry.clone();
+                    // The versions of ended jobs may still be in the cache.
+                    if let Some(text) = had.and_then(|had| joined(&own.text, &had.text)) {
+                        own.text = text;
+                    }
+                    self.insert(&mut pages.own, id, own);
                 }
                 pages.carried.insert((id, job), entry);
             }

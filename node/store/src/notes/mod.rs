@@ -52,6 +52,24 @@ fn number_of(text: &str) -> u64 {
     parts.and_then(|it| it.0.parse().ok()).unwrap_or(0)
 }
 
+/// How many entries a joined list keeps. Eight digests fit a note.
+const MAX_JOINED: usize = 8;
+
+/// Appends the entries of an `earlier` [numbered](Note::numbered) JSON list to a `later` one. `None` for other texts.
+fn joined(later: &str, earlier: &str) -> Option<String> {
+    let list = |text: &str| -> Option<Vec<serde_json::Value>> {
+        serde_json::from_str(text.strip_prefix('@')?.split_once(' ')?.1).ok()
+    };
+    let mut all = list(later)?;
+    for entry in list(earlier)? {
+        if all.len() < MAX_JOINED && !all.contains(&entry) {
+            all.push(entry);
+        }
+    }
+    let text = Note::numbered(number_of(later), &serde_json::to_string(&all).ok()?);
+    (text.len() <= MAX_NOTE_BYTES).then_some(text)
+}
+
 /// The notes of one name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -32,6 +32,16 @@ fn the_youngest_counts_and_private_notes_stay() {
 }
 
 #[test]
+fn the_lists_of_ended_jobs_are_joined() {
+    let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+    for (job, text) in [(1, "@1 [\"a\"]"), (2, "@2 [\"b\"]")] {
+        book.carry(job, vec![JobNote::new(&NAME, note(text, 0, true))], true);
+        book.release(job);
+    }
+    assert_eq!(text(book.find(&NAME).own), "@2 [\"b\",\"a\"]");
+}
+
+#[test]
 fn a_number_outranks_any_age() {
     let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     let id = book.ids(&NAME).next().unwrap();
