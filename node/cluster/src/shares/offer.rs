@@ -1,7 +1,7 @@
 //! Takes a user's open files, and keeps them until a share names them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dfnode_base::descriptor::{Descriptor, run_aside};
@@ -120,9 +120,17 @@ struct Offer {
     /// What it takes of the cache.
     copied_bytes: u64,
     pin: Option<UnsavedHold>,
+    /// The first failure of its batch. That removes the other files, whose own errors would mislead.
+    refusal: Arc<OnceLock<String>>,
 }
 
 impl Waiting {
+    /// The refusal that the waiting files of a batch have in common.
+    fn refusal_of(&self, batch: u64) -> Arc<OnceLock<String>> {
+        let sibling = self.files.values().find(|it| it.batch == batch);
+        sibling.map_or_else(Arc::default, |it| Arc::clone(&it.refusal))
+    }
+
     /// Adds a file. Only the newest copies that fit `room` stay safe from eviction, because no share can have more.
     fn add(&mut self, task: TaskId, offer: Offer, room: u64) {
         self.files.insert(task, offer);
@@ -205,21 +213,27 @@ pub(crate) async fn offer_file(
         pin,
     } = offered;
     let batch = request.batch.unwrap_or_default();
-    let offer = Offer {
-        batch: batch.id,
-        at: Instant::now(),
-        copied_bytes: if request.copy { length } else { 0 },
-        pin: Some(pin),
-    };
     let store = hooks.store().ok_or_else(OpError::stopping)?;
     let room = store.space().await.share_bytes();
     let task = address.task();
-    offers.of_user(uid, |it| it.add(task, offer, room));
+    let refusal = offers.of_user(uid, |waiting| {
+        let refusal = waiting.refusal_of(batch.id);
+        let offer = Offer {
+            batch: batch.id,
+            at: Instant::now(),
+            copied_bytes: if request.copy { length } else { 0 },
+            pin: Some(pin),
+            refusal: Arc::clone(&refusal),
+        };
+        waiting.add(task, offer, room);
+        refusal
+    });
     offers.changed.notify_one();
     let mut notes = Vec::new();
     if request.copy
         && let Err(error) = Box::pin(copy(&shares, &store, uid, &batch, task, &mut notes)).await
     {
+        notes.insert(0, refusal.get_or_init(|| error.to_string()).clone());
         let mut tasks = Vec::new();
         offers.of_user(uid, |it| {
             tasks.extend(
@@ -230,7 +244,6 @@ pub(crate) async fn offer_file(
             )
         });
         offers.end(uid, tasks.into_iter());
-        notes.insert(0, error.to_string());
         return Err(OpError::failed(notes.join("; ")));
     }
     Ok(OfferedFile {
