@@ -177,6 +177,8 @@ fn a_stream_stores_again_once_there_is_room() {
         node.fill_disk(false);
     });
     assert!(node.has(&url), "{}", node.log());
+    wait_until("the summary", || node.log().contains("download done"));
+    assert!(node.log().contains(" from_peers=0 "), "{}", node.log());
 }
 
 #[test]

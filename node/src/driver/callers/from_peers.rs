@@ -15,6 +15,7 @@ use dfnode_tracker::source_retries::MAX_FAILURES;
 use dfnode_tracker::{Availability, BlockIndex, Extent, Meta, SourceFailure};
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, unfold};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::info;
 
@@ -24,6 +25,7 @@ use super::report::{Context, Report};
 use super::sink::{Sink, internal};
 use super::stream::{Origin, Recipient, Stream};
 use crate::driver::stats::Bypass;
+use crate::driver::tasks::TaskState;
 use crate::driver::windows::{Cursor, POLL_PERIOD};
 
 /// A read of the source ends when the peers are this far ahead of it.
@@ -64,8 +66,10 @@ pub(super) struct History {
     pub(super) was_started: bool,
     /// The ranges that were cached when the caller came.
     pub(super) had: Vec<Range<u64>>,
-    /// The stored bytes that this host has read from the source since then, less those already delivered.
-    pub(super) read_earlier: u64,
+    /// The task, which may go on reading the source during the stream.
+    pub(super) state: watch::Receiver<TaskState>,
+    /// How many of the task's bytes from the source came before the caller, or have been delivered.
+    pub(super) counted_from_source: u64,
     /// Whether the source has confirmed the version, and so is not down.
     pub(super) is_confirmed: bool,
 }
@@ -232,23 +236,17 @@ impl<'a> Supplier<'a> {
     }
 
     fn origin_of(&mut self, block: &Range<u64>) -> Origin {
-        if self
-            .history
-            .had
-            .iter()
-            .any(|run| run.contains(&block.start))
-        {
-            Origin::Cache
-        } else if let Some(left) = self
-            .history
-            .read_earlier
-            .checked_sub(block.end - block.start)
-        {
-            self.history.read_earlier = left;
-            Origin::Source
-        } else {
-            Origin::Peers
+        let history = &mut self.history;
+        if history.had.iter().any(|run| run.contains(&block.start)) {
+            return Origin::Cache;
         }
+        let state = history.state.borrow();
+        let counted = history.counted_from_source + (block.end - block.start);
+        if state.from_peers > 0 && counted > state.from_source {
+            return Origin::Peers;
+        }
+        history.counted_from_source = counted;
+        Origin::Source
     }
 
     /// Starts a read of the source if the peers will not do. The tracker fails a caller that has no source.

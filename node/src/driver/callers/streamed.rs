@@ -3,13 +3,15 @@
 //! The caller stays in its task, so the rules for access and for versions apply as they do to the cache.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_api::access::{Decision, Dismissal, Unavailable, must_await_digest};
 use dfnode_api::get::{GetError, GetSummary, SourcePolicy};
 use dfnode_api::wanted::takes_stream;
 use dfnode_base::ambient::Clock;
 use dfnode_tracker::Meta;
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 use super::from_peers::{History, Stop, Supplier};
 use super::report::Report;
@@ -17,6 +19,16 @@ use super::session::{Exit, Session, Step};
 use super::stream::Recipient;
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::TaskState;
+
+/// How long a caller that has all its bytes waits for the cache to have them too.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Waits until a task that is being stored is complete. A stream can be ahead of the cache, and a task stops when its last
+/// caller leaves.
+async fn stored(mut state: watch::Receiver<TaskState>) {
+    let is_settled = |it: &TaskState| it.ready.is_none() || it.completed == Some(it.attempt);
+    drop(timeout(STORE_TIMEOUT, state.wait_for(is_settled)).await);
+}
 
 impl Session {
     /// Whether the task has a window from which this caller can be served. A guest would have to wait for all of the file.
@@ -71,7 +83,6 @@ impl Session {
             task,
             began: self.reported.began,
         };
-        let from_source = self.state.borrow().from_source;
         let is_confirmed = self
             .admission
             .borrow()
@@ -79,7 +90,8 @@ impl Session {
         let history = History {
             was_started: self.reported.started.is_some(),
             had: self.reported.had.clone(),
-            read_earlier: from_source.saturating_sub(self.reported.from_source),
+            state: self.state.clone(),
+            counted_from_source: self.reported.from_source,
             is_confirmed,
         };
         let mut supplier = Supplier::new(&context, to, meta, history);
@@ -97,6 +109,9 @@ impl Session {
         self.follows_draft = false;
         if ended.is_ok() {
             self.note_streamed(meta).await;
+            if request.range.is_none() {
+                stored(self.state.clone()).await;
+            }
         }
         self.end_stream(meta, is_confirmed, ended)
     }
