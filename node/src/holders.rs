@@ -23,6 +23,13 @@ pub struct WantedVersion {
 }
 
 impl WantedVersion {
+    /// The same versions, once `span` has passed.
+    #[must_use]
+    pub fn after(self, span: Duration) -> Self {
+        let max_age = self.max_age.map(|age| age.saturating_add(span));
+        Self { max_age, ..self }
+    }
+
     /// Whether a version would do.
     pub fn accepts(
         &self,
@@ -45,9 +52,19 @@ pub struct OfferedVersion {
     pub age: Duration,
 }
 
+impl OfferedVersion {
+    /// The same offer, once `span` has passed.
+    #[must_use]
+    pub const fn after(self, span: Duration) -> Self {
+        let age = self.age.saturating_add(span);
+        Self { age, ..self }
+    }
+}
+
 /// Knows the hosts that hold each pin.
 pub trait Holders: Debug + Send + Sync {
-    /// Has one of them offer the version that it holds.
+    /// Has one of them offer the version that it holds. The wanted age counts from the call, and the offered one from
+    /// the return.
     fn ask(
         &self,
         wanted: WantedVersion,

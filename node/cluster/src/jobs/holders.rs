@@ -28,6 +28,9 @@ const IN_USE_TIMEOUT: Duration = Duration::from_secs(3);
 const IN_USE_PAUSE: Duration = Duration::from_millis(50);
 /// After this long, the next holder is asked.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A reply that takes longer says too little about a version's age, so the holder is asked again.
+const PROMPT_REPLY: Duration = Duration::from_millis(20);
+const MAX_REPEATS: usize = 3;
 
 /// Asks a member to offer the version of a file that it keeps for a pin, or without a job one in its cache.
 #[derive(Serialize, Deserialize)]
@@ -44,9 +47,12 @@ pub(crate) async fn offer_version(
     Ok(offer(&jobs, job, wanted).await)
 }
 
+/// Offers a version of this host. Both the wanted and the offered age count from the call.
 async fn offer(jobs: &Jobs, job: Option<u32>, wanted: WantedVersion) -> Option<OfferedVersion> {
-    let deadline = Instant::now() + IN_USE_TIMEOUT;
-    while Instant::now() < deadline {
+    let began = Instant::now();
+    while began.elapsed() < IN_USE_TIMEOUT {
+        let delay = began.elapsed();
+        let wanted = wanted.after(delay);
         let offered = match job {
             Some(id) => kept(jobs, id, wanted)?,
             None => cached(jobs, wanted)?,
@@ -58,7 +64,8 @@ async fn offer(jobs: &Jobs, job: Option<u32>, wanted: WantedVersion) -> Option<O
             .offer_version(wanted.task, offered.version)
             .await
         {
-            return Some(offered);
+            let age = offered.age.saturating_sub(delay);
+            return Some(OfferedVersion { age, ..offered });
         }
         sleep(IN_USE_PAUSE).await;
     }
@@ -121,18 +128,66 @@ async fn ask_in_turn(
     job: Option<u32>,
     wanted: WantedVersion,
 ) -> Option<OfferedVersion> {
+    let began = Instant::now();
     let mut asked = BTreeSet::from([jobs.cx.node.peer()]);
     for host in hosts {
         if host.down_since.is_some() || host.member.labels.leech || !asked.insert(host.member.peer)
         {
             continue;
         }
-        let request = OfferVersion { job, wanted };
-        if let Some(Some(offered)) = jobs.members.ask(host, request, HOLDER_TIMEOUT).await {
+        let send = move |wanted: WantedVersion| async move {
+            let request = OfferVersion { job, wanted };
+            jobs.members
+                .ask(host, request, HOLDER_TIMEOUT)
+                .await
+                .flatten()
+        };
+        if let Some(offered) = ask_one(wanted.after(began.elapsed()), send).await {
             return Some(offered);
         }
     }
     None
+}
+
+/// Asks one holder. The wanted age counts from the call, and the offered one from the return.
+///
+/// A version seems older by the time that the request took to arrive, and never newer than it is. So the lowest age of
+/// several replies is the best.
+async fn ask_one<F>(
+    wanted: WantedVersion,
+    send: impl Fn(WantedVersion) -> F,
+) -> Option<OfferedVersion>
+where
+    F: Future<Output = Option<OfferedVersion>>,
+{
+    let began = Instant::now();
+    let mut found = Vec::new();
+    for _ in 0..=MAX_REPEATS {
+        let asked_at = Instant::now();
+        // The holder cannot know how long the request took, so it may rule out only what is too old in any case.
+        let Some(offered) = send(wanted.after(began.elapsed() + HOLDER_TIMEOUT)).await else {
+            break;
+        };
+        found.push((offered, asked_at));
+        if wanted.only.is_some()
+            || asked_at.elapsed() <= PROMPT_REPLY
+            || began.elapsed() >= HOLDER_TIMEOUT
+        {
+            break;
+        }
+    }
+    let now = Instant::now();
+    let offered = newest(&found, now)?;
+    wanted
+        .after(now - began)
+        .accepts(offered, true)
+        .then_some(offered)
+}
+
+/// The last confirmed of some offers, with its age at `now`. Each comes with the moment from which its age counts.
+fn newest(found: &[(OfferedVersion, Instant)], now: Instant) -> Option<OfferedVersion> {
+    let aged = found.iter().map(|&(offered, at)| offered.after(now - at));
+    aged.min_by_key(|it| it.age)
 }
 
 /// The holders of all pins, as the node sees them.
@@ -142,6 +197,7 @@ struct OfPins(Weak<Jobs>);
 impl Holders for OfPins {
     fn ask(&self, wanted: WantedVersion) -> BoxFuture<'_, Option<OfferedVersion>> {
         Box::pin(async move {
+            let began = Instant::now();
             let jobs = self.0.upgrade()?;
             let mut pins: Vec<_> = jobs.all().values().cloned().collect();
             pins.retain(|job| job.spec.is_pin && job.spec.share.is_none() && job.is_active());
@@ -151,18 +207,21 @@ impl Holders for OfPins {
             });
             let mut found = Vec::new();
             for job in pins {
-                match offer(&jobs, Some(job.id), wanted).await {
-                    Some(own) => found.push(own),
-                    None => found.extend(ask(&jobs, &job, wanted).await),
+                let now = Instant::now();
+                if let Some(own) = offer(&jobs, Some(job.id), wanted.after(now - began)).await {
+                    found.push((own, now));
+                } else if let Some(offered) = ask(&jobs, &job, wanted.after(began.elapsed())).await
+                {
+                    found.push((offered, Instant::now()));
                 }
             }
             // The rule for names counts the files of every cache.
             if found.is_empty() && wanted.only.is_some() {
                 let roster = jobs.members.roster();
                 let hosts = roster.all().take(MAX_ASKED_CACHES).collect();
-                return ask_in_turn(&jobs, hosts, None, wanted).await;
+                return ask_in_turn(&jobs, hosts, None, wanted.after(began.elapsed())).await;
             }
-            found.into_iter().min_by_key(|it| it.age)
+            newest(&found, Instant::now())
         })
     }
 }
@@ -170,4 +229,37 @@ impl Holders for OfPins {
 pub(super) fn start(jobs: &Arc<Jobs>) {
     let holders = OfPins(Arc::downgrade(jobs));
     jobs.cx.node.hooks().set_holders(Box::new(holders));
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_tracker::{TaskId, VersionId};
+    use tokio::time::sleep_until;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_messages_do_not_reorder_versions() {
+        let wanted = WantedVersion {
+            task: TaskId::from_bytes([1; 32]),
+            only: None,
+            except: None,
+            max_age: Some(Duration::from_secs(10)),
+            may_be_private: false,
+        };
+        for (age_ms, is_newer) in [(9_800, true), (10_200, false)] {
+            let began = Instant::now();
+            let send = move |wanted: WantedVersion| async move {
+                // The first request waits for a connection, and every reply is slow.
+                sleep_until(began + Duration::from_millis(450)).await;
+                let offered = OfferedVersion {
+                    version: VersionId::from_bytes([2; 32]),
+                    age: Duration::from_millis(age_ms) + began.elapsed(),
+                };
+                sleep(Duration::from_millis(450)).await;
+                wanted.accepts(offered, true).then_some(offered)
+            };
+            assert_eq!(ask_one(wanted, send).await.is_some(), is_newer);
+        }
+    }
 }

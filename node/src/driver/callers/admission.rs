@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dfnode_api::access::{CallerId, Decision, Destination, Dismissal, Unavailable};
 use dfnode_api::get::{GetError, NO_VALIDATOR, SourcePolicy};
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, Need, Ruling, SourceFailure, TaskFailure, TaskId, VersionId};
 use tracing::info;
@@ -84,7 +85,8 @@ impl Callers {
                 }
                 (Ruling::Unconfirmed, Some(meta)) if meta.public && !waiting.is_compared => {
                     let age = tracker.confirmation_age(now, &task);
-                    let compare = || earlier::compare(&self.context, caller, meta.version, age);
+                    let at = Clock::instant(now);
+                    let compare = || earlier::compare(&self.context, at, caller, meta.version, age);
                     waiting.comparison.call_once(compare);
                 }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta)) => {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dfnode_api::access::{CallerId, Destination};
 use dfnode_tracker::VersionId;
+use tokio::time::Instant;
 
 use super::report::{Context, Report};
 use crate::holders::{OfferedVersion, WantedVersion};
@@ -21,7 +22,12 @@ pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Des
     }
     let is_settled = wanted.only.is_some() && !found.is_empty();
     if !is_settled && let Some(holders) = context.news.holders.get() {
-        found.extend(holders.ask(wanted).await);
+        let began = Instant::now();
+        let offered = holders.ask(wanted).await;
+        for own in &mut found {
+            *own = own.after(began.elapsed());
+        }
+        found.extend(offered);
     }
     if let Some(version) = wanted.only
         && wanted.except != wanted.only
@@ -34,10 +40,11 @@ pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Des
     Some(Destination::Earlier(newest.version, newest.age))
 }
 
-/// Reports whether a version that lies aside is newer than the task's, which the source confirmed `age` ago. The
-/// coordinator does not see such versions.
+/// Reports whether a version that lies aside is newer than the task's, which the source confirmed `age` before `now`.
+/// The coordinator does not see such versions.
 pub(super) fn compare(
     context: &Context,
+    now: Instant,
     caller: CallerId,
     version: VersionId,
     age: Option<Duration>,
@@ -51,7 +58,7 @@ pub(super) fn compare(
     };
     let own = context.clone();
     context.spawn(async move {
-        let newer = find(&own, wanted).await;
+        let newer = find(&own, wanted.after(now.elapsed())).await;
         own.report(Report::Compared(caller, newer)).await;
     });
 }
