@@ -35,11 +35,11 @@ pub(super) async fn command(
     };
     let name = located.map_or(name, String::from);
     let (mut login, mut said, mut attempt) = (None, String::new(), 0_u32);
-    let mut is_passed_over = false;
+    let mut knows_version = false;
     let reply = loop {
-        let is_offline = is_passed_over && !attempt.is_multiple_of(QUESTIONS_PER_PROBE);
+        let is_offline = knows_version && !attempt.is_multiple_of(QUESTIONS_PER_PROBE);
         let asked = Box::pin(ask(&name, &mut login, is_offline, common)).await;
-        is_passed_over = asked.as_ref().is_ok_and(|it| it.passed_over.is_some());
+        knows_version = asked.as_ref().is_ok_and(|it| it.version.is_some());
         let why = match asked {
             Ok(reply) if reply.has || !waits => break reply,
             Err(failure) if !waits || matches!(failure.exit, Exit::Usage | Exit::Cluster) => {

@@ -139,7 +139,6 @@ impl Inquiry<'_> {
     /// Answers for the name's latest version. While the source is down, the version that the rule chooses counts too.
     async fn decide(&mut self, target: &Target, found: Vec<Arc<Job>>) -> Result<HasReply, Error> {
         let jobs = self.access.jobs;
-        let is_being_read = found.iter().any(|job| !job.is_listed);
         let meaning = Box::pin(jobs.notes.would_mean(target)).await;
         let mut latest = meaning
             .as_ref()
@@ -171,8 +170,7 @@ impl Inquiry<'_> {
                 has_meant = Box::pin(jobs.notes.has_folder(target)).await;
             }
             // The state of the source matters only if the answers differ.
-            let may_ask = !self.is_offline && !is_being_read;
-            if may_ask
+            if !self.is_offline
                 && has_meant.is_some()
                 && has != has_meant
                 && Box::pin(self.is_in_effect(target, meaning)).await
