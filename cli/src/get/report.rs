@@ -160,6 +160,11 @@ impl Report {
     pub(super) fn doubts(&mut self, summary: &GetSummary) {
         self.note.clone_from(&summary.note);
         self.unconfirmed = summary.is_unconfirmed();
+        if self.unconfirmed {
+            // Older clients compare the node's words, which call even a pinned version the newest.
+            let note = "this version is unconfirmed: the source is down or may not be asked, so there may be a newer one";
+            self.note = Some(note.to_owned());
+        }
     }
 
     /// Adds to the node's notice.

@@ -65,7 +65,7 @@ pub struct Meaning {
     pub lacking: Option<usize>,
     /// Whether each file of a folder must be fetched in the version that the listing names.
     pub binds_files: bool,
-    /// Whether a caller on this host may have had a later version, whose files must not be overwritten.
+    /// Whether a caller on any host may have had a later version, whose files must not be overwritten.
     pub may_be_outdated: bool,
 }
 

@@ -269,6 +269,27 @@ fn a_filtered_get_keeps_its_commit_and_files() {
 }
 
 #[test]
+fn a_pin_overwrites_no_later_commit_of_a_member() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [loading, other] = cluster.each();
+    commit(&cluster, NAME, 1);
+    loading.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    other.ok(&["get", MODEL]);
+    let (later, new) = commit(&cluster, NAME, 2);
+    loading.ok(&["get", MODEL]);
+    wait_for(loading, MODEL, "version", &later);
+    cluster.source.hub.fail_with(503);
+    wait_until("the refusal", || {
+        for (path, content) in &new {
+            fs::write(other.path(&format!("model/{path}")), content).unwrap();
+        }
+        let done = other.run(&["get", MODEL]);
+        done.stderr.contains("nothing was overwritten")
+    });
+    expect_files(other, "model", &new);
+}
+
+#[test]
 fn no_clock_puts_a_download_after_a_pin() {
     let cluster = Cluster::prepare(&[""; 2]);
     let ([loading, behind], source) = (cluster.each(), &cluster.source);
@@ -286,6 +307,10 @@ fn no_clock_puts_a_download_after_a_pin() {
     source.hub.fail_with(503);
     assert_eq!(loading.pull(&image, &[]).unwrap(), [b"new"]);
     assert!(serves(loading, &new));
+    // Nobody knows a later commit, so the pin replaces the older output.
+    let done = loading.run(&["get", MODEL]);
+    assert!(done.stderr.contains("may be a newer one"), "{done:#?}");
+    expect_files(loading, "model", &new);
 }
 
 #[test]

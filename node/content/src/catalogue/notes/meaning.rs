@@ -83,18 +83,22 @@ impl Notes {
         if target.is_folder() {
             let (commit, tree, meaning) =
                 repository.recall_tree(Wanted::Selected(selection)).await?;
-            return page_of(&place, commit, tree).zip(meaning);
+            let mut meaning = meaning?;
+            meaning.may_be_outdated |= Box::pin(repository.has_moved_past(&commit)).await;
+            return Some((page_of(&place, commit, tree)?, meaning));
         }
         let recalled = repository
             .recall_file(Wanted::Unstated, Reach::Wide)
             .await?;
         let file = recalled.file?;
+        let mut meaning = recalled.meaning?;
+        meaning.may_be_outdated |= Box::pin(repository.has_moved_past(&recalled.commit)).await;
         let url = place.at(&recalled.commit, &place.path).url().ok()?;
         let entry = Entry {
             length: file.length,
             tag: file.digest,
             ..Entry::new(&place.path, url)
         };
-        Some((Page::new(vec![entry], None), recalled.meaning?))
+        Some((Page::new(vec![entry], None), meaning))
     }
 }

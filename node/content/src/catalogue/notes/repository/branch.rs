@@ -115,6 +115,13 @@ impl Repository {
         Some(meaning)
     }
 
+    /// Whether any host has seen the branch at a later commit, even one whose word does not move the branch.
+    pub async fn has_moved_past(&self, commit: &str) -> bool {
+        let known = self.known(Closure::default(), Reach::Keepers).await;
+        let claims = rule::in_order(&known.counting(true));
+        claims.first().is_some_and(|it| it.version != commit)
+    }
+
     async fn choose(
         &self,
         claims: &[Claim],
