@@ -17,7 +17,7 @@ use crate::{get, print};
 
 /// The pauses between the questions of `--wait`.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-/// While a version is passed over, the node asks its source only for every so many of them, because of its rate limit.
+/// Once it knows a version, the node asks its source only for every so many of them, because of its rate limit.
 const QUESTIONS_PER_PROBE: u32 = 15;
 
 pub(super) async fn command(

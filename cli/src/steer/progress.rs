@@ -88,10 +88,14 @@ pub(super) fn summary(job: &JobView) -> String {
         .unwrap_or_default();
     let mut parts = vec![format!("{ready} of {wanted} hosts ready{done}")];
     parts.extend(job.forecast.iter().map(|it| {
+        // A rate limit of the node may be what slows that transfer.
+        let limit = match it.limit.as_str() {
+            "the source" => "the transfer from the source",
+            other => other,
+        };
         format!(
-            "all {wanted} ready in about {}; the limit is {}",
-            span(it.seconds),
-            it.limit
+            "all {wanted} ready in about {}; the limit is {limit}",
+            span(it.seconds)
         )
     }));
     parts.extend(job.hosts.first().and_then(|host| match &host.problem {
@@ -263,7 +267,7 @@ mod tests {
         });
         assert_eq!(
             summary(&serde_json::from_value(job).unwrap()),
-            "2 of 400 hosts ready, 25 %; all 400 ready in about 90 s; the limit is the source; h7 does not answer"
+            "2 of 400 hosts ready, 25 %; all 400 ready in about 90 s; the limit is the transfer from the source; h7 does not answer"
         );
     }
 }

@@ -70,11 +70,11 @@ pub struct Meaning {
 }
 
 impl Meaning {
-    /// A version as messages name it.
+    /// A version as messages name it. A commit is whole, because commands take no shorter form.
     pub fn shown(version: &str) -> String {
         let (kind, digits) = match version.strip_prefix("sha256:") {
             Some(digits) => ("image sha256:", digits),
-            None if is_hash(version) => ("commit ", version),
+            None if is_hash(version) => return format!("commit {version}"),
             None => ("listing ", version),
         };
         // A member may have written it.
@@ -96,6 +96,9 @@ impl fmt::Display for Meaning {
             "without its source, {} means {version}{pinned}",
             self.name
         )?;
+        if version.starts_with("listing") && !self.binds_files {
+            f.write_str(", with each file in its newest cached version")?;
+        }
         let Some(later) = self.passed_over.as_deref().map(Self::shown) else {
             return Ok(());
         };

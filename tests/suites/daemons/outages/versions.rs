@@ -230,6 +230,7 @@ fn a_filtered_get_keeps_its_commit_and_files() {
     let (pinned, old) = commit(&cluster, NAME, 1);
     node.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
     assert_eq!(node.json(&["jobs"])[0]["versions"][MODEL], pinned);
+    assert!(node.run(&["jobs"]).stdout.contains(&pinned));
     let (later, mut new) = commit(&cluster, NAME, 2);
     let weights = new.remove("onnx/weights").unwrap();
     node.ok(&["get", MODEL, "--include", "*.json"]);
@@ -241,11 +242,8 @@ fn a_filtered_get_keeps_its_commit_and_files() {
     node.ok(&["get", "hf://team/model/config.json", "-o", "config"]);
     assert_eq!(fs::read(node.path("config")).unwrap(), old["config.json"]);
 
-    let sentence = format!(
-        "{MODEL} means commit {} (pinned); the later commit {} lacks 1 file",
-        &pinned[..12],
-        &later[..12]
-    );
+    let sentence =
+        format!("{MODEL} means commit {pinned} (pinned); the later commit {later} lacks 1 file");
     for (command, succeeds) in [("has", true), ("why", true), ("get", false)] {
         let done = node.run(&[command, MODEL]);
         assert!(

@@ -338,7 +338,9 @@ pub(super) async fn would_mean(notes: &Notes, request: &Fetch) -> Option<Meaning
     let known = folder.claims().read(Closure::default(), Reach::Here).await;
     let choice = Choice::among(&known.counting(false));
     if choice.open().is_none() {
-        return choice.meaning(folder.name());
+        let mut meaning = choice.meaning(folder.name())?;
+        meaning.binds_files = lists_versions(request);
+        return Some(meaning);
     }
     Some(
         recall(notes, request, &Selection::default(), Reach::Keepers)
