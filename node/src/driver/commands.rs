@@ -10,6 +10,7 @@ use dfnode_api::names::Confidential;
 use dfnode_api::principal::Principal;
 use dfnode_gossip::{EventKind, Member, Now, PeerId, PublishError, Subject};
 use dfnode_store::outside::{HashedFile, OfferError};
+use dfnode_store::version_id;
 use dfnode_tracker::{TaskId, VersionId};
 use dfnode_transport::Transport;
 use tokio::sync::oneshot;
@@ -180,7 +181,12 @@ impl Driver {
             return Err(RemoveError::NotFound);
         }
         let store = &self.context.store;
-        if self.tasks.has_callers(task) || store.ids_of(task).any(|id| store.is_kept(id)) {
+        // A kept version that lies aside stays, but does not protect the one that has taken its place.
+        let is_kept = match store.summary(task) {
+            Some(it) => store.is_kept(task) || store.is_kept(version_id(task, it.meta.version)),
+            None => store.ids_of(task).any(|id| store.is_kept(id)),
+        };
+        if self.tasks.has_callers(task) || is_kept {
             return Err(RemoveError::InUse);
         }
         if cluster {

@@ -308,6 +308,15 @@ fn a_pinned_folder_keeps_the_listed_versions() {
     store.break_listings();
     node.ok(&["get", "s3://bucket/data/", "-o", "all"]);
     assert!(fs::read(node.path("all/changed")).unwrap() == noise(1, 3000));
+    let remove = || node.run(&["rm", "s3://bucket/data/changed"]);
+    let before = node.tasks();
+    wait_until("the later version's removal", || {
+        remove();
+        node.tasks() < before
+    });
+    assert!(remove().stderr.contains("pinned"));
+    node.ok(&["get", "s3://bucket/data/", "-o", "again"]);
+    assert!(fs::read(node.path("again/changed")).unwrap() == noise(1, 3000));
 }
 
 #[test]
