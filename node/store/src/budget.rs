@@ -57,7 +57,7 @@ impl Space {
     pub fn check(&self, all: u64, shares: u64) -> Result<(), String> {
         if all > self.disk_bytes {
             return Err(format!(
-                "its cache needs {} of the disk in all; free some of the disk, or lower keep-free",
+                "its cache needs {} of the disk in all; free some of the disk, or lower keep-free if it is set",
                 rounded_up(all)
             ));
         }

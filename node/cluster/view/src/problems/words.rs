@@ -120,7 +120,7 @@ fn from_figures(finding: &Finding, hosts: &str) -> Option<(String, String)> {
         Kind::DiskFull => {
             let figures = if is_one { cause.as_str() } else { "" };
             format!(
-                "the cache's disk is full on {hosts}, so downloads there go past the cluster{figures}"
+                "the cache's disk is full on {hosts}, so downloads there are not cached{figures}"
             )
         }
         Kind::HostSilent => format!("{hosts} did not answer in time"),
