@@ -268,14 +268,16 @@ pub(super) async fn settle(shares: &Shares, newest: &Share, view: &mut JobView) 
     }
 }
 
-/// The name of a host that lacks room for the `new` version and has some of the `old` one.
+/// The name of a host that lacks room for the `new` version and has some of the `old` one. A host that has no room
+/// for that one either does not hold it, even if it has a few of its bytes.
 fn crowded_host(new: &JobView, old: &JobView) -> Option<String> {
     let crowded = new.hosts.iter().find(|host| {
         host.problem.as_deref().is_some_and(is_lack_of_room)
-            && old
-                .hosts
-                .iter()
-                .any(|it| it.address == host.address && it.bytes > 0)
+            && old.hosts.iter().any(|it| {
+                it.address == host.address
+                    && it.bytes > 0
+                    && !it.problem.as_deref().is_some_and(is_lack_of_room)
+            })
     });
     crowded.map(|host| host.name.clone())
 }
