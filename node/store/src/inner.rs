@@ -248,13 +248,14 @@ impl Inner {
             self.committer.touch(&entry, 0);
         }
         loop {
+            let free = self.free_bytes();
             let victim = {
                 let mut catalog = self.catalog();
                 catalog.measure_streams();
                 let config = self.config();
                 let quota = config.cache_bytes;
                 match config.spare_bytes {
-                    Some(_) => catalog.victim_beyond(quota),
+                    Some(spare) => catalog.victim_beyond(quota, free < spare),
                     None if catalog.used_bytes() > quota => {
                         catalog.least_used().map(|one| one.task)
                     }

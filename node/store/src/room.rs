@@ -14,11 +14,11 @@ const GRACE_PERIOD_MS: u64 = 60_000;
 
 impl Catalog {
     /// Picks a task to evict whose grace period is over: one that exceeds the quota on its own or, if the other
-    /// evictable tasks exceed `room`, the least recently used.
-    pub(super) fn victim_beyond(&self, room: u64) -> Option<TaskId> {
+    /// evictable tasks exceed `room`, the least recently used. A disk that `is_crowded` allows no grace period.
+    pub(super) fn victim_beyond(&self, room: u64, is_crowded: bool) -> Option<TaskId> {
         let oldest = ambient::unix_millis().saturating_sub(GRACE_PERIOD_MS);
         // The grace period restarts with the node, because interrupted downloads will resume.
-        let is_stale = |one: &Candidate| one.used_at_ms.max(self.opened_ms) <= oldest;
+        let is_stale = |one: &Candidate| is_crowded || one.used_at_ms.max(self.opened_ms) <= oldest;
         // An oversized task is evicted first, so that it does not push out the others.
         let large = self.least_used_large().filter(is_stale);
         let least = || {
@@ -97,12 +97,15 @@ impl Catalog {
         }
     }
 
-    /// The free space required to exceed the quota, or `None` if that is not allowed. The bytes count twice, because
-    /// callers may write their copies to the same disk.
+    /// The free space required to exceed the quota, or `None` if that is not allowed. It includes a copy of every
+    /// file in use, written or not, because callers may write theirs to the same disk, and may lag behind the cache.
     fn free_to_exceed_quota(&self, config: &StoreConfig, need: u64) -> Option<u64> {
         let spare = config.spare_bytes?.max(config.free_floor_bytes);
         let wanted = self.unwritten_bytes().saturating_add(need);
-        Some(wanted.saturating_mul(2).saturating_add(spare))
+        let in_use =
+            (self.used_bytes() - self.evictable_bytes()).saturating_sub(self.protected_bytes());
+        let copies = in_use.saturating_add(need).max(wanted);
+        Some(wanted.saturating_add(copies).saturating_add(spare))
     }
 
     pub(super) fn try_reserve(
@@ -127,7 +130,7 @@ impl Catalog {
         {
             // With ample free space, tasks in their grace period are kept.
             let held = self.used_bytes() - self.evictable_bytes();
-            victim = self.victim_beyond(quota.saturating_sub(held.saturating_add(need)));
+            victim = self.victim_beyond(quota.saturating_sub(held.saturating_add(need)), false);
             stays = victim.is_none();
         }
         if free >= wanted_free && (fits || stays) {

@@ -36,8 +36,9 @@ impl Inner {
             Wanted::Output if self.may_get_draft(entry) => {}
             Wanted::Output | Wanted::Whole => return self.admit(entry, None),
         }
-        if (length < MIN_OUTPUT_BYTES || self.has_unused(length)) && self.admit(entry, None).is_ok()
-        {
+        // A second copy beyond the quota could take the room of the caller's next output.
+        let is_small = length < MIN_OUTPUT_BYTES && length <= self.limits_for(entry).cache_bytes;
+        if (is_small || self.has_unused(length)) && self.admit(entry, None).is_ok() {
             return Ok(());
         }
         let answered = entry.await_draft();

@@ -146,6 +146,39 @@ async fn oversized_files_stay_for_a_grace_period() {
 }
 
 #[tokio::test]
+async fn files_beyond_the_quota_leave_room_for_outputs() {
+    let folder = tempfile::tempdir().unwrap();
+    let spare = |bytes| StoreConfig {
+        spare_bytes: Some(bytes),
+        free_floor_bytes: 0,
+        ..config()
+    };
+    let length = 300 * SIXTEEN;
+    let store = Store::open(folder.path(), spare(0)).unwrap().store;
+    let read = store.pin(task(1));
+    fill(&store, task(1), &meta(Some(length), "\"1\""), 1).await;
+    let fits = |free| {
+        store
+            .inner()
+            .catalog()
+            .would_fit(&spare(0), None, length, free)
+    };
+    assert!(!fits(3 * length - 1), "both callers' copies need room");
+    assert!(fits(4 * length));
+
+    store.set_limits(spare(u64::MAX / 2));
+    store.evict_idle();
+    assert_eq!(store.stats().tasks, 1, "it is in use");
+    drop(read);
+    store.evict_idle();
+    assert_eq!(
+        store.stats().tasks,
+        0,
+        "a crowded disk allows no grace period"
+    );
+}
+
+#[tokio::test]
 async fn reservations_respect_the_free_space_floor() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {
