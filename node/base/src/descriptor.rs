@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use rustix::fs::{AtFlags, FileType, StatxFlags, makedev, statx};
+use rustix::fs::{AtFlags, FileType, StatxFlags, fcntl_get_seals, major, makedev, minor, statx};
 
 /// With this many threads waiting for other users' files, the process takes no further descriptors.
 const MAX_WAITING_THREADS: usize = 16;
@@ -35,9 +35,29 @@ impl Descriptor {
     }
 
     /// Returns the file if it is on the file system of `folder`.
-    pub fn beside(mut self, folder: &Path) -> Option<File> {
-        let is_beside = fs::metadata(folder).ok()?.dev() == self.device_and_type()?.0;
-        self.0.take_if(|_| is_beside)
+    pub fn beside(self, folder: &Path) -> Option<File> {
+        self.on_device(fs::metadata(folder).ok()?.dev())
+    }
+
+    /// Returns the file if it is on `device`.
+    pub fn on_device(mut self, device: u64) -> Option<File> {
+        let is_there = self.device_and_type()?.0 == device;
+        self.0.take_if(|_| is_there)
+    }
+
+    /// The file's device, if that has ext4, XFS or tmpfs. Unlike `fstatfs`, this does not ask the file system.
+    pub fn local_device(&self) -> Option<u64> {
+        let (device, _) = self.device_and_type()?;
+        // Only files in memory have seals.
+        if fcntl_get_seals(self).is_ok() {
+            return Some(device);
+        }
+        // The table of mounts would lack those that a sandbox hides from this process.
+        let link = format!("/sys/dev/block/{}:{}", major(device), minor(device));
+        let disk = fs::read_link(link).ok()?;
+        let name = disk.file_name()?;
+        let is_in = |driver: &str| Path::new(driver).join(name).exists();
+        (is_in("/sys/fs/ext4") || is_in("/sys/fs/xfs")).then_some(device)
     }
 
     /// The file. Any use of it may block.

@@ -183,6 +183,11 @@ impl Entry {
         Some(Arc::clone(self.lock().outside.as_ref()?.file()))
     }
 
+    /// The device of the outside file. Blocks briefly.
+    pub(crate) fn outside_device(&self) -> Option<u64> {
+        Some(self.outside_file()?.metadata().ok()?.dev())
+    }
+
     /// The progress, with the outside blocks as written.
     pub(crate) fn held(&self) -> Progress {
         let state = self.lock();

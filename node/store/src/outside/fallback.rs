@@ -10,7 +10,7 @@ pub enum Fallback {
     Cached,
     /// The caller has offered no draft.
     NotOffered,
-    /// The draft is not on the cache's file system, or that is of an unsupported kind.
+    /// The draft's file system is of an unsupported kind, or is not that of a cache that has room.
     FileSystem,
     /// The draft is not an empty, nameless and preallocated file, or cannot be written.
     Unsuitable,

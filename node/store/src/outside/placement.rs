@@ -52,7 +52,10 @@ impl Invitation {
         let (inner, entry) = (&self.inner, &self.entry);
         let is_supported = statfs(&inner.folder)
             .is_ok_and(|found| FILE_SYSTEMS.contains(&i128::from(found.f_type)));
-        let draft = draft.beside(&inner.folder).filter(|_| is_supported);
+        let draft = match draft.local_device() {
+            Some(device) if entry.awaits_draft() => draft.on_device(device),
+            _ => draft.beside(&inner.folder).filter(|_| is_supported),
+        };
         let draft = draft.ok_or(Fallback::FileSystem)?;
         if !is_suitable(&draft, entry.whole_bytes()).unwrap_or(false) {
             return Err(Fallback::Unsuitable);
@@ -72,6 +75,16 @@ impl Invitation {
         inner.outside.added.notify_one();
         entry.note_draft_answer();
         Ok(Placement(self))
+    }
+}
+
+impl Inner {
+    /// Whether a task has an outside file on another file system than the cache's. Blocks briefly.
+    pub(super) fn is_on_other_disk(&self, entry: &Entry) -> bool {
+        let Some(device) = entry.outside_device() else {
+            return false;
+        };
+        self.folder.metadata().is_ok_and(|own| own.dev() != device)
     }
 }
 
@@ -109,8 +122,9 @@ impl Placement {
     /// # Errors
     /// If it is another file, or the cache has taken over a part of the download.
     pub fn keep(self, output: Descriptor) -> Result<(), Fallback> {
-        let Invitation { inner, entry } = &self.0;
-        let output = output.beside(&inner.folder).ok_or(Fallback::Unfinished)?;
+        let entry = &self.0.entry;
+        let device = entry.outside_device().ok_or(Fallback::Unfinished)?;
+        let output = output.on_device(device).ok_or(Fallback::Unfinished)?;
         let (draft, fallback) = entry.keep_outside(output).ok_or(Fallback::Unfinished)?;
         record::update(entry);
         for _ in 0..MAX_CLOSE_WAITS {

@@ -61,7 +61,7 @@ impl Inner {
     }
 
     fn may_get_draft(&self, entry: &Entry) -> bool {
-        // A draft must lie on the cache's disk.
+        // The draft's disk is not known yet, and is usually the cache's.
         !entry.grows()
             && (MIN_DRAFT_BYTES..self.free_bytes()).contains(&entry.whole_bytes())
             && self.takes_draft(entry)
@@ -77,6 +77,10 @@ impl Inner {
 
     /// Hands the blocks that have waited for the draft to the writers. Blocking.
     fn resume_writing(&self, entry: &Arc<Entry>) {
+        if entry.awaits_draft() && self.is_on_other_disk(entry) {
+            // An open output keeps its disk from unmounting, so the cache is preferred. A reservation seals the draft.
+            let _ = self.admit(entry, None);
+        }
         let waiting = entry.end_draft_wait();
         self.queue.push(waiting.into_iter().map(|block| Job {
             entry: Arc::clone(entry),

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_base::ambient;
 use dfnode_tracker::{BlockIndex, TaskId};
 use rustix::io::Errno;
 use tokio::task::spawn_blocking;
@@ -23,6 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const BLOCKS_PER_CHECK: u32 = 256;
 /// How long a stopping node copies from drafts. `get` waits only 20 s for its successor.
 const MAX_STOP_TIME: Duration = Duration::from_secs(10);
+/// How long an unused output stays open on another file system than the cache's, which cannot be unmounted meanwhile.
+const OTHER_DISK_IDLE_MS: u64 = 5 * 60 * 1000;
 
 impl Store {
     /// Looks after the outside files. Never returns.
@@ -221,6 +224,10 @@ impl Inner {
         }
         for entry in &kept {
             record::update(entry);
+            let idle_ms = ambient::unix_millis().saturating_sub(entry.used_at_ms());
+            if idle_ms >= OTHER_DISK_IDLE_MS && self.is_on_other_disk(entry) {
+                self.evict_outside(entry);
+            }
         }
         let is_full = self.outside.lock().has_most_outputs();
         kept.retain(|entry| !self.catalog().is_protected(entry.task));

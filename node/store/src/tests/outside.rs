@@ -6,7 +6,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use dfnode_tracker::Digest;
-use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate, linkat};
+use rustix::fs::{
+    AtFlags, CWD, FallocateFlags, MemfdFlags, Mode, OFlags, fallocate, linkat, memfd_create,
+};
 use tempfile::TempDir;
 
 use super::*;
@@ -168,6 +170,29 @@ async fn early_blocks_stay_only_for_another_reader() {
         let (scene, _) = scene.restart().await;
         assert_holds(&scene.store, task(1), &scene.meta, 1, &BlockSet::all(16)).await;
     }
+}
+
+#[tokio::test]
+async fn another_disk_is_written_only_without_a_reservation() {
+    // A file in memory is on a tmpfs of its own.
+    let draft = File::from(memfd_create("draft", MemfdFlags::CLOEXEC).unwrap());
+    fallocate(&draft, FallocateFlags::KEEP_SIZE, 0, SIXTEEN).unwrap();
+    let scene = Scene::new();
+    let reader = scene.reader(task(1)).await;
+    let refusal = scene.offer(&reader, &draft).err();
+    assert_eq!(refusal, Some(Fallback::FileSystem));
+
+    let entry = scene.store.inner().entry(task(1)).unwrap();
+    let _answered = entry.await_draft();
+    let placement = scene.offer(&reader, &draft).unwrap();
+    entry.end_draft_wait();
+    scene.put(task(1), 0..16).await;
+    scene.store.complete(task(1));
+    placement.seal();
+    placement.keep(descriptor(&draft)).unwrap();
+    assert!(bytes_of(&draft) == scene.whole());
+    assert!(scene.own_bytes().is_empty());
+    assert_holds(&scene.store, task(1), &scene.meta, 1, &BlockSet::all(16)).await;
 }
 
 #[tokio::test]

@@ -117,9 +117,15 @@ fn one_of_two_has_a_full_disk(
     let content = noise(37, 40_000_000);
     origin.publish("file.iso", &content);
     let options = Options {
-        run: ["--proxy-rule", "\\.iso$", "--cache-size", "60M"]
-            .map(str::to_owned)
-            .into(),
+        run: [
+            "--proxy-rule",
+            "\\.iso$",
+            "--cache-size",
+            "60M",
+            "--no-hard-links",
+        ]
+        .map(str::to_owned)
+        .into(),
         ..Options::default()
     };
     let mut cluster = Cluster::prepare(&lab, &options);

@@ -38,7 +38,13 @@ fn an_idle_cache_yields_to_other_programs() {
     let (data, config) = (node.data().to_owned(), host.dir().join("dfnode.toml"));
     let _disk = Disk::small(&data, 64);
     fs::write(&config, "").unwrap();
-    node.restart_with(&["--cache-size=60M", "--config", config.to_str().unwrap()]);
+    // The node must not use the output in place of its cache.
+    node.restart_with(&[
+        "--no-hard-links",
+        "--cache-size=60M",
+        "--config",
+        config.to_str().unwrap(),
+    ]);
     download(&node, &origin, "older", 10 * MIB);
     download(&node, &origin, "newer", 10 * MIB);
     let root = data.join("root");
