@@ -159,7 +159,7 @@ impl Begun {
                     current = Some((task, version, inode));
                 }
                 GetEvent::Progress(so_far) => {
-                    watch(Step::Progress(so_far.done_bytes, so_far.length))
+                    watch(Step::Progress(so_far.done_bytes, so_far.length));
                 }
                 GetEvent::Restarted => watch(Step::Progress(0, None)),
                 GetEvent::Done(summary) => {

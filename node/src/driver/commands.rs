@@ -127,7 +127,7 @@ impl Driver {
                     );
             }
             Command::RetireEarlier(task) => {
-                self.tasks.retire_earlier(now, &mut self.machines, task)
+                self.tasks.retire_earlier(now, &mut self.machines, task);
             }
             Command::EndBlocked => self.callers.end_blocked(&mut self.machines),
             Command::Name(name, reply) => drop(reply.send(self.named(&name))),

@@ -27,6 +27,7 @@ use crate::access::task_of;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 // A daemon must refuse an option that it does not know.
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Fetch {
     request: GetRequest,
     auth: Option<Auth>,

@@ -241,7 +241,7 @@ pub(crate) async fn offer_file(
                     .iter()
                     .filter(|it| it.1.batch == batch.id)
                     .map(|it| *it.0),
-            )
+            );
         });
         offers.end(uid, tasks.into_iter());
         return Err(OpError::failed(notes.join("; ")));

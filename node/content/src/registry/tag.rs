@@ -159,8 +159,8 @@ impl<'a> Tag<'a> {
 /// What the tag of `image` would mean to an engine, if its registry were down.
 pub(crate) async fn would_mean(node: &Handle, image: &ImageName) -> Option<Meaning> {
     let tag = Tag::accepting(node, image, INDEX)?;
-    let note = tag.topic.find(&tag.name, Reach::Here).await.youngest?;
-    if !note.travels || Record::of(&note)?.content.is_none() {
+    let latest = tag.topic.find(&tag.name, Reach::Here).await.youngest?;
+    if !latest.travels || Record::of(&latest)?.content.is_none() {
         return None;
     }
     tag.meaning(Reach::Keepers).await

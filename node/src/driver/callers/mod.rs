@@ -169,7 +169,7 @@ impl Callers {
             Report::IsAlone(reply) => drop(reply.send(is_alone)),
             Report::HasRoom(task) => tasks.ensure_file(now, machines, task),
             Report::Compared(caller, newer) => {
-                self.end_comparison(now, machines, tasks, caller, newer)
+                self.end_comparison(now, machines, tasks, caller, newer);
             }
             Report::Left(caller) => {
                 self.waiting.remove(&caller);

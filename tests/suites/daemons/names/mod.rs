@@ -59,7 +59,7 @@ fn a_name_means_one_whole_version() {
                     let outcome = check(seed);
                     match &outcome {
                         Ok(due) => {
-                            eprintln!("{seed}: {due} answers were due, {:.0?}", began.elapsed())
+                            eprintln!("{seed}: {due} answers were due, {:.0?}", began.elapsed());
                         }
                         Err(report) => eprintln!("{report}"),
                     }

@@ -112,7 +112,8 @@ impl<'a> Folder<'a> {
             let mut notes = words(&found);
             if notes.is_empty() && (!rest.is_empty() || known.counting(false).is_empty()) {
                 continue;
-            } else if found.of_job.is_some() {
+            }
+            if found.of_job.is_some() {
                 notes.retain(|it| matches!(it.0, Word::Pin | Word::Preheat));
             }
             let closure = topic.closure(CLOSED, Reach::Keepers).await;
