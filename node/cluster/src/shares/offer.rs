@@ -279,17 +279,7 @@ async fn copy(
         .map(|name| versions_of(jobs, name))
         .unwrap_or_default();
     let ids: Vec<_> = versions.iter().map(|(job, _)| job.id).collect();
-    if let Err(refusal) = check_room(jobs, &[], bytes, &ids).await {
-        // The advice must be enough for the whole share beside the newest version.
-        check_room(
-            jobs,
-            &[],
-            bytes.max(batch.bytes),
-            ids.get(1..).unwrap_or_default(),
-        )
-        .await?;
-        return Err(refusal);
-    }
+    check_fit(shares, bytes, batch, &ids).await?;
     let failed =
         |why: &str| Error::Failed(format!("the cache cannot take a copy of it, because {why}"));
     loop {
@@ -298,6 +288,8 @@ async fn copy(
             return Ok(());
         }
         if !store.has_whole(task, Keeping::MayRefer) {
+            // The later files of a share that is too large push out the earlier ones.
+            check_fit(shares, batch.bytes, batch, &ids).await?;
             return Err(failed(
                 "it has changed or cannot be read; share it when it is complete",
             ));
@@ -317,6 +309,22 @@ async fn copy(
             );
         }
     }
+}
+
+/// Checks that `bytes` of a batch would fit in place of these `versions` of its name, the newest first.
+async fn check_fit(
+    shares: &Shares,
+    bytes: u64,
+    batch: &Batch,
+    versions: &[u32],
+) -> Result<(), Error> {
+    if let Err(refusal) = check_room(&shares.jobs, &[], bytes, versions).await {
+        // The advice must be enough for the whole share beside the newest version.
+        let older = versions.get(1..).unwrap_or_default();
+        check_room(&shares.jobs, &[], bytes.max(batch.bytes), older).await?;
+        return Err(refusal);
+    }
+    Ok(())
 }
 
 /// A user's file system may never answer.
