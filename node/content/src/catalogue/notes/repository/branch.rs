@@ -1,4 +1,4 @@
-//! Gives the [rule](crate::catalogue::rule) the commits that a branch has had, and records further ones.
+//! Gives the [rule] the commits that a branch has had, and records further ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
