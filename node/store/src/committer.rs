@@ -227,7 +227,9 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
     if taken.is_empty() && work.removals.is_empty() {
         return Ok(());
     }
-    let is_new_file = taken.iter().any(|(_, snapshot)| snapshot.needs_sync);
+    let is_new_file = taken
+        .iter()
+        .any(|(entry, snapshot)| snapshot.needs_sync || entry.has_former_path());
     if is_new_file
         && let Err(error) = File::open(&inner.folder).and_then(|folder| folder.sync_all())
     {
@@ -244,6 +246,7 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
     }
     for (entry, change) in entries.iter().zip(&changes.tasks) {
         entry.committed(change);
+        entry.unlink_former_path();
         if entry.is_unsynced() {
             inner.committer.touch(entry, 0);
         }

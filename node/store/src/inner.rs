@@ -386,13 +386,19 @@ impl Inner {
 
     /// Deletes the file and records of a task that has left the catalog.
     pub(super) fn delete(&self, entry: &Entry, why: ReserveError) {
+        self.retire(entry, why);
+        unlink(&entry.path);
+        self.committer.schedule_removal(entry.task);
+    }
+
+    /// Ends a task that has left the catalog, but keeps its file and its rows in the index.
+    pub(super) fn retire(&self, entry: &Entry, why: ReserveError) {
         let had_outside = entry.has_outside();
         self.queue.count_waiting(0, entry.remove(why));
         if had_outside {
             record::remove(entry);
         }
-        unlink(&entry.path);
-        self.committer.schedule_removal(entry.task);
+        entry.unlink_former_path();
     }
 
     /// Accounts for a written block and schedules its commit.

@@ -94,14 +94,11 @@ pub(super) fn reopen(
             inner.committer.schedule_removal(found.task);
         }
     }
-    let mut lost = BTreeSet::new();
-    for_task_files(folder, |task, _| {
-        lost.extend(is_lost(&inner, task).then_some(task));
-    })
-    .map_err(failed)?;
+    let lost = task_files(folder, |task, _| is_lost(&inner, task)).map_err(failed)?;
+    unlink_second_names(&inner, lost.values().flatten());
     for task in lost
-        .difference(&unreachable)
-        .filter(|it| !loaded.newer.contains(it))
+        .keys()
+        .filter(|it| !unreachable.contains(*it) && !loaded.newer.contains(*it))
     {
         restore_from_spare(&inner, *task, &mut tasks);
     }
@@ -126,6 +123,30 @@ fn is_signed(found: &Indexed) -> bool {
 fn is_lost(inner: &Inner, task: TaskId) -> bool {
     let catalog = inner.catalog();
     catalog.is_held(task) && catalog.is_packed(task).is_none()
+}
+
+/// Removes those of the `unlisted` names whose file belongs to a task in the catalog. A crash leaves such a name while a
+/// held version moves aside.
+fn unlink_second_names<'a>(inner: &Inner, unlisted: impl Iterator<Item = &'a PathBuf>) {
+    let linked_inode = |path: &Path| {
+        let file = fs::symlink_metadata(path).ok()?;
+        (file.nlink() > 1).then(|| (file.dev(), file.ino()))
+    };
+    let mut names = BTreeMap::new();
+    for path in unlisted {
+        if let Some(inode) = linked_inode(path) {
+            names.insert(inode, path);
+        }
+    }
+    if names.is_empty() {
+        return;
+    }
+    let listed: Vec<_> = inner.catalog().scan(|entry| entry.path.clone()).collect();
+    for path in listed {
+        if let Some(second) = linked_inode(&path).and_then(|inode| names.remove(&inode)) {
+            unlink(second);
+        }
+    }
 }
 
 /// Enters a task. Returns `false` if it is only a reference to files that cannot be opened.

@@ -7,6 +7,7 @@ use dfnode_tracker::{SignedBatch, TaskId, VersionId};
 use tracing::warn;
 
 use super::entry::Entry;
+use super::files::unlink;
 use super::inner::Inner;
 use super::{ReserveError, Store, StoredTask, StoredTasks, TaskSummary};
 
@@ -116,7 +117,8 @@ impl Store {
 
     /// Moves `task` to the id `to` if it is complete, and makes it the first to be evicted. Replaces what `to` held.
     ///
-    /// A crash before the next commit loses the version.
+    /// If a hold keeps `to`, the file has both names until the next commit, so a crash leaves it under one of the ids.
+    /// Any other version is lost by such a crash.
     pub fn set_aside(&self, task: TaskId, to: TaskId) -> Option<StoredTask> {
         self.move_task(task, to, |_| {})
     }
@@ -136,29 +138,46 @@ impl Store {
         }
         batches.iter_mut().for_each(adapt);
         inner.remove(to);
+        let generation = inner.catalog().take_generation();
+        let path = inner.path_of(to, generation);
+        // Some file systems have no hard links.
+        let is_linked = self.is_kept(to) && fs::hard_link(&old.path, &path).is_ok();
         let new = {
             let mut catalog = inner.catalog();
             let oldest = catalog.least_used().map(|first| first.used_at_ms);
-            let (_, charge) = catalog.take(task)?;
-            let new = catalog.enter(|generation, unwritten| {
-                let place = (generation, inner.path_of(to, generation));
-                old.moved(to, place, unwritten, batches.clone())
+            let Some((_, charge)) = catalog.take(task) else {
+                drop(catalog);
+                unlink(&path);
+                return None;
+            };
+            let new = catalog.enter(|_, unwritten| {
+                old.moved(to, (generation, path), unwritten, batches.clone())
             });
+            if is_linked {
+                new.set_former_path(old.path.clone());
+            }
             let used_at_ms = oldest.unwrap_or_else(|| old.used_at_ms());
             catalog.set_used_at_ms(to, used_at_ms.saturating_sub(1));
             catalog.admit(to, charge);
             new
         };
-        let renamed = fs::rename(&old.path, &new.path);
-        inner.delete(&old, ReserveError::Gone);
-        if let Err(error) = renamed {
-            warn!(task = %task.short(), %error, "cannot keep the previous version of a file");
-            inner.remove(to);
-            return None;
+        if is_linked {
+            inner.retire(&old, ReserveError::Gone);
+            // In this order, no commit removes the old rows before the index has the new ones.
+            inner.committer.touch(&new, 0);
+            inner.committer.schedule_removal(task);
+        } else {
+            let renamed = fs::rename(&old.path, &new.path);
+            inner.delete(&old, ReserveError::Gone);
+            if let Err(error) = renamed {
+                warn!(task = %task.short(), %error, "cannot keep the previous version of a file");
+                inner.remove(to);
+                return None;
+            }
+            inner.committer.touch(&new, 0);
         }
         inner.outside.add(&new);
-        inner.committer.touch(&new, 0);
-        if self.is_held(to) {
+        if self.is_kept(to) {
             inner.committer.ask();
         }
         Some(StoredTask {

@@ -209,6 +209,12 @@ impl Catalog {
         entry
     }
 
+    /// A unique generation, for a file that is named before its task is entered.
+    pub(super) const fn take_generation(&mut self) -> u64 {
+        self.next_generation += 1;
+        self.next_generation - 1
+    }
+
     /// Inserts a task loaded from the index.
     pub(super) fn restore(&mut self, make: impl FnOnce(Arc<Unwritten>) -> Entry) {
         let entry = make(Arc::clone(&self.unwritten));

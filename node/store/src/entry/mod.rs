@@ -106,6 +106,8 @@ struct State {
     complete: bool,
     stage: Stage,
     file: Option<Arc<File>>,
+    /// The name that the file had under another task id. It stays until the index lists this entry.
+    former_path: Option<PathBuf>,
     pending: BTreeMap<BlockIndex, Bytes>,
     /// Blocks that are being written. Other writers skip them.
     writing: BTreeSet<BlockIndex>,
@@ -198,6 +200,7 @@ impl Entry {
                 complete: false,
                 stage: Stage::Waiting,
                 file: None,
+                former_path: None,
                 pending: BTreeMap::new(),
                 writing: BTreeSet::new(),
                 begun: BTreeMap::new(),

@@ -6,11 +6,29 @@ use std::sync::Arc;
 use dfnode_tracker::{SignedBatch, TaskId};
 
 use super::{Entry, Opening, Stage, Unwritten, count};
+use crate::files::unlink;
 
 impl Entry {
     /// The batches that the index does not have yet.
     pub(crate) fn uncommitted_batches(&self) -> Vec<SignedBatch> {
         self.lock().batches.clone()
+    }
+
+    /// Takes charge of the name under which the index still lists the file.
+    pub(crate) fn set_former_path(&self, path: PathBuf) {
+        self.lock().former_path = Some(path);
+    }
+
+    pub(crate) fn has_former_path(&self) -> bool {
+        self.lock().former_path.is_some()
+    }
+
+    /// Removes the file's former name, if it has one. Blocks briefly.
+    pub(crate) fn unlink_former_path(&self) {
+        let former = self.lock().former_path.take();
+        if let Some(path) = former {
+            unlink(&path);
+        }
     }
 
     /// An entry for the same file under another id and path. Its blocks are verified again before they are served.

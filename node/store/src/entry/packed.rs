@@ -33,6 +33,7 @@ impl Entry {
             complete,
             stage: Stage::Ready,
             file: None,
+            former_path: None,
             pending,
             writing,
             begun,

@@ -342,6 +342,37 @@ async fn an_older_releases_previous_version_stays_held() {
 }
 
 #[tokio::test]
+async fn a_crash_loses_no_held_version_that_moves_aside() {
+    for is_committed in [false, true] {
+        let scene = Scene::new();
+        let old = scene.share("a", 1, Keeping::OwnCopy).await;
+        let new = version_id(old, scene.store.summary(old).unwrap().meta.version);
+        scene.store.put_hold(hold("a", &[old, new])).await.unwrap();
+        let path_of = |id| scene.store.inner().entry(id).unwrap().path.clone();
+        let old_path = path_of(old);
+        if !is_committed {
+            scene.store.inner().committer.stop();
+            let committer = scene.store.0.committer.lock().unwrap().take();
+            committer.unwrap().join().unwrap();
+        }
+        scene.store.set_aside(old, new).unwrap();
+        let new_path = path_of(new);
+        let Scene { store, folder } = scene;
+        drop(store);
+        if is_committed {
+            // The commit's last step has removed this name.
+            fs::hard_link(&new_path, &old_path).unwrap();
+        }
+        let store = open(&folder.path().join("cache")).store;
+        let scene = Scene { store, folder };
+        let kept = if is_committed { new } else { old };
+        scene.assert_serves(kept, 1).await;
+        assert_eq!(scene.store.stats().used_bytes, SIXTEEN);
+        assert_ne!(old_path.exists(), new_path.exists());
+    }
+}
+
+#[tokio::test]
 async fn a_full_disk_costs_no_held_file() {
     let scene = Scene::new();
     scene.share("a", 1, Keeping::OwnCopy).await;
