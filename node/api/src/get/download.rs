@@ -333,7 +333,10 @@ impl Shared {
         match event {
             GetEvent::Done(summary) => return self.end(Ok(GetEvent::Done(summary))),
             GetEvent::Progress(progress) => {
-                self.wait_reason.reset_source();
+                // Blocks that the source sent before it asked for a pause may reach the disk after that.
+                if progress.from_peers > 0 || !self.wait_reason.is_paused() {
+                    self.wait_reason.reset_source();
+                }
                 if let Some(tally) = &mut *self.tally() {
                     tally.progress(&progress);
                 }
@@ -423,6 +426,22 @@ mod tests {
         };
         assert_eq!((merged.done_bytes, merged.runs.len()), (35, 1));
         assert_eq!(merged.runs[0], 0..35);
+    }
+
+    #[test]
+    fn late_progress_hides_no_long_pause() {
+        let url = "http://source.test/f".parse().unwrap();
+        for (retry_after_ms, is_kept) in [(300_000, true), (1000, false)] {
+            let (sender, download) = Download::channel();
+            let busy = dfnode_tracker::SourceFailure::Busy {
+                status: 429,
+                retry_after_ms,
+            };
+            let wait = download.wait_reason();
+            wait.note_failure(&url, &busy, 5);
+            sender.send(progress(10, 0..10)).unwrap();
+            assert_eq!(wait.source().unwrap().retry.is_some(), is_kept);
+        }
     }
 
     #[tokio::test]

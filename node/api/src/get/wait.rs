@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
-use dfnode_source::is_web;
+use dfnode_source::{Pause, is_web};
 use dfnode_tracker::{SourceFailure, WaitReason};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,8 @@ struct State {
     set_at: Option<Now>,
     past: Waits,
     has_final_failure: bool,
+    /// The end of the long pause that the last failed read asked for.
+    paused_until: Option<Now>,
 }
 
 /// What a download has been through.
@@ -132,10 +134,18 @@ impl WaitReasonCell {
         self.set_source(Some(SourceWait::default()));
     }
 
+    /// Whether the source has asked for a long pause that still lasts.
+    pub(crate) fn is_paused(&self) -> bool {
+        let until = self.0.state.lock().paused_until;
+        until.is_some_and(|until| Clock::now() < until)
+    }
+
     /// Counts a failed read of `url`, if such a failure is retried, against `of` attempts.
     #[doc(hidden)]
     pub fn note_failure(&self, url: &Url, failure: &SourceFailure, of: u32) {
         self.0.state.lock().has_final_failure = matches!(failure, SourceFailure::Final { .. });
+        let paused_until = Pause::of(failure).map(|pause| Clock::now() + pause.length);
+        self.0.state.lock().paused_until = paused_until;
         let cause = match failure {
             SourceFailure::Transient { what } => what.clone(),
             SourceFailure::Busy {
