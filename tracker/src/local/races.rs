@@ -28,6 +28,15 @@ impl LocalTracker {
         self.settle(now);
     }
 
+    /// Notes that the block which was just accepted came as a delta that was `saved` bytes shorter.
+    #[doc(hidden)]
+    pub fn note_delta(&mut self, now: Now, id: &TaskId, saved: u64) {
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.note_delta(saved);
+        }
+        self.settle(now);
+    }
+
     /// Whether a read is a race. The download does not depend on it, so its failure concerns no caller.
     #[doc(hidden)]
     pub fn is_race(&self, id: &TaskId, lease: u64) -> bool {

@@ -19,6 +19,11 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 const TOLERATED_WAIT: Duration = Duration::from_secs(10);
 /// So does a download that will end within this time, unless the source has just proven faster.
 const LEAST_REST: Duration = Duration::from_secs(3);
+/// So does one that will end within this time by deltas. They take processor time, so a near source often beats them, but
+/// only by sending all that they save.
+const LEAST_REST_BY_DELTAS: Duration = Duration::from_mins(1);
+/// A download goes by deltas if they have saved more than this percentage of its bytes.
+const DELTA_SAVING_PERCENT: u64 = 80;
 /// A race without ranges repeats the reader's bytes. With fewer blocks than this, that would cost over 2 %.
 const LEAST_BLOCKS_BESIDE_READER: u32 = 50;
 
@@ -41,6 +46,8 @@ impl Task {
             Box::new(Pace {
                 sampled: now,
                 bytes: 0,
+                total_bytes: 0,
+                delta_saving: 0,
                 rates: VecDeque::new(),
                 not_before: now,
                 race: None,
@@ -65,7 +72,25 @@ impl Task {
         cx.races.note_block(cx.now, bytes);
         if let Some(pace) = &mut self.pace {
             pace.bytes += bytes;
+            pace.total_bytes += bytes;
         }
+    }
+
+    /// Counts the bytes of an accepted block that a delta kept off the wire.
+    pub(crate) fn note_delta(&mut self, saved: u64) {
+        if let Some(pace) = &mut self.pace {
+            pace.delta_saving += saved;
+        }
+    }
+
+    /// Whether short deltas set the pace. While no neighbour has some of the file's `blocks`, a slow reader may set it.
+    fn goes_by_deltas(&self, now: Now, pace: &Pace, blocks: u32) -> bool {
+        if pace.delta_saving <= pace.total_bytes / 100 * DELTA_SAVING_PERCENT {
+            return false;
+        }
+        let mut covered = self.needless_blocks();
+        covered.unite(&self.session.nearby(now));
+        covered.first_absent(0).0 >= blocks
     }
 
     /// Ends a measurement. Returns `false` if no live neighbour had anything to send, which says nothing of its speed.
@@ -118,13 +143,16 @@ impl Task {
         if meta.layout.length().and_then(Layout::of_length) != Some(meta.layout) {
             return None;
         }
-        let least_rest = if cx.races.is_proven(now) {
+        let mut least_rest = if cx.races.is_proven(now) {
             SAMPLE_PERIOD
         } else if pace.rates.len() < RATED_SECONDS || cx.races.backs_off(now) {
             return None;
         } else {
             LEAST_REST.max(TOLERATED_WAIT.saturating_sub(cx.races.waited(now)))
         };
+        if self.goes_by_deltas(now, pace, blocks) {
+            least_rest = LEAST_REST_BY_DELTAS;
+        }
         let own_rate = *pace.rates.iter().max()?;
         let block_bytes = u64::from(meta.layout.block_bytes());
         let missing = u64::from(blocks.saturating_sub(self.needless_blocks().len()));

@@ -52,6 +52,9 @@ pub(super) struct Pace {
     /// When the running measurement began, and the bytes that have arrived since, other than by a race.
     pub(super) sampled: Now,
     pub(super) bytes: u64,
+    /// The bytes of all measurements, and how many of them deltas kept off the wire.
+    pub(super) total_bytes: u64,
+    pub(super) delta_saving: u64,
     /// The latest measurements, in bytes per second.
     pub(super) rates: VecDeque<u64>,
     /// When the source may be raced again after a failure.

@@ -179,6 +179,7 @@ impl Exchange {
             tasks.count_saved_receiving(&task, saved);
             if is_delta {
                 self.context.stats.delta_saved_receiving.add(saved);
+                tracker.note_delta(now, &task, saved);
             }
             self.peers.received(from, body.len() as u64);
         }

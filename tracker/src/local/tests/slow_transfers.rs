@@ -114,3 +114,22 @@ fn a_long_transfer_survives_a_gap() {
     assert_eq!(cluster.nodes[reader].uploads(), 1);
     assert_eq!(cluster.nodes[taker].downloads(), 1);
 }
+
+#[test]
+fn short_deltas_are_not_raced() {
+    for (saved, is_raced) in [(16_000, true), (32_000, false)] {
+        let mut cluster = Cluster::new(3);
+        cluster.file_bytes = 4_000_000;
+        cluster.want(0);
+        read_whole(&mut cluster, 0);
+        cluster.want(1);
+        // At this rate the file takes over twelve seconds.
+        for _ in 0..60 {
+            cluster.pass(Duration::from_millis(100));
+            if cluster.carry_oldest(0, 1).is_some() {
+                cluster.nodes[1].note_delta(cluster.now, &task(), saved);
+            }
+        }
+        assert_eq!(cluster.nodes[1].poll_race_message().is_some(), is_raced);
+    }
+}
