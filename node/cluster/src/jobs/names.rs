@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_content::Target;
+use dfnode_content::catalogue::Resolved;
 use dfnode_node::get::Fetch;
 
 use super::{Jobs, variant};
@@ -47,11 +48,38 @@ pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
     is_alike(new, old) && new.filters == old.filters && new.hosts.names == old.hosts.names
 }
 
-/// Names the oldest pin that a new one might be expected to replace.
-pub(super) fn staying_beside(new: &Spec, all: &AllJobs) -> Option<String> {
+/// Whether a new pin repeats one of a release up to 0.3.0, which has not recorded its filters. That is so if the new filters
+/// select exactly the old pin's files, in any version. `urls` are the plain URLs of the new pin's files.
+pub(super) fn repeats_released(
+    new: &Spec,
+    resolved: &[Resolved],
+    urls: impl ExactSizeIterator<Item = String>,
+    old: &Job,
+) -> bool {
+    let is_released = old.is_listed && !old.feed.keeps_versions && old.spec.filters.is_empty();
+    if !is_released || !is_alike(new, &old.spec) || new.hosts.names != old.spec.hosts.names {
+        return false;
+    }
+    // Release 0.3.0 has noted whether there were patterns.
+    let has_patterns = |names: &[Resolved]| names.iter().any(|it| it.is_filtered);
+    if !old.feed.resolved.is_empty() && has_patterns(&old.feed.resolved) != has_patterns(resolved) {
+        return false;
+    }
+    let mut listed = BTreeSet::new();
+    for file in &old.files {
+        let url = file.url.split(['?', '#']).next().unwrap_or_default();
+        listed.insert(url.to_owned());
+    }
+    // A list names files of equal content only once.
+    old.feed.files == urls.len() && listed == urls.collect::<BTreeSet<_>>()
+}
+
+/// Names the oldest pin that a new one might be expected to replace, besides those that it has `replaced`.
+pub(super) fn staying_beside(new: &Spec, replaced: &[u32], all: &AllJobs) -> Option<String> {
     let staying = all
         .values()
-        .filter(|old| is_alike(new, &old.spec) && !replaces(new, &old.spec));
+        .filter(|old| is_alike(new, &old.spec) && !replaces(new, &old.spec))
+        .filter(|old| !replaced.contains(&old.id));
     let id = staying.min_by_key(|old| old.spec.created)?.id;
     Some(format!(
         "pin {id} of the same names stays, because it was recorded with other filters or hosts; `dfnode unpin {id}` ends it"
@@ -229,6 +257,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::entries::job::File;
 
     fn pin(mut fields: Value) -> Spec {
         fields["names"] = json!(["s3://b/k"]);
@@ -260,6 +289,42 @@ mod tests {
             assert_eq!(replaces(&plain, &other), expected, "{other:?}");
             assert_eq!(replaces(&other, &plain), expected, "{other:?}");
         }
+    }
+
+    #[test]
+    fn a_released_pin_is_repeated_only_by_filters_that_select_its_files() {
+        let new = pin(json!({"filters": "--include *"}));
+        let resolved = [Resolved {
+            is_filtered: true,
+            ..Resolved::default()
+        }];
+        let repeats = |paths: &str, change: fn(&mut Job)| {
+            let mut old = Job::example(1, true, 1, 1);
+            let any = old.files.first().unwrap().clone();
+            let file =
+                |url: &str| File::new(any.name.clone(), any.version, 1, url.to_owned(), None);
+            old.files = vec![file("s3://b/k/a#public"), file("s3://b/k/b")].into();
+            old.spec = pin(json!({}));
+            old.feed.files = 2;
+            change(&mut old);
+            let paths: Vec<_> = paths.split(' ').collect();
+            let urls = paths.iter().map(|path| format!("s3://b/k/{path}"));
+            repeats_released(&new, &resolved, urls, &old)
+        };
+        assert!(repeats("b a", |_| {}));
+        for paths in ["a", "a c", "a b c"] {
+            assert!(!repeats(paths, |_| {}), "{paths}");
+        }
+        assert!(!repeats("a b", |old| old.feed.keeps_versions = true));
+        assert!(!repeats("a b", |old| old.is_listed = false));
+        assert!(!repeats("a b", |old| old.feed.files = 3));
+        assert!(!repeats("a b", |old| old.spec.wish = Some("1".into())));
+        assert!(!repeats("a b", |old| {
+            old.spec.hosts.names.insert("h".into());
+        }));
+        assert!(!repeats("a b", |old| {
+            old.feed.resolved.push(Resolved::default());
+        }));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::Target;
 use dfnode_content::image::RegistryLogin;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 use super::Jobs;
 use super::ending::replaced_by;
-use super::names::{replaces, staying_beside};
+use super::names::{repeats_released, replaces, staying_beside};
 use super::placement::place;
 use super::resolve::{Found, resolve};
 use super::source::JobSource;
@@ -267,14 +268,21 @@ pub(crate) async fn start_job(
         .retain(|it| !spec.names.contains(it) && !spec.names.contains(&format!("{it}/")));
     spec.set_variants(variants);
     check_length(&spec).map_err(Error::Invalid)?;
+    let mut repeated = Vec::new();
+    for old in jobs.all().values() {
+        let urls = files.iter().map(|file| plain(&file.entry.url));
+        if repeats_released(&spec, &resolved, urls, old) {
+            repeated.push(old.id);
+        }
+    }
     let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
     // There is no await between writing the job and spawning its reads, so a client that leaves cannot cause a job
     // without reads.
-    let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed()).await?;
+    let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed(), &repeated).await?;
     jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
     jobs.record.audit.flush().await;
     let view = super::manage::view_of(&jobs, id).await?;
-    warnings.extend(staying_beside(&spec, &jobs.all()));
+    warnings.extend(staying_beside(&spec, &replaced, &jobs.all()));
     Ok(JobView {
         skipped,
         replaced,
@@ -298,16 +306,17 @@ pub(crate) async fn record_failure(
         error: Some(why.for_record()),
         ..Feed::default()
     };
-    let (id, _) = write(jobs, actor, &spec, &feed).await?;
+    let (id, _) = write(jobs, actor, &spec, &feed, &[]).await?;
     super::manage::view_of(jobs, id).await
 }
 
-/// Returns the job's id, and those of the pins that it replaces.
+/// Returns the job's id, and those of the pins that it replaces. These include the `repeated` ones.
 async fn write(
     jobs: &Jobs,
     actor: &Actor,
     spec: &Spec,
     feed: &Feed,
+    repeated: &[u32],
 ) -> Result<(u32, Vec<u32>), Error> {
     let ids = ids_of(jobs, actor);
     let id = new_id(&jobs.record.lock(), ids);
@@ -317,7 +326,7 @@ async fn write(
     let (all, record) = (jobs.all(), &jobs.record);
     let replaced: Vec<_> = all
         .values()
-        .filter(|job| replaces(spec, &job.spec))
+        .filter(|job| replaces(spec, &job.spec) || repeated.contains(&job.id))
         .collect();
     let ends = |is_active| {
         let pins = replaced.iter().filter(|job| job.is_active() == is_active);
