@@ -50,6 +50,17 @@ pub struct Filters {
     pub reject: Option<String>,
 }
 
+/// Why a name does not mean its latest version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// Its files are unknown.
+    Unlisted,
+    /// The cluster lacks this many of its wanted files.
+    Lacks(usize),
+    /// An operator has blocked it.
+    Blocked,
+}
+
 /// What a name means while its source is down. It prints the sentence that every command shows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meaning {
@@ -61,8 +72,8 @@ pub struct Meaning {
     pub is_pinned: bool,
     /// The latest version, if that is another.
     pub passed_over: Option<String>,
-    /// How many wanted files the cluster lacks of the latest version. `None` if its files are unknown.
-    pub lacking: Option<usize>,
+    /// Why that version is passed over.
+    pub obstacle: Obstacle,
     /// Whether each file of a folder must be fetched in the version that the listing names.
     pub binds_files: bool,
     /// Whether a caller on any host may have had a later version, whose files must not be overwritten.
@@ -102,10 +113,11 @@ impl fmt::Display for Meaning {
         let Some(later) = self.passed_over.as_deref().map(Self::shown) else {
             return Ok(());
         };
-        match self.lacking {
-            None => write!(f, "; the files of the later {later} are unknown"),
-            Some(1) => write!(f, "; the later {later} lacks 1 file"),
-            Some(count) => write!(f, "; the later {later} lacks {count} files"),
+        match self.obstacle {
+            Obstacle::Blocked => write!(f, "; the later {later} is blocked"),
+            Obstacle::Unlisted => write!(f, "; the files of the later {later} are unknown"),
+            Obstacle::Lacks(1) => write!(f, "; the later {later} lacks 1 file"),
+            Obstacle::Lacks(count) => write!(f, "; the later {later} lacks {count} files"),
         }
     }
 }

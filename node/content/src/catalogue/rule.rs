@@ -1,7 +1,8 @@
 //! The rule for names. It reads no clock and does no I/O.
 //!
 //! While its source is down, a tag, branch or folder means its latest version of which the cluster has every file that the
-//! caller wants, but none from before its oldest pin. If there is no such version, it means the latest.
+//! caller wants, but none from before its oldest pin. If there is no such version, it means the latest. A blocked
+//! version counts only if all are blocked.
 
 #[cfg(test)]
 mod histories;
@@ -9,7 +10,7 @@ mod histories;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_api::stand_in::Meaning;
+use dfnode_api::stand_in::{Meaning, Obstacle};
 
 /// What a job adds to its number. A host that is cut off never counts that far, so only a host that knew of the job can
 /// outrank it.
@@ -77,6 +78,8 @@ pub(crate) fn remembered(claims: &[Claim], meant: Option<&str>) -> Vec<Claim> {
 pub(crate) struct Choice {
     pub(crate) candidates: Vec<Claim>,
     lacking: Vec<Option<usize>>,
+    /// The latest version, if a block has taken it from the candidates.
+    blocked: Option<String>,
 }
 
 impl Choice {
@@ -84,7 +87,20 @@ impl Choice {
         Self {
             candidates: candidates(claims),
             lacking: Vec::new(),
+            blocked: None,
         }
+    }
+
+    /// Leaves out the blocked versions. If none would remain, all stay, so that the caller is told of the block.
+    pub(crate) fn without(mut self, is_blocked: impl Fn(&str) -> bool) -> Self {
+        let mut allowed = self.candidates.clone();
+        allowed.retain(|it| !is_blocked(&it.version));
+        if let Some(first) = allowed.first() {
+            let latest = &self.candidates[0];
+            self.blocked = (first != latest).then(|| latest.version.clone());
+            self.candidates = allowed;
+        }
+        self
     }
 
     /// The version to examine next, unless the answer is clear.
@@ -105,14 +121,20 @@ impl Choice {
         let listed = self.lacking.iter().position(Option::is_some);
         let at = whole.or(listed).unwrap_or(0);
         let chosen = self.candidates.get(at)?;
+        let incomplete = (at > 0).then(|| self.candidates[0].version.clone());
+        let passed_over = self.blocked.clone().or(incomplete);
         Some(Meaning {
             name,
             version: chosen.version.clone(),
             is_pinned: chosen.is_pinned,
-            passed_over: (at > 0).then(|| self.candidates[0].version.clone()),
             binds_files: false,
-            may_be_outdated: at > 0,
-            lacking: self.lacking.first().copied().flatten(),
+            may_be_outdated: passed_over.is_some(),
+            passed_over,
+            obstacle: match self.lacking.first() {
+                _ if self.blocked.is_some() => Obstacle::Blocked,
+                Some(Some(count)) => Obstacle::Lacks(*count),
+                Some(None) | None => Obstacle::Unlisted,
+            },
         })
     }
 }

@@ -79,13 +79,19 @@ impl<'a> Tag<'a> {
         self.choose(&known, with_members, true).await
     }
 
+    fn is_blocked(&self, digest: &str) -> bool {
+        let url = self.image.at(digest).url();
+        url.is_some_and(|url| self.node.hooks().policy().check_url(&url).is_err())
+    }
+
     async fn choose(
         &self,
         known: &Known,
         with_members: bool,
         asks_members: bool,
     ) -> Option<Meaning> {
-        let mut choice = Choice::among(&known.counting(with_members));
+        let mut choice =
+            Choice::among(&known.counting(with_members)).without(|digest| self.is_blocked(digest));
         let has_pin = choice.candidates.iter().any(|it| it.is_pinned);
         let own = known.counting(false);
         while let Some(claim) = choice.open() {

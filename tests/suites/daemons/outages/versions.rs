@@ -188,6 +188,23 @@ fn a_listing_with_a_further_file_hides_no_pin() {
 }
 
 #[test]
+fn a_blocked_commit_hides_no_pin() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit(NAME, &[("config.json", b"{}"), ("further", b"text")]);
+    node.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    // The pin needs the only file of this commit, so the block removes nothing.
+    let later = hub.commit(NAME, &[("config.json", b"{}")]);
+    node.ok(&["get", MODEL, "--dry-run"]);
+    wait_for(node, MODEL, "version", &later);
+    node.ok(&["block", &format!("{MODEL}@{later}")]);
+    wait_for(node, MODEL, "passed_over", &later);
+    hub.fail_with(503);
+    assert_eq!(node.load_model(NAME, &[]).unwrap().len(), 2);
+    node.ok(&["get", MODEL]);
+}
+
+#[test]
 fn a_program_stays_at_the_commit_that_it_has_loaded() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

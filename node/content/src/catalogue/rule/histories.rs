@@ -227,6 +227,26 @@ fn many_looks_push_out_no_whole_version() {
 }
 
 #[test]
+fn a_blocked_version_counts_only_if_all_are_blocked() {
+    let claims = [("a", 1), ("b", 2), ("c", 3)].map(|(version, number)| Claim {
+        version: version.to_owned(),
+        number,
+        is_pinned: version == "b",
+    });
+    // Even a blocked pin rules out what came before it.
+    for (blocked, meant) in [("b", "c"), ("c", "b"), ("bc", "c")] {
+        let mut choice = Choice::among(&claims).without(|version| blocked.contains(version));
+        while choice.open().is_some() {
+            choice.tell(Some(0));
+        }
+        let meaning = choice.meaning(String::new()).unwrap();
+        assert_eq!(meaning.version, meant, "{blocked}");
+        assert_eq!(meaning.may_be_outdated, meant == "b");
+        assert_eq!(meaning.to_string().ends_with("c is blocked"), meant == "b");
+    }
+}
+
+#[test]
 fn a_client_wants_what_was_enough_before() {
     let paths = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
     // Each version has its available, lacking and pinned files. Capitals are weights.

@@ -122,13 +122,20 @@ impl Repository {
         claims.first().is_some_and(|it| it.version != commit)
     }
 
+    /// Whether a block covers all of `commit`. That of one file does not count, because a client must not mix commits.
+    fn is_blocked(&self, commit: &str) -> bool {
+        let policy = self.notes.node.hooks().policy();
+        let top = self.place.at(commit, "").url();
+        top.is_ok_and(|url| policy.check_commit(&url, Some(commit)).is_err())
+    }
+
     async fn choose(
         &self,
         claims: &[Claim],
         wanted: Wanted<'_>,
         search: Search,
     ) -> Option<Meaning> {
-        let mut choice = Choice::among(claims);
+        let mut choice = Choice::among(claims).without(|commit| self.is_blocked(commit));
         let takes_on_trust = !claims.iter().any(|it| it.is_pinned);
         while let Some(claim) = choice.open() {
             let paths = match wanted {
