@@ -89,6 +89,8 @@ pub enum SourcePolicy {
 pub const NO_VALIDATOR: VersionId = VersionId::from_bytes([0; 32]);
 
 /// The [note](GetSummary::note) of a download whose version the source did not confirm.
+///
+/// Released clients compare the whole text, so it must not change, although a pinned version may not be the newest.
 pub const UNCONFIRMED_NOTE: &str = "this version is unconfirmed: the source is down or may not be asked, so this is the newest version that the cluster has";
 
 /// The parameters of a download. [`Fetch`] adds a credential to them.
@@ -244,7 +246,8 @@ pub struct GetSummary {
     pub digest_checked: bool,
     /// That digest.
     pub digest: Option<Digest>,
-    /// A warning for the user.
+    /// A warning for the user. That of an [unconfirmed](Self::is_unconfirmed) version is a fixed text, which calls even
+    /// an earlier, pinned version the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
