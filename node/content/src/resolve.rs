@@ -6,7 +6,6 @@ use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::share::Address;
 use dfnode_source::{Entry, Page, is_web};
-use parking_lot::Mutex;
 use url::Url;
 
 use crate::catalogue::notes::tree::{Pages, Tree};
@@ -70,6 +69,18 @@ pub struct Contents {
     pub unusable: Vec<(String, &'static str)>,
     /// Whether the selection has left out an entry of a folder, which shows that the folder exists.
     pub is_filtered: bool,
+    /// All that a job has found in a folder, unless that is too much.
+    pub(crate) tree: Option<Tree>,
+}
+
+impl Contents {
+    /// The request for the named file, or the one with which the folder was listed.
+    pub fn request(&self) -> Option<Fetch> {
+        match &self.files.first()?.source {
+            Source::Url(request) | Source::Listed(request) => Some(Fetch::clone(request)),
+            Source::Image(..) => None,
+        }
+    }
 }
 
 /// A file of a target.
@@ -84,18 +95,12 @@ pub struct File {
     pub(crate) source: Source,
 }
 
-/// A folder that was listed.
-pub(crate) struct Folder {
-    pub(crate) request: Fetch,
-    /// All that a job has found in it, unless that is too much. The job takes it for its notes.
-    pub(crate) tree: Mutex<Option<Tree>>,
-}
-
 #[derive(Clone)]
 pub(crate) enum Source {
     /// The request for the file.
     Url(Arc<Fetch>),
-    Listed(Arc<Folder>),
+    /// The request for its folder.
+    Listed(Arc<Fetch>),
     /// A part of the image with this name.
     Image(String, Arc<ImageReader>, Part),
 }
@@ -148,8 +153,7 @@ impl File {
     /// If an image's registry fails or refuses. It is asked each time, because its tokens expire.
     pub async fn request(&self) -> Result<Fetch, GetError> {
         match &self.source {
-            Source::Url(base) => Ok(moved(base, self.entry.url.clone())),
-            Source::Listed(folder) => Ok(moved(&folder.request, self.entry.url.clone())),
+            Source::Url(base) | Source::Listed(base) => Ok(moved(base, self.entry.url.clone())),
             Source::Image(_, reader, part) => Ok(Box::pin(reader.request(part)).await?.0),
         }
     }
@@ -211,14 +215,14 @@ async fn folder<A: Access>(
     }
     let listed = walk.finish();
     pages.leave_out(&listed.loops);
-    let (request, tree) = (base, Mutex::new(pages.finish()));
-    let base = Arc::new(Folder { request, tree });
+    let base = Arc::new(base);
     let file = |(path, entry)| File::new(path, entry, Source::Listed(Arc::clone(&base)));
     Ok(Contents {
         version: listed.commit,
         files: listed.found.into_iter().map(file).collect(),
         unusable: listed.unusable,
         is_filtered: listed.is_filtered,
+        tree: pages.finish(),
     })
 }
 

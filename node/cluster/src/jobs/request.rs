@@ -261,6 +261,7 @@ pub(crate) async fn start_job(
         files,
         skipped,
         resolved,
+        subjects,
         mut warnings,
     } = Box::pin(resolve(&jobs, &actor, &mut request)).await?;
     spec.typed = std::mem::replace(&mut spec.names, names);
@@ -275,7 +276,8 @@ pub(crate) async fn start_job(
             repeated.push(old.id);
         }
     }
-    let reads = Box::pin(JobSource::open(&jobs, actor.caller(), files, resolved)).await?;
+    let opening = JobSource::open(&jobs, actor.caller(), files, resolved, subjects);
+    let reads = Box::pin(opening).await?;
     // There is no await between writing the job and spawning its reads, so a client that leaves cannot cause a job
     // without reads.
     let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed(), &repeated).await?;

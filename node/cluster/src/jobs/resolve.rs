@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use dfnode_api::policy::plain;
 use dfnode_api::sources::with_retries;
-use dfnode_content::catalogue::{Catalogue, Resolved, notes};
+use dfnode_content::catalogue::notes::job::Subject;
+use dfnode_content::catalogue::{Catalogue, Resolved};
 use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
 use dfnode_content::{Access, Contents, File, Selection, Target};
 use dfnode_http::origin::Origin;
@@ -44,6 +45,7 @@ pub(super) struct Found {
     pub(super) skipped: Vec<String>,
     /// The versions, as every host gets them.
     pub(super) resolved: Vec<Resolved>,
+    pub(super) subjects: Vec<Subject>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -141,18 +143,11 @@ impl Found {
         contents: &mut Contents,
     ) -> Result<String, Error> {
         let jobs = access.jobs;
-        let sent = match target {
-            Target::Share(_) => return Ok(target.key()),
-            Target::Image(_) => None,
-            Target::File(url) | Target::Folder(url) | Target::Model(url) => {
-                Box::pin(
-                    jobs.cx
-                        .node
-                        .hooks()
-                        .as_sent(access.actor.caller().uid, access.request(url)?),
-                )
-                .await
-            }
+        let uid = access.actor.caller().uid;
+        let sent = match contents.request() {
+            _ if matches!(target, Target::Share(_)) => return Ok(target.key()),
+            Some(named) => Box::pin(jobs.cx.node.hooks().as_sent(uid, named)).await,
+            None => None,
         };
         let mut resolved = Resolved {
             name: target.key(),
@@ -178,12 +173,11 @@ impl Found {
         if is_described && (resolved.version.is_some() || target.is_folder()) {
             self.resolved.push(resolved);
         }
-        let asking = Box::pin(notes::job::is_private(
-            &jobs.notes,
-            sent.as_ref(),
-            &contents.files,
-        ));
-        if request.pin && timeout(PUBLIC_TIMEOUT, asking).await == Ok(Some(true)) {
+        let Some(subject) = Subject::of(contents, sent) else {
+            return Ok(key);
+        };
+        let asking = || timeout(PUBLIC_TIMEOUT, Box::pin(subject.is_private(&jobs.notes)));
+        if request.pin && asking().await == Ok(Some(true)) {
             let advice = match target {
                 Target::Image(_) => "; see the setting outage-pulls",
                 Target::Folder(url) if target.place().is_none() && !is_web(url) => {
@@ -193,6 +187,7 @@ impl Found {
             };
             self.warnings.push(format!("{key} is not known to be public, so it will not be served during an outage of its source{advice}"));
         }
+        self.subjects.push(subject);
         Ok(key)
     }
 }

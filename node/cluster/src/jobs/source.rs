@@ -9,7 +9,8 @@ use dfnode_api::names::url_for_replicas;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
-use dfnode_content::catalogue::{Resolved, notes};
+use dfnode_content::catalogue::Resolved;
+use dfnode_content::catalogue::notes::job::{Subject, of_images, of_listings};
 use dfnode_node::get::{Caller, GetError};
 use dfnode_node::hooks::{JobNote, ReplicaName, unconfirmed_for_job};
 use dfnode_node::store::{UnsavedHold, version_id};
@@ -52,6 +53,7 @@ pub(super) struct JobSource {
     count: usize,
     bytes: u64,
     resolved: Vec<Resolved>,
+    subjects: Vec<Subject>,
     caller: Caller,
     known: Mutex<Known>,
     is_pin: bool,
@@ -75,6 +77,7 @@ impl JobSource {
         caller: Caller,
         files: Vec<Wanted>,
         resolved: Vec<Resolved>,
+        subjects: Vec<Subject>,
     ) -> Result<Self, Error> {
         let first = files
             .first()
@@ -98,6 +101,7 @@ impl JobSource {
             bytes,
             files,
             resolved,
+            subjects,
             caller,
             known: Mutex::default(),
             is_pin: false,
@@ -121,14 +125,15 @@ impl JobSource {
 
     pub(super) async fn run(mut self, jobs: Arc<Jobs>, id: u32, permit: OwnedSemaphorePermit) {
         let (first, mut changes) = (self.first.take(), jobs.subscribe());
-        // The files carry the credentials, so they are taken out here and dropped when the reads end.
+        // These carry the credentials, so they are taken out here and dropped when the reads end.
         let files = std::mem::take(&mut self.files);
+        let subjects = std::mem::take(&mut self.subjects);
         if let Some(job) = jobs.get(id) {
             self.is_pin = job.spec.is_pin;
             self.hold = Mutex::new(UnsavedHold::new(job.spec.protection()));
         }
         let outcome = tokio::select! {
-            outcome = Box::pin(self.read_all(&jobs, id, files, first)) => outcome,
+            outcome = Box::pin(self.read_all(&jobs, id, files, subjects, first)) => outcome,
             error = self.keep_listing(&jobs, id) => Err(error),
             _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => {
                 jobs.reading.lock().remove(&id);
@@ -167,22 +172,18 @@ impl JobSource {
         jobs: &Jobs,
         id: u32,
         files: Vec<Wanted>,
+        mut subjects: Vec<Subject>,
         mut first: Option<Begun>,
     ) -> Result<(), Error> {
-        let for_notes = notes::job::representatives(&files);
         // Unlike a vector, this frees each file's memory while the cache takes more.
         let files = LinkedList::from_iter(files).into_iter();
         let reads = files.map(|wanted| Box::pin(self.read(jobs, id, wanted, first.take())));
         let reads = stream::iter(reads)
             .buffer_unordered(FILES_AT_ONCE)
             .try_collect();
-        let noting = Box::pin(notes::job::of_listings(
-            &jobs.notes,
-            self.caller.uid,
-            &for_notes,
-        ));
+        let noting = Box::pin(of_listings(&jobs.notes, &mut subjects));
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
-        noted.extend(notes::job::of_images(&for_notes).await);
+        noted.extend(of_images(&subjects).await);
         self.known.lock().notes.extend(noted);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What `has` and `ls` show of a model that needs a token.
+//! What `pin`, `has` and `ls` show of a model that needs a token.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -69,4 +69,17 @@ fn only_a_valid_token_shows_a_pinned_model() {
             assert_eq!(done.stdout.contains(word), token == "token", "{done:#?}");
         }
     }
+}
+
+#[test]
+fn a_pin_warns_if_no_file_shows_that_it_is_public() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    // Even a gated model shows this file to anybody.
+    cluster.source.hub.commit(NAME, &[("README.md", b"text")]);
+    let mut pin = node.command(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    pin.env("HF_TOKEN", "token");
+    let done = Job::new(pin).run();
+    let said = &done.expect_success("pin").stderr;
+    assert!(said.contains("is not known to be public"), "{said}");
 }

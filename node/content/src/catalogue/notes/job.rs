@@ -1,171 +1,177 @@
 //! Collects the notes that a job carries, on the host that reads its sources.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
-use dfnode_node::get::{Fetch, GetError};
+use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_source::Redacted;
-use dfnode_source::hubs::{Place, Question, may_be_on_display};
+use dfnode_source::hubs::{self, Place, Question, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 use tracing::warn;
 
 use super::folder;
-use super::repository::{AFRESH, Repository, anonymous};
+use super::repository::{Repository, anonymous};
 use super::state::Notes;
 use super::tree::{Item, Tree};
-use crate::resolve::{File, Source};
+use crate::image::Part;
+use crate::resolve::{Contents, File, Source};
 
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
 
-/// Returns a subset of `files` that yields the same notes: the first file of each listed folder, and all other files.
-pub fn representatives(files: &[File]) -> Vec<File> {
-    let targets = by_target(files).into_iter();
-    let needed = targets.flat_map(|files| match files[0].source {
-        Source::Listed(_) => &files[..1],
-        Source::Url(_) | Source::Image(..) => files,
-    });
-    needed.cloned().collect()
+/// What `resolve` has found for one name of a job. It holds the credentials of the job's author.
+pub struct Subject {
+    source: Source,
+    /// The request for its URL, as the node sends it.
+    sent: Option<Fetch>,
+    parts: Vec<Part>,
+    tree: Option<Tree>,
+    /// The file of the found commit that shows whether a hub wants a login.
+    sample: Option<Place>,
+    /// What the hub has said of that file without a login. `None` is a refusal.
+    shown: OnceLock<Option<hubs::File>>,
 }
 
-/// The notes of the public folders, models and hubs' files among `files`, which the user `uid` has just resolved.
-/// They include the claims of its tags. This uses up the listings.
-pub async fn of_listings(notes: &Arc<Notes>, uid: u32, files: &[File]) -> Vec<JobNote> {
+impl Subject {
+    /// Takes the listing out of `contents`. `sent` is what the node makes of [`Contents::request`].
+    pub fn of(contents: &mut Contents, sent: Option<Fetch>) -> Option<Self> {
+        let tree = contents.tree.take();
+        let mut sample = None;
+        if let Some(sent) = &sent
+            && let Some(Ok(place)) = Place::of(&sent.url)
+        {
+            let revision = contents.version.as_ref().unwrap_or(&place.revision);
+            let found = place.at(revision, &place.path);
+            sample = match &tree {
+                Some(tree) => sample_of(&found, tree, sent.has_credentials()),
+                None => contents.files.first()?.is_named().then_some(found),
+            };
+        }
+        let parts = contents.files.iter().filter_map(File::part);
+        Some(Self {
+            source: contents.files.first()?.source.clone(),
+            sent,
+            parts: parts.cloned().collect(),
+            tree,
+            sample,
+            shown: OnceLock::new(),
+        })
+    }
+
+    /// Whether it may need a login, so that it will not be served during an outage. `None` if that cannot be told yet.
+    pub async fn is_private(&self, notes: &Notes) -> Option<bool> {
+        if let Source::Image(_, reader, _) = &self.source {
+            return reader.is_private().await;
+        }
+        let sent = self.sent.as_ref()?;
+        if !sent.has_credentials() {
+            return Some(false);
+        }
+        let Some(sample) = &self.sample else {
+            // The node finds out only during the download whether a single file is public.
+            return matches!(self.source, Source::Listed(_)).then_some(true);
+        };
+        Some(self.ask_hub(notes, sent, sample).await.ok()?.is_none())
+    }
+
+    /// Asks for the sample without a login, unless the hub has already answered that.
+    async fn ask_hub(
+        &self,
+        notes: &Notes,
+        sent: &Fetch,
+        sample: &Place,
+    ) -> Result<Option<hubs::File>, SourceFailure> {
+        if self.shown.get().is_none()
+            && let Some(fetch) = anonymous(sent, sample)
+        {
+            let question = Question {
+                max_age: Duration::ZERO,
+                wants_details: true,
+            };
+            let shown = match Box::pin(notes.node.describe(&fetch, sample, question)).await {
+                Err(SourceFailure::Refused { .. } | SourceFailure::NotFound) => None,
+                answer => Some(answer?),
+            };
+            let _ = self.shown.set(shown);
+        }
+        Ok(self.shown.get().cloned().flatten())
+    }
+
+    /// The notes of a folder or a hub's file, whose author has asked for `named`. A private one has none.
+    async fn notes(&mut self, notes: &Arc<Notes>, named: &Fetch) -> Result<Vec<JobNote>, String> {
+        let tree = self.tree.take();
+        if tree.is_none() && matches!(self.source, Source::Listed(_)) {
+            return Err(UNFIT.to_owned());
+        }
+        let sent = self.sent.as_ref().ok_or("its source has failed")?;
+        let Some(place) = Place::of(&sent.url).transpose()? else {
+            return Ok(match tree {
+                Some(tree) if !sent.has_credentials() => {
+                    folder::for_job(notes, sent, &tree).await.ok_or(UNFIT)?
+                }
+                Some(_) | None => Vec::new(),
+            });
+        };
+        let sample = self.sample.as_ref();
+        let sample = sample.ok_or("none of its files shows whether the hub wants a login")?;
+        let shown = with_retries(|_| self.ask_hub(notes, sent, sample)).await;
+        let shown = shown.map_err(|error| error.to_string())?;
+        let repository = |place: &Place| Repository::of(notes, place, sent.cacert.as_deref());
+        let Some((own, file)) = repository(&place).zip(shown) else {
+            return Ok(Vec::new());
+        };
+        let mut all = own.for_job(file, tree).await.ok_or(UNFIT)?;
+        if let Some(Ok(mut short)) = Place::of(&named.url)
+            && short.repository != place.repository
+        {
+            short.endpoint.clone_from(&place.endpoint);
+            if let Some(short) = repository(&short) {
+                let full_name = short.full_name_for_job(place.repository.clone()).await;
+                all.extend(full_name.ok_or(UNFIT)?);
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// The notes of the public folders, models and hubs' files, and the claims of the tags. This uses up the listings.
+pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<JobNote> {
     let mut all = Vec::new();
     if notes.node.settings().outage_pulls() == OutagePulls::Off {
         return all;
     }
-    for files in by_target(files) {
-        let (request, tree) = match &files[0].source {
-            Source::Url(request) if Place::of(&request.url).is_some() => (&**request, Ok(None)),
-            Source::Listed(folder) => (
-                &folder.request,
-                folder.tree.lock().take().map(Some).ok_or(UNFIT),
-            ),
+    for subject in subjects {
+        let named = match &subject.source {
+            Source::Url(named) if Place::of(&named.url).is_none() => continue,
+            Source::Url(named) | Source::Listed(named) => Arc::clone(named),
             Source::Image(_, reader, _) => {
-                let parts: Vec<_> = files.iter().filter_map(File::part).collect();
+                let parts: Vec<_> = subject.parts.iter().collect();
                 all.extend(Box::pin(reader.claims(&parts)).await);
                 continue;
             }
-            Source::Url(_) => continue,
         };
-        let noting = async { of_target(notes, uid, request, tree?, &files[0]).await };
-        match Box::pin(noting).await {
+        match Box::pin(subject.notes(notes, &named)).await {
             Ok(found) => all.extend(found),
             Err(why) => {
-                warn!(url = %Redacted(&request.url), "a job's name will not work during an outage: {why}");
+                warn!(url = %Redacted(&named.url), "a job's name will not work during an outage: {why}");
             }
         }
     }
     all
 }
 
-/// The notes of the images among `files`, all of which have been read.
-pub async fn of_images(files: &[File]) -> Vec<JobNote> {
+/// The notes of the images, all of whose parts have been read.
+pub async fn of_images(subjects: &[Subject]) -> Vec<JobNote> {
     let mut all = Vec::new();
-    for files in by_target(files) {
-        if let Source::Image(_, reader, _) = &files[0].source {
-            let parts: Vec<_> = files.iter().filter_map(File::part).collect();
+    for subject in subjects {
+        if let Source::Image(_, reader, _) = &subject.source {
+            let parts: Vec<_> = subject.parts.iter().collect();
             all.extend(Box::pin(reader.notes(&parts)).await);
         }
     }
     all
-}
-
-/// Whether the `files` of one target need a login, so that they will not be served during an outage. `sent` is the
-/// request for its URL. Returns `None` if that cannot be told.
-pub async fn is_private(notes: &Notes, sent: Option<&Fetch>, files: &[File]) -> Option<bool> {
-    let first = files.first()?;
-    if let Source::Image(_, reader, _) = &first.source {
-        return reader.is_private().await;
-    }
-    let sent = sent?;
-    if !sent.has_credentials() {
-        return Some(false);
-    }
-    let Some(place) = Place::of(&sent.url) else {
-        // The node finds out only during the download whether a single file is public.
-        return matches!(first.source, Source::Listed(_)).then_some(true);
-    };
-    let guarded = files
-        .iter()
-        .find(|it| !may_be_on_display(&it.path))
-        .unwrap_or(first);
-    let listed = Place::of(&guarded.entry.url)?.ok()?;
-    let sample = place.ok()?.at(&listed.revision, &listed.path);
-    let answer = notes
-        .node
-        .describe(&anonymous(sent, &sample)?, &sample, AFRESH)
-        .await;
-    Some(matches!(
-        answer,
-        Err(SourceFailure::Refused { .. } | SourceFailure::NotFound)
-    ))
-}
-
-fn by_target(files: &[File]) -> Vec<&[File]> {
-    let targets = files.chunk_by(|one, next| match (&one.source, &next.source) {
-        (Source::Listed(one), Source::Listed(next)) => Arc::ptr_eq(one, next),
-        (Source::Image(_, one, _), Source::Image(_, next, _)) => Arc::ptr_eq(one, next),
-        _ => false,
-    });
-    targets.collect()
-}
-
-/// A private target has no notes. `first` is one of its files.
-async fn of_target(
-    notes: &Arc<Notes>,
-    uid: u32,
-    named: &Fetch,
-    tree: Option<Tree>,
-    first: &File,
-) -> Result<Vec<JobNote>, String> {
-    let request = notes.node.hooks().as_sent(uid, named.clone()).await;
-    let request = request.ok_or("its source has failed")?;
-    let Some(place) = Place::of(&request.url).transpose()? else {
-        return Ok(match tree.filter(|_| !request.has_credentials()) {
-            Some(tree) => folder::for_job(notes, &request, &tree).await.ok_or(UNFIT)?,
-            None => Vec::new(),
-        });
-    };
-    let sample = match (&tree, Place::of(&first.entry.url).transpose()?) {
-        (Some(tree), Some(listed)) => sample_of(
-            &place.at(&listed.revision, &place.path),
-            tree,
-            request.has_credentials(),
-        ),
-        (None, Some(listed)) => Some(place.at(&listed.revision, &place.path)),
-        (_, None) => Some(place.clone()),
-    };
-    let sample = sample.ok_or("none of its files shows whether the hub wants a login")?;
-    let repository = |place: &Place| Repository::of(notes, place, request.cacert.as_deref());
-    let Some((own, fetch)) = repository(&place).zip(anonymous(&request, &sample)) else {
-        return Ok(Vec::new());
-    };
-    let mut all = Vec::new();
-    if let Some(Ok(mut short)) = Place::of(&named.url)
-        && short.repository != place.repository
-    {
-        short.endpoint.clone_from(&place.endpoint);
-        if let Some(short) = repository(&short) {
-            all = short
-                .full_name_for_job(place.repository.clone())
-                .await
-                .ok_or(UNFIT)?;
-        }
-    }
-    let question = Question {
-        max_age: Duration::ZERO,
-        wants_details: true,
-    };
-    match with_retries(|_| notes.node.describe(&fetch, &sample, question)).await {
-        Ok(file) => all.extend(own.for_job(file, tree).await.ok_or(UNFIT)?),
-        Err(GetError::SourceRefused { .. } | GetError::NotFound) => all.clear(),
-        Err(error) => return Err(error.to_string()),
-    }
-    Ok(all)
 }
 
 /// Picks a file to test the hub with: if anybody may read this file, then anybody may read all of `tree`.
