@@ -1,14 +1,17 @@
 //! Finds the files of a [`Target`], with the credentials of the caller.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
+use dfnode_source::hubs::Place;
 use dfnode_source::share::Address;
 use dfnode_source::{Entry, Page, is_web};
+use dfnode_tracker::VersionId;
 use url::Url;
 
-use crate::catalogue::notes::tree::{Pages, Tree};
+use crate::catalogue::notes::tree::{Pages, Tree, names_version};
 use crate::image::{ImageName, ImageReader, Part};
 use crate::walk::Walk;
 use crate::{Selection, Target};
@@ -77,7 +80,7 @@ impl Contents {
     /// The request for the named file, or the one with which the folder was listed.
     pub fn request(&self) -> Option<Fetch> {
         match &self.files.first()?.source {
-            Source::Url(request) | Source::Listed(request) => Some(Fetch::clone(request)),
+            Source::Url(request) | Source::Listed(request, _) => Some(Fetch::clone(request)),
             Source::Image(..) => None,
         }
     }
@@ -99,10 +102,16 @@ pub struct File {
 pub(crate) enum Source {
     /// The request for the file.
     Url(Arc<Fetch>),
-    /// The request for its folder.
-    Listed(Arc<Fetch>),
+    /// The request for its folder, and whether the listing is [exact](File::has_exact_listing).
+    Listed(Arc<Fetch>, Arc<AtomicBool>),
     /// A part of the image with this name.
     Image(String, Arc<ImageReader>, Part),
+}
+
+impl Source {
+    pub(crate) fn has_exact_listing(&self) -> bool {
+        matches!(self, Self::Listed(_, is_exact) if is_exact.load(Ordering::Relaxed))
+    }
 }
 
 impl File {
@@ -124,7 +133,7 @@ impl File {
     /// The name that an error shows.
     pub fn name(&self) -> String {
         match &self.source {
-            Source::Url(_) | Source::Listed(_) => plain(&self.entry.url),
+            Source::Url(_) | Source::Listed(..) => plain(&self.entry.url),
             Source::Image(name, ..) => name.clone(),
         }
     }
@@ -132,7 +141,7 @@ impl File {
     /// The part of an image that it is, if any.
     pub const fn part(&self) -> Option<&Part> {
         match &self.source {
-            Source::Url(_) | Source::Listed(_) => None,
+            Source::Url(_) | Source::Listed(..) => None,
             Source::Image(.., part) => Some(part),
         }
     }
@@ -147,13 +156,28 @@ impl File {
         matches!(self.source, Source::Url(_))
     }
 
+    /// Whether its folder's listing names a version for each selected file, and no response has named another.
+    pub fn has_exact_listing(&self) -> bool {
+        self.source.has_exact_listing()
+    }
+
+    /// Compares the `version` that the source has sent with the listed one.
+    pub fn compare_with_listing(&self, version: VersionId) {
+        if let Source::Listed(_, is_exact) = &self.source
+            && self.entry.length != Some(0)
+            && self.entry.version() != Some(version)
+        {
+            is_exact.store(false, Ordering::Relaxed);
+        }
+    }
+
     /// The request that downloads it, with the caller's credentials.
     ///
     /// # Errors
     /// If an image's registry fails or refuses. It is asked each time, because its tokens expire.
     pub async fn request(&self) -> Result<Fetch, GetError> {
         match &self.source {
-            Source::Url(base) | Source::Listed(base) => Ok(moved(base, self.entry.url.clone())),
+            Source::Url(base) | Source::Listed(base, _) => Ok(moved(base, self.entry.url.clone())),
             Source::Image(_, reader, part) => Ok(Box::pin(reader.request(part)).await?.0),
         }
     }
@@ -215,8 +239,10 @@ async fn folder<A: Access>(
     }
     let listed = walk.finish();
     pages.leave_out(&listed.loops);
-    let base = Arc::new(base);
-    let file = |(path, entry)| File::new(path, entry, Source::Listed(Arc::clone(&base)));
+    // A hub's files are named by their digests, and need no versions.
+    let is_exact = Place::of(&base.url).is_none() && listed.found.values().all(names_version);
+    let source = Source::Listed(Arc::new(base), Arc::new(is_exact.into()));
+    let file = |(path, entry)| File::new(path, entry, source.clone());
     Ok(Contents {
         version: listed.commit,
         files: listed.found.into_iter().map(file).collect(),

@@ -54,9 +54,12 @@ pub(crate) struct Feed {
     /// What its names stand for, once all files are read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) resolved: Vec<Resolved>,
-    /// Whether it is a pin that keeps the listed version of each file in an S3 folder. Releases up to 0.3.0 make none.
+    /// Whether it is a pin whose holds name versions. Releases up to 0.3.0 make none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keeps_versions: bool,
+    /// Whether it has a folder whose listing names the versions that the source has sent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_exact_listing: bool,
     /// Whether it has taken a tag or file from the cluster, because the source was down.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unconfirmed: bool,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dfnode_node::hooks::{Holders, OfferedVersion, WantedVersion};
 use dfnode_node::ops::{OpError, Principal};
+use dfnode_tracker::TaskId;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -90,15 +91,16 @@ fn kept(jobs: &Jobs, id: u32, wanted: WantedVersion) -> Option<OfferedVersion> {
     })
 }
 
-/// The one version that would do, if it is public and whole in this cache. Only a store's listing names such versions.
+/// The one version that would do, if it is public and whole in this cache. Content that is named by its digest has no versions.
 fn cached(jobs: &Jobs, wanted: WantedVersion) -> Option<OfferedVersion> {
     let version = wanted.only?;
     let store = jobs.cx.node.hooks().store()?;
     let stored = store.summary(store.find_version(wanted.task, version)?)?;
     let age = store.clock().age_of(stored.about.validated_at_ms);
     let offered = OfferedVersion { version, age };
-    let is_listed = stored.meta.public && stored.about.url?.starts_with("s3://");
-    (is_listed && wanted.accepts(offered, true)).then_some(offered)
+    let is_content = stored.meta.digest.as_ref().map(TaskId::of_digest) == Some(wanted.task)
+        || TaskId::of_authority(version) == wanted.task;
+    (stored.meta.public && !is_content && wanted.accepts(offered, true)).then_some(offered)
 }
 
 /// Asks the other hosts that may hold a pin, until one offers a version.
@@ -233,7 +235,7 @@ pub(super) fn start(jobs: &Arc<Jobs>) {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_tracker::{TaskId, VersionId};
+    use dfnode_tracker::VersionId;
     use tokio::time::sleep_until;
 
     use super::*;

@@ -10,7 +10,7 @@ use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::Resolved;
-use dfnode_content::catalogue::notes::job::{Subject, of_images, of_listings};
+use dfnode_content::catalogue::notes::job::{Subject, of_listings, of_read};
 use dfnode_node::get::{Caller, GetError};
 use dfnode_node::hooks::{JobNote, ReplicaName, unconfirmed_for_job};
 use dfnode_node::store::{UnsavedHold, version_id};
@@ -58,6 +58,7 @@ pub(super) struct JobSource {
     known: Mutex<Known>,
     is_pin: bool,
     is_unconfirmed: AtomicBool,
+    has_exact_listing: AtomicBool,
     /// The files stay here until the hosts have them.
     hold: Mutex<UnsavedHold>,
 }
@@ -98,6 +99,7 @@ impl JobSource {
             first,
             count: files.len(),
             is_unconfirmed: AtomicBool::new(files.iter().any(Wanted::is_unconfirmed)),
+            has_exact_listing: AtomicBool::new(files.iter().any(Wanted::has_exact_listing)),
             bytes,
             files,
             resolved,
@@ -118,6 +120,7 @@ impl JobSource {
             bytes: self.bytes,
             files: self.count,
             keeps_versions: self.is_pin,
+            has_exact_listing: self.has_exact_listing.load(Ordering::Relaxed),
             is_unconfirmed: begins_unconfirmed || self.is_unconfirmed.load(Ordering::Relaxed),
             ..Feed::default()
         }
@@ -183,7 +186,9 @@ impl JobSource {
             .try_collect();
         let noting = Box::pin(of_listings(&jobs.notes, &mut subjects));
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
-        noted.extend(of_images(&subjects).await);
+        noted.extend(Box::pin(of_read(&jobs.notes, &subjects)).await);
+        let is_exact = subjects.iter().any(Subject::has_exact_listing);
+        self.has_exact_listing.store(is_exact, Ordering::Relaxed);
         self.known.lock().notes.extend(noted);
         Ok(())
     }
@@ -264,6 +269,7 @@ impl JobSource {
         };
         let fetched = begun.finish(&jobs.cx.node, &self.hold, &watch).await?;
         let fetched = fetched.ok_or_else(unshared)?;
+        wanted.compare_with_listing(fetched.version);
         self.is_unconfirmed
             .fetch_or(is_unconfirmed, Ordering::Relaxed);
         // Hosts often have a layer from another registry, so they need a note that this source holds it too. A data set

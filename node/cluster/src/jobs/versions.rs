@@ -34,25 +34,22 @@ pub(super) fn can_change(file: &File) -> bool {
         && file.url.parse::<Address>().is_err()
 }
 
-/// Whether a listing names the file's version, so that a caller can ask for that version during an outage.
-fn has_listed_version(file: &File) -> bool {
-    file.url.starts_with("s3://") && can_change(file)
-}
-
-/// The id by which a file takes room. Pins keep different listed versions side by side.
+/// The id by which a file takes room. Pins keep different versions of a store's file side by side.
 pub(super) fn room_id(file: &File) -> TaskId {
-    if has_listed_version(file) {
+    let scheme = file.url.split_once("://").map(|it| it.0);
+    if scheme.is_some_and(|it| !["http", "https"].contains(&it)) && can_change(file) {
         version_id(file.task, file.version)
     } else {
         file.task
     }
 }
 
-/// Whether a newer version may take the place of the listed one. The versions in a folder's listing belong together.
+/// Whether a newer version may take the place of the listed one. The versions in an exact listing belong together.
 pub(super) fn follows(job: &Job, file: &File) -> bool {
     let path = file.url.split(['?', '#']).next();
     let is_named = |name: &String| name.split('?').next() == path;
-    !job.feed.keeps_versions || !has_listed_version(file) || job.spec.names.iter().any(is_named)
+    let keeps_listed = job.feed.keeps_versions && job.feed.has_exact_listing;
+    !keeps_listed || !can_change(file) || job.spec.names.iter().any(is_named)
 }
 
 impl Versions {

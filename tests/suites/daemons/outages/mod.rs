@@ -1,5 +1,6 @@
 //! What works while a source is down, and what must not.
 
+mod folders;
 mod gated;
 mod versions;
 

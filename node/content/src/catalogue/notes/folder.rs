@@ -1,4 +1,7 @@
-//! The notes of a folder at a web server or in a store. Jobs note its listing, and so do downloads from S3.
+//! The notes of a folder at a web server or in a store. Jobs note its listing, and so do downloads.
+//!
+//! A listing is *exact* if its tags are the versions that its files have in the cache. A job finds that out by reading
+//! the files. A download's listing is taken to be exact, and if it is not, the cluster seems to lack its files.
 
 use std::sync::Arc;
 
@@ -8,14 +11,14 @@ use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
 use dfnode_node::ops::Sought;
-use dfnode_source::{Entry, Page, below, decode, normalize};
+use dfnode_source::{Entry, Page, below, decode, is_web, normalize};
 use tokio::time::Instant;
 use url::{Position, Url};
 
 use super::claims::{Claims, Known, Word, words};
 use super::state::Notes;
 use super::topic::{CLOSED, Closure, Topic};
-use super::tree::{Item, Tree, folders_of};
+use super::tree::{Item, Tree, folders_of, names_version};
 use crate::catalogue::Catalogue;
 use crate::catalogue::rule::Choice;
 use crate::{Selection, Target, moved};
@@ -23,9 +26,9 @@ use crate::{Selection, Target, moved};
 /// The limit on the files that `has` compares with the notes. A download notes no longer listing.
 const PAGE_FILES: usize = 1000;
 
-/// Whether the tags in a folder's listing are known to be the versions that its files have in the cache.
-fn lists_versions(request: &Fetch) -> bool {
-    request.url.scheme() == "s3"
+/// The name of the note that says whether a job has found a listing to be exact.
+fn exactness_name(version: &str) -> String {
+    format!("exact {version}")
 }
 
 /// The topic of the folder that `request` names, and the name of its listing, which covers all that selects content.
@@ -62,6 +65,7 @@ struct Listing {
     /// The folder's path in the tree.
     rest: String,
     is_pinned: bool,
+    is_exact: bool,
 }
 
 /// A folder, with the claims of its server or bucket. Folders lie in each other, so they share their numbers.
@@ -97,6 +101,12 @@ impl<'a> Folder<'a> {
         Target::Folder(self.request.url.clone()).key()
     }
 
+    /// Whether a job has found a listing to be exact. Downloads and the jobs of older releases do not tell.
+    async fn exactness(&self, version: &str, reach: Reach) -> Option<bool> {
+        let found = self.server.find(&exactness_name(version), reach).await;
+        words(&found).iter().map(|it| it.1.text == "true").max()
+    }
+
     /// The claims, and the listings that may be served. Members are asked only for the folder itself.
     async fn known(&self, reach: Reach) -> (Known, Vec<Listing>) {
         let mut known = self.claims().read(Closure::default(), Reach::Here).await;
@@ -127,11 +137,16 @@ impl<'a> Folder<'a> {
                     if !known.has(word, &version) {
                         known.add_plain(word, note, version.clone());
                     }
+                    let mut exactness = self.exactness(&version, Reach::Here).await;
+                    if exactness.is_none() && word == Word::Member {
+                        exactness = self.exactness(&version, reach).await;
+                    }
                     listings.push(Listing {
                         version,
                         tree,
                         rest: rest.clone(),
                         is_pinned: word == Word::Pin,
+                        is_exact: exactness == Some(true),
                     });
                 }
             }
@@ -148,11 +163,13 @@ impl<'a> Folder<'a> {
                     && closure.spares(&note)
                     && let Some(tree) = self.notes.tree(&topic, &note).await
                 {
+                    let exactness = self.exactness(&version, Reach::Here).await;
                     listings.push(Listing {
                         version,
                         tree,
                         rest: String::new(),
                         is_pinned: false,
+                        is_exact: exactness != Some(false),
                     });
                 }
             }
@@ -176,7 +193,12 @@ impl<'a> Folder<'a> {
                 .iter()
                 .filter(|it| it.version == claim.version)
                 .collect();
-            let Listing { tree, rest, .. } = alike.first()?;
+            let Listing {
+                tree,
+                rest,
+                is_exact,
+                ..
+            } = alike.first()?;
             let mut sought = Vec::new();
             let mut are_promised = Vec::new();
             for item in tree.at(rest).items {
@@ -188,7 +210,7 @@ impl<'a> Folder<'a> {
                 if item.length == Some(0) || !selection.wants(&item.path, &url) {
                     continue;
                 }
-                sought.push(self.sought(url, item.tag).await);
+                sought.push(self.sought(url, item.tag.filter(|_| *is_exact)).await);
                 are_promised.push(is_pinned || takes_on_trust && item.held);
             }
             let found = self.server.find_files(&sought, asks_members).await;
@@ -207,11 +229,7 @@ impl<'a> Folder<'a> {
             tag,
             ..Entry::new("", normalize(&url).unwrap_or(url))
         };
-        let version = if lists_versions(self.request) {
-            entry.version()
-        } else {
-            None
-        };
+        let version = entry.version();
         let tasks = Catalogue::of(&self.notes.node)
             .tasks_for(moved(self.request, entry.url))
             .await;
@@ -268,6 +286,18 @@ pub(super) async fn for_job(notes: &Notes, request: &Fetch, tree: &Tree) -> Opti
     Some(all)
 }
 
+/// The note of a job that has read the files of the listing `version`.
+pub(super) async fn exactness_for_job(
+    notes: &Notes,
+    request: &Fetch,
+    version: &str,
+    is_exact: bool,
+) -> Option<Vec<JobNote>> {
+    let folder = Folder::of(notes, request)?;
+    let texts = vec![(exactness_name(version), is_exact.to_string())];
+    folder.server.for_job(texts).await
+}
+
 /// Notes the `page` that the source has given of a folder to a caller without a login, or else its refusal.
 pub(super) async fn note(
     notes: &Arc<Notes>,
@@ -277,7 +307,8 @@ pub(super) async fn note(
 ) -> Option<()> {
     let (topic, name) = place_of(notes, request)?;
     let listing = topic.current(&name, Reach::Here).await;
-    if listing.is_none() && !lists_versions(request) {
+    // A web URL may also be the topic of a hub or registry, so it counts as a folder only after a job has listed it.
+    if listing.is_none() && is_web(&request.url) {
         return None;
     }
     let Some(page) = page else {
@@ -285,7 +316,7 @@ pub(super) async fn note(
         return None;
     };
     let mut tree = None;
-    if lists_versions(request) && !page.entries.iter().any(|it| it.path.ends_with('/')) {
+    if page.entries.iter().all(names_version) {
         tree = Tree::of_page(page).filter(|it| !it.items.is_empty() && is_inside(request, it));
     }
     let own = Arc::clone(notes);
@@ -327,7 +358,12 @@ pub(super) async fn recall(
     let is_numbered = [Word::Pin, Word::Preheat, Word::Own]
         .into_iter()
         .any(|word| known.has(word, &meaning.version));
-    meaning.binds_files = lists_versions(request) && is_numbered && !is_of_older_pin;
+    meaning.binds_files = listing.is_exact && is_numbered && !is_of_older_pin;
+    if !listing.is_exact {
+        // Each file comes in its newest version, so the caller goes back to no older one.
+        meaning.passed_over = None;
+        meaning.may_be_outdated = false;
+    }
     // A download of a file in the folder, or of a long listing, makes no claim.
     meaning.may_be_outdated |= meaning.binds_files;
     Some((page, meaning))
@@ -340,7 +376,7 @@ pub(super) async fn would_mean(notes: &Notes, request: &Fetch) -> Option<Meaning
     let choice = Choice::among(&known.counting(false));
     if choice.open().is_none() {
         let mut meaning = choice.meaning(folder.name())?;
-        meaning.binds_files = lists_versions(request);
+        meaning.binds_files = folder.exactness(&meaning.version, Reach::Here).await != Some(false);
         return Some(meaning);
     }
     Some(
@@ -352,12 +388,9 @@ pub(super) async fn would_mean(notes: &Notes, request: &Fetch) -> Option<Meaning
 
 /// Whether this host has all files of what the folder means. `None` if they are too many, or their versions unknown.
 pub(super) async fn is_here(notes: &Notes, request: &Fetch) -> Option<bool> {
-    if !lists_versions(request) {
-        return None;
-    }
     let folder = Folder::of(notes, request)?;
-    let (page, _) = recall(notes, request, &Selection::default(), Reach::Keepers).await?;
-    if page.entries.len() > PAGE_FILES {
+    let (page, meaning) = recall(notes, request, &Selection::default(), Reach::Keepers).await?;
+    if !meaning.binds_files || page.entries.len() > PAGE_FILES {
         return None;
     }
     let mut sought = Vec::new();

@@ -28,6 +28,8 @@ pub struct Subject {
     sent: Option<Fetch>,
     parts: Vec<Part>,
     tree: Option<Tree>,
+    /// The version of a folder's listing, once that has been noted.
+    noted: Option<String>,
     /// The file of the found commit that shows whether a hub wants a login.
     sample: Option<Place>,
     /// What the hub has said of that file without a login. `None` is a refusal.
@@ -55,9 +57,15 @@ impl Subject {
             sent,
             parts: parts.cloned().collect(),
             tree,
+            noted: None,
             sample,
             shown: OnceLock::new(),
         })
+    }
+
+    /// See [`File::has_exact_listing`].
+    pub fn has_exact_listing(&self) -> bool {
+        self.source.has_exact_listing()
     }
 
     /// Whether it may need a login, so that it will not be served during an outage. `None` if that cannot be told yet.
@@ -71,7 +79,7 @@ impl Subject {
         }
         let Some(sample) = &self.sample else {
             // The node finds out only during the download whether a single file is public.
-            return matches!(self.source, Source::Listed(_)).then_some(true);
+            return matches!(self.source, Source::Listed(..)).then_some(true);
         };
         Some(self.ask_hub(notes, sent, sample).await.ok()?.is_none())
     }
@@ -102,14 +110,16 @@ impl Subject {
     /// The notes of a folder or a hub's file, whose author has asked for `named`. A private one has none.
     async fn notes(&mut self, notes: &Arc<Notes>, named: &Fetch) -> Result<Vec<JobNote>, String> {
         let tree = self.tree.take();
-        if tree.is_none() && matches!(self.source, Source::Listed(_)) {
+        if tree.is_none() && matches!(self.source, Source::Listed(..)) {
             return Err(UNFIT.to_owned());
         }
         let sent = self.sent.as_ref().ok_or("its source has failed")?;
         let Some(place) = Place::of(&sent.url).transpose()? else {
             return Ok(match tree {
                 Some(tree) if !sent.has_credentials() => {
-                    folder::for_job(notes, sent, &tree).await.ok_or(UNFIT)?
+                    let all = folder::for_job(notes, sent, &tree).await.ok_or(UNFIT)?;
+                    self.noted = Some(tree.version());
+                    all
                 }
                 Some(_) | None => Vec::new(),
             });
@@ -145,7 +155,7 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<Jo
     for subject in subjects {
         let named = match &subject.source {
             Source::Url(named) if Place::of(&named.url).is_none() => continue,
-            Source::Url(named) | Source::Listed(named) => Arc::clone(named),
+            Source::Url(named) | Source::Listed(named, _) => Arc::clone(named),
             Source::Image(_, reader, _) => {
                 let parts: Vec<_> = subject.parts.iter().collect();
                 all.extend(Box::pin(reader.claims(&parts)).await);
@@ -162,10 +172,15 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<Jo
     all
 }
 
-/// The notes of the images, all of whose parts have been read.
-pub async fn of_images(subjects: &[Subject]) -> Vec<JobNote> {
+/// The notes of the images, and those that say which listings are exact. All files have been read.
+pub async fn of_read(notes: &Notes, subjects: &[Subject]) -> Vec<JobNote> {
     let mut all = Vec::new();
     for subject in subjects {
+        if let (Some(sent), Some(version)) = (&subject.sent, &subject.noted) {
+            let is_exact = subject.has_exact_listing();
+            let found = folder::exactness_for_job(notes, sent, version, is_exact).await;
+            all.extend(found.unwrap_or_default());
+        }
         if let Source::Image(_, reader, _) = &subject.source {
             let parts: Vec<_> = subject.parts.iter().collect();
             all.extend(Box::pin(reader.notes(&parts)).await);

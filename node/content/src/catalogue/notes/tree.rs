@@ -148,6 +148,11 @@ pub fn is_of_nothing(tag: &str) -> bool {
     .contains(&tag)
 }
 
+/// Whether an entry is a file whose version the listing names. An empty file needs none.
+pub(crate) fn names_version(entry: &Entry) -> bool {
+    !entry.path.ends_with('/') && (entry.tag.is_some() || entry.length == Some(0))
+}
+
 /// Each folder that `path` lies in or is, from the top, with the rest of the path.
 pub(super) fn folders_of(path: &str) -> impl Iterator<Item = (&str, &str)> {
     let ends = path.match_indices('/').map(|(at, _)| at + 1);

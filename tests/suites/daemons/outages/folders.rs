@@ -1,0 +1,52 @@
+//! Whether a folder comes in one version depends on what its listing says, and not on the kind of its store.
+
+use std::fs;
+
+use crate::fixture::{Cluster, Node};
+
+/// Runs a command for an `oss://` URL at the store. Spaces separate its arguments.
+fn run(node: &Node, line: &str) {
+    let line = format!("{line} --anonymous --endpoint http://store.test/");
+    node.ok(&line.split(' ').collect::<Vec<_>>());
+}
+
+fn publish(cluster: &Cluster, bucket: &str, content: &[u8]) {
+    for name in ["a", "b"] {
+        cluster
+            .source
+            .store
+            .put(&format!("{bucket}/data/{name}"), content);
+    }
+}
+
+fn contents(node: &Node) -> [String; 2] {
+    ["all/a", "all/b"].map(|path| fs::read_to_string(node.path(path)).unwrap())
+}
+
+#[test]
+fn another_stores_folder_comes_in_one_version() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    // A bucket with a dot in its name is addressed by the path.
+    publish(&cluster, "my.bucket", b"old");
+    run(node, "pin oss://my.bucket/data/ --hosts 1 --wait");
+    publish(&cluster, "my.bucket", b"new");
+    run(node, "get oss://my.bucket/data/a -o one --max-age 0");
+    cluster.source.store.break_listings();
+    run(node, "get oss://my.bucket/data/ -o all");
+    assert_eq!(contents(node), ["old", "old"]);
+}
+
+#[test]
+fn a_listing_with_other_tags_gives_the_newest_files() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    publish(&cluster, "odd", b"old");
+    node.ok(&["pin", "s3://odd/data/", "--hosts", "1", "--wait"]);
+    publish(&cluster, "odd", b"new");
+    let get = ["get", "s3://odd/data/", "-o", "all"];
+    node.ok(&get);
+    cluster.source.store.fail_with(503);
+    node.ok(&get);
+    assert_eq!(contents(node), ["new", "new"]);
+}
