@@ -63,6 +63,7 @@ pub(crate) use self::request::{record_failure, start_job};
 pub(crate) use self::resolve::patterns;
 pub(crate) use self::state::Jobs;
 pub(crate) use self::survey::views;
+pub(crate) use self::versions::pinned_ids;
 pub use self::view::{Forecast, JobState, JobView};
 pub use crate::entries::job::HostProgress;
 use crate::record::RecordStore;

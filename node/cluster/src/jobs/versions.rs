@@ -7,7 +7,7 @@ use dfnode_node::store::{Store, TaskSummary, version_id};
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
 
-use crate::entries::job::{File, Job};
+use crate::entries::job::{AllJobs, File, Job};
 
 /// How much of a file this host has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +50,30 @@ pub(super) fn follows(job: &Job, file: &File) -> bool {
     let is_named = |name: &String| name.split('?').next() == path;
     let keeps_listed = job.feed.keeps_versions && job.feed.has_exact_listing;
     !keeps_listed || !can_change(file) || job.spec.names.iter().any(is_named)
+}
+
+/// The ids under which this host may have what pins keep, on any host.
+pub(crate) fn pinned_ids(store: &Store, all: &AllJobs) -> BTreeSet<TaskId> {
+    let mut ids = BTreeSet::new();
+    for job in all.values() {
+        if !job.spec.is_pin || job.spec.share.is_some() || !job.is_active() {
+            continue;
+        }
+        for file in &job.files {
+            let aside = version_id(file.task, file.version);
+            ids.insert(aside);
+            // A held version that is not aside is in its task. That saves unpacking the task's entry.
+            if follows(job, file)
+                || store.is_held(aside) && !store.has_any(aside)
+                || store
+                    .summary(file.task)
+                    .is_some_and(|it| it.meta.version == file.version)
+            {
+                ids.insert(file.task);
+            }
+        }
+    }
+    ids
 }
 
 impl Versions {

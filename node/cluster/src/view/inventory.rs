@@ -6,7 +6,6 @@ use std::sync::Arc;
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
-use dfnode_node::store::version_id;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
@@ -15,7 +14,7 @@ use tokio::task::spawn_blocking;
 
 use super::View;
 use super::names::{self, Address, is_public_image, kind_of};
-use crate::entries::job::AllJobs;
+use crate::jobs::pinned_ids;
 
 /// The cached files, and the layers that cached manifests list.
 pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
@@ -24,9 +23,13 @@ pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
         let (groups, tasks) = tokio::join!(names::groups(&own.jobs, true), own.cx.node.tasks());
         let (shares, jobs) = (names::shares(&own.jobs), own.jobs.all());
         let readers = own.jobs.readers.keys();
-        let files = spawn_blocking(move || list(&tasks, groups, &shares, &jobs, &readers))
-            .await
-            .unwrap_or_default();
+        let store = own.cx.node.hooks().store();
+        let files = spawn_blocking(move || {
+            let pinned = store.map(|it| pinned_ids(&it, &jobs)).unwrap_or_default();
+            list(&tasks, groups, &shares, pinned, &readers)
+        })
+        .await
+        .unwrap_or_default();
         let length = files.len();
         (files, length)
     };
@@ -37,22 +40,13 @@ fn list(
     tasks: &[TaskView],
     groups: Vec<Group>,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
-    jobs: &AllJobs,
+    pinned: BTreeSet<TaskId>,
     readers: &[(u32, String, String)],
 ) -> Vec<Confidential<File>> {
-    let pins = jobs
-        .values()
-        .filter(|job| job.spec.is_pin && job.spec.share.is_none() && job.is_active());
     let cached = tasks.iter().filter(|it| it.done > 0 || it.complete);
     let mut list = List {
         tasks: cached.map(|it| (it.task, it)).collect(),
-        pinned: pins
-            .flat_map(|job| {
-                job.files
-                    .iter()
-                    .flat_map(|file| [file.task, version_id(file.task, file.version)])
-            })
-            .collect(),
+        pinned,
         ..List::default()
     };
     for group in &groups {
@@ -139,7 +133,9 @@ impl<'a> List<'a> {
     fn add_folder(&mut self, group: &Group, readers: &[u32]) {
         let is_model = kind_of(&group.target) == Kind::Model;
         for member in &group.members {
-            let Some(task) = self.views(member).max_by_key(|it| it.complete) else {
+            let views = self.views(member);
+            let Some(task) = views.max_by_key(|it| (it.complete, self.pinned.contains(&it.task)))
+            else {
                 continue;
             };
             // Such names say no more than the URL of the task.

@@ -448,16 +448,26 @@ fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeS
 }
 
 fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> Member {
+    // A pin may keep a version whose place a later one has taken.
+    let aside = item
+        .tasks
+        .iter()
+        .flat_map(|task| store.versions_aside(*task));
+    let mut tasks: Vec<_> = aside
+        .filter(|id| store.is_held(*id) && store.has_all(*id))
+        .collect();
+    let is_whole = !tasks.is_empty() || holder(store, entry, item).is_some();
+    tasks.extend(
+        item.tasks
+            .iter()
+            .copied()
+            .filter(|task| store.has_any(*task)),
+    );
     Member {
         name,
         length: item.length,
-        tasks: item
-            .tasks
-            .iter()
-            .copied()
-            .filter(|task| store.has_any(*task))
-            .collect(),
-        is_whole: holder(store, entry, item).is_some(),
+        tasks,
+        is_whole,
         is_manifest: false,
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use dfnode_tests::wait::wait_until;
+
 use crate::fixture::{Cluster, Node};
 
 /// Runs a command for an `oss://` URL at the store. Spaces separate its arguments.
@@ -49,4 +51,28 @@ fn a_listing_with_other_tags_gives_the_newest_files() {
     cluster.source.store.fail_with(503);
     node.ok(&get);
     assert_eq!(contents(node), ["new", "new"]);
+}
+
+#[test]
+fn ls_calls_only_the_listed_version_pinned() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [holder, other] = cluster.each();
+    let url = cluster.source.store.put("bucket/data/a", b"old");
+    holder.ok(&[
+        "pin",
+        "s3://bucket/data/",
+        "--hosts",
+        holder.name(),
+        "--wait",
+    ]);
+    other.wait_for_line(&["jobs"], &["ready"]);
+    cluster.source.store.put("bucket/data/a", b"newer");
+    for (node, bytes, is_pinned) in [(holder, 3, true), (other, 5, false)] {
+        node.ok(&["get", &url, "-o", "one", "--max-age", "0"]);
+        wait_until("the file's row", || {
+            let list = node.json(&["ls"]);
+            let row = &list["content"][0];
+            row["bytes"] == bytes && row["is_pinned"] == is_pinned
+        });
+    }
 }
