@@ -125,7 +125,9 @@ pub mod store {
         StoreEvent, StoreStats, StoredTask, TaskSummary, WORTH_BYTES, WriteFailure, disk_bytes,
     };
     #[doc(hidden)]
-    pub use dfnode_store::{Against, DEFAULT_SHARE_SPACE, Portion, Space, UnsavedHold, version_id};
+    pub use dfnode_store::{
+        Against, DEFAULT_SHARE_SPACE, Handover, Portion, Space, UnsavedHold, version_id,
+    };
 }
 
 /// Decodes the text files that users write, on any system and with any editor.

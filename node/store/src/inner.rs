@@ -52,6 +52,8 @@ pub(super) struct Inner {
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
     pub(super) refused_bytes: AtomicU64,
+    /// What clients have got since the disk was last measured for them.
+    pub(super) unchecked_bytes: AtomicU64,
     pub(super) is_tight: AtomicBool,
     catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
@@ -82,6 +84,7 @@ impl Inner {
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
             refused_bytes: AtomicU64::new(0),
+            unchecked_bytes: AtomicU64::new(0),
             is_tight: AtomicBool::new(false),
             catalog,
             admission: Mutex::new(()),
@@ -264,6 +267,17 @@ impl Inner {
             };
             let Some(task) = victim else { return };
             self.evict(task);
+        }
+    }
+
+    /// Enforces the quota if the disk has too little to spare. Concurrent calls wait for that too. Blocking.
+    pub(super) fn relieve_crowded_disk(&self) {
+        if self.free_bytes() < self.config().spare_bytes.unwrap_or(0) {
+            let _one_at_a_time = self
+                .admission
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            self.enforce_quota();
         }
     }
 

@@ -24,6 +24,7 @@ mod error;
 mod files;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
+mod handover;
 pub mod holds;
 mod index;
 mod inner;
@@ -74,6 +75,8 @@ pub use self::config::{StoreConfig, disk_bytes};
 use self::entry::Entry;
 pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
+#[doc(hidden)]
+pub use self::handover::Handover;
 use self::inner::Inner;
 use self::lock::FolderLock;
 pub use self::portion::{DEFAULT_SHARE_SPACE, Portion};

@@ -179,6 +179,31 @@ async fn files_beyond_the_quota_leave_room_for_outputs() {
 }
 
 #[tokio::test]
+async fn files_beyond_the_quota_leave_before_clients_get_bytes() {
+    let folder = tempfile::tempdir().unwrap();
+    let spare = |bytes| StoreConfig {
+        cache_bytes: SIXTEEN,
+        spare_bytes: Some(bytes),
+        ..config()
+    };
+    let store = Store::open(folder.path(), spare(0)).unwrap().store;
+    fill(&store, task(1), &meta(Some(2 * SIXTEEN), "\"1\""), 1).await;
+    store.handover().make_way(1 << 30).await;
+    assert_eq!(store.stats().tasks, 1, "the disk has room");
+
+    store.set_limits(spare(u64::MAX / 2));
+    let mut reading = store.handover();
+    reading.read_from(Some(task(1)));
+    store.handover().make_way(1 << 30).await;
+    assert_eq!(store.stats().tasks, 1, "a client still reads it");
+    drop(reading);
+    for _ in 0..64 {
+        store.handover().make_way(1 << 20).await;
+    }
+    assert_eq!(store.stats().tasks, 0, "small responses add up");
+}
+
+#[tokio::test]
 async fn reservations_respect_the_free_space_floor() {
     let folder = tempfile::tempdir().unwrap();
     let config = StoreConfig {

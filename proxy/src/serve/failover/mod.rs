@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_http::{Body, BodyError, Wait};
 use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
-use dfnode_node::store::WORTH_BYTES;
+use dfnode_node::store::{Handover, WORTH_BYTES};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, VersionId};
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -70,6 +70,7 @@ pub(crate) struct FailoverBody {
     retry: Retry,
     /// Present if the response is the whole file.
     whole: Option<Box<WholeFile>>,
+    handover: Handover,
 }
 
 /// The data needed to request the content again, from the upstream or the node.
@@ -103,7 +104,11 @@ impl FailoverBody {
             node.follow_equal_versions();
         }
         let named = source.get.content.as_ref().map(|it| it.digest.clone());
+        let store = source.shared.node.hooks().store();
+        let mut handover = store.map(|it| it.handover()).unwrap_or_default();
+        handover.read_from(node.task());
         Self {
+            handover,
             whole: (range == (0..source.length))
                 .then(|| Box::new(WholeFile::new(named, source.length))),
             is_one_of_many: is_one_of_many(&source.request, &range),
@@ -233,7 +238,10 @@ impl FailoverBody {
                 let read = node.next().await;
                 self.handle_node_read(read)?
             };
+            let task = self.node.as_ref().and_then(|node| node.task());
+            self.handover.read_from(task);
             let Some(bytes) = bytes else { continue };
+            self.handover.make_way(bytes.len() as u64).await;
             self.at += bytes.len() as u64;
             self.stalls = 0;
             if let Some(node) = self.node.as_mut().filter(|_| self.at >= self.end) {
