@@ -54,6 +54,11 @@ impl<'a> Hooks<'a> {
         &self.0.ops.news.journal
     }
 
+    /// Counts bytes that the proxy has read from a source in the node's place.
+    pub fn count_from_source(self, bytes: u64) {
+        self.0.ops.stats.from_source.add(bytes);
+    }
+
     /// What has lately gone wrong with upstreams.
     pub fn incidents(self) -> &'a Incidents {
         &self.0.ops.news.incidents

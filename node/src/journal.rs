@@ -253,6 +253,12 @@ impl Journal {
         all
     }
 
+    /// Counts bytes that a client of the proxy has got after its download had failed.
+    pub fn count_delivered(&self, bytes: u64) {
+        let mut state = self.0.lock();
+        state.delivered = state.delivered.saturating_add(bytes);
+    }
+
     /// The bytes that callers have got since the node started, apart from jobs. Call it every few seconds, for rates and stalls.
     pub fn delivered(&self) -> u64 {
         let state = self.0.lock();

@@ -207,6 +207,7 @@ impl Node {
             removals: Arc::clone(&context.removals),
             policy: Arc::clone(&context.policy),
             news: Arc::clone(&context.news),
+            stats: Arc::clone(&context.stats),
             traces: Arc::clone(&context.traces),
             data: config.data.clone(),
             metrics: context.metrics.clone(),

@@ -17,7 +17,7 @@ use super::operation::{OpError, Operation};
 use super::table::Table;
 use crate::Warning;
 use crate::checkup::Checker;
-use crate::driver::Command;
+use crate::driver::{Command, Stats};
 use crate::here::HostLocal;
 use crate::news::News;
 use crate::observer::Observer;
@@ -46,6 +46,7 @@ pub(crate) struct Operations {
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,
     pub(crate) news: Arc<News>,
+    pub(crate) stats: Arc<Stats>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) data: PathBuf,
     pub(crate) metrics: Metrics,

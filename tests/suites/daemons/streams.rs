@@ -40,6 +40,21 @@ fn a_full_disk_sends_nobody_to_the_source() {
 }
 
 #[test]
+fn status_counts_what_the_proxy_reads_for_lack_of_room() {
+    let cluster = Cluster::start(&["cache-size = '1M'"]);
+    let [node] = cluster.each();
+    let content = noise(1, 2 * LENGTH);
+    let image = cluster.source.registry.push("app:1", &[&content]);
+    assert!(node.pull(&image.by_tag, &[]).unwrap().contains(&content));
+    let length = content.len() as u64;
+    assert!(node.figure("from_source") >= length, "{}", node.log());
+    wait_until("the savings", || {
+        let status = node.json(&["status", "--all"]);
+        status["savings"]["total"]["delivered"].as_u64() >= Some(length)
+    });
+}
+
+#[test]
 fn a_full_disk_gets_shared_folders() {
     let cluster = Cluster::start(&["", ""]);
     let [sharer, full] = cluster.each();

@@ -416,6 +416,14 @@ impl FailoverBody {
                 upstream.next(&self.source, silence).await
             }
         };
+        if let Ok(Some(bytes)) = &read {
+            let hooks = self.source.shared.node.hooks();
+            hooks.count_from_source(bytes.len() as u64);
+            // A download that goes on counts these bytes as delivered when it gets them.
+            if self.node.is_none() && self.trial.is_none() {
+                hooks.journal().count_delivered(bytes.len() as u64);
+            }
+        }
         read.or_else(|HasChanged| self.stay_with_node().map(|()| None))
     }
 
