@@ -63,7 +63,7 @@ impl Steering {
         record::start(&record);
         let parts = Arc::new(Parts {
             volumes: Volumes::start(&jobs, &data),
-            shares: shares::start(&jobs),
+            shares: shares::start(&jobs, &data),
             view: View::start(&jobs, data),
             children: Children::new(Arc::clone(&jobs)),
             jobs,

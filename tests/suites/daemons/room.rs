@@ -97,6 +97,19 @@ fn an_acknowledged_version_outlasts_unacknowledged_ones() {
 }
 
 #[test]
+fn a_restart_forgets_no_acknowledgement() {
+    let cluster = Cluster::start(&["cache-size = '4200K'", ""]);
+    let [trainer, replica] = cluster.each();
+    publish(trainer, 1, &["--replicas=1", "--wait"]);
+    let safe = publish(trainer, 2, &["--wait"]);
+    replica.stop();
+    trainer.stop();
+    trainer.start();
+    let newest = publish(trainer, 3, &[]);
+    assert_eq!(versions(trainer), [safe, newest]);
+}
+
+#[test]
 fn a_refusal_names_a_value_that_works() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

@@ -6,9 +6,10 @@
 //! - `claims` asks the members before a name is first used.
 //! - `manage` finds and lists shares, and `unshare` ends them.
 //! - `renewals` leads from the id of a share to that of the same content shared again.
-//! - `versions` ends a name's earlier versions, for `--keep` and for room.
+//! - `versions` ends a name's earlier versions, for `--keep` and for room. `acknowledged` saves which of them were ready.
 //! - `upkeep` removes the files of shares that have ended or are blocked.
 
+mod acknowledged;
 mod claims;
 mod manage;
 mod offer;
@@ -19,6 +20,7 @@ mod unshare;
 mod upkeep;
 mod versions;
 
+use std::path::Path;
 use std::sync::Arc;
 
 pub use self::manage::{FindShare, ListShares, ShareOwner, ShareVersion, ShareView};
@@ -33,12 +35,12 @@ pub use crate::entries::share::{KEPT_VERSIONS, MAX_REPLICAS};
 use crate::jobs::Jobs;
 
 /// Starts the upkeep.
-pub(crate) fn start(jobs: &Arc<Jobs>) -> Arc<Shares> {
+pub(crate) fn start(jobs: &Arc<Jobs>, data: &Path) -> Arc<Shares> {
     let shares = Arc::new(Shares {
         jobs: Arc::clone(jobs),
         offers: offer::Offers::default(),
         renewals: renewals::Renewals::default(),
-        versions: versions::Versions::default(),
+        versions: versions::Versions::load(data),
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });

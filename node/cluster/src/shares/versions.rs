@@ -1,9 +1,10 @@
 //! Ends a name's earlier versions: those beyond `--keep`, and the oldest when a host lacks room for the newest.
 //!
 //! A version is *acknowledged* once this host has seen it ready on all its hosts. It may give way if a later one is
-//! acknowledged, or if it has never been acknowledged itself. After a restart the daemon knows neither, and asks again.
+//! acknowledged, or if it has never been acknowledged itself. After a restart the daemon knows only the former.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::Shares;
+use super::acknowledged::Acknowledged;
 use crate::entries::job::Job;
 use crate::entries::share::{KEPT_VERSIONS, Share, check_blocks};
 use crate::error::Error;
@@ -34,8 +36,8 @@ const MAX_RETIRED: usize = 64;
 type Version = (Arc<Job>, Share);
 
 /// What this run of the daemon knows of the shares of names.
-#[derive(Default)]
 pub(super) struct Versions {
+    saved: Acknowledged,
     /// Those in effect, by id.
     known: Mutex<BTreeMap<u32, Known>>,
     /// Those that have just given way, and when.
@@ -44,7 +46,7 @@ pub(super) struct Versions {
 
 #[derive(Debug, Default, Clone)]
 struct Known {
-    /// `None` for a version of another host or an earlier run, until it is found ready.
+    /// `None` for a version of another host or an earlier run, until it is found ready or saved.
     is_acknowledged: Option<bool>,
     /// A sentence for each version that has made room for this one.
     notes: Vec<String>,
@@ -60,6 +62,14 @@ pub(super) struct Spare {
 }
 
 impl Versions {
+    pub(super) fn load(data: &Path) -> Self {
+        Self {
+            saved: Acknowledged::load(data),
+            known: Mutex::default(),
+            retired: Mutex::default(),
+        }
+    }
+
     fn of(&self, id: u32) -> Known {
         self.known.lock().get(&id).cloned().unwrap_or_default()
     }
@@ -115,11 +125,23 @@ impl Versions {
 pub(super) async fn views(shares: &Shares, found: &[Version]) -> Vec<JobView> {
     let asked = found.iter().map(|(job, _)| Arc::clone(job)).collect();
     let views = Box::pin(jobs::views(&shares.jobs, asked)).await;
-    let mut known = shares.versions.known.lock();
-    known.retain(|id, _| shares.jobs.get(*id).is_some());
-    for view in views.iter().filter(|it| it.state == JobState::Ready) {
-        known.entry(view.id).or_default().is_acknowledged = Some(true);
+    let mut to_save = Vec::new();
+    {
+        let mut known = shares.versions.known.lock();
+        known.retain(|id, _| shares.jobs.get(*id).is_some());
+        for ((job, share), view) in found.iter().zip(&views) {
+            if view.state != JobState::Ready && !shares.versions.saved.has(share) {
+                continue;
+            }
+            known.entry(view.id).or_default().is_acknowledged = Some(true);
+            // Without replicas, a version is found ready again after a restart.
+            let is_own = job.asking_host == shares.jobs.cx.node.peer();
+            if is_own && share.name.is_some() && share.replicas > 0 {
+                to_save.push(share);
+            }
+        }
     }
+    shares.versions.saved.save(&shares.jobs, &to_save).await;
     views
 }
 
