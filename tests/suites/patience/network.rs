@@ -58,10 +58,9 @@ impl simulated::Network for Network {
             if !server::NAMES.contains(&name) {
                 return Err(ErrorKind::NotFound.into());
             }
-            if timeout(RESOLVER_TIMEOUT, world.link()).await.is_err() {
-                return Err(io::Error::other("Temporary failure in name resolution"));
-            }
-            world.pass(Stage::Name).await;
+            reach_name_server(world).await?;
+            sleep(world.reach(Stage::Name) + Duration::from_millis(1)).await;
+            reach_name_server(world).await?;
             let mut found = Vec::new();
             for fault in world.faults() {
                 if let Fault::DeadAddresses(count) = *fault {
@@ -103,6 +102,13 @@ impl simulated::Network for Network {
     fn prepare(&self, stream: &TcpStream) {
         prepare(stream);
     }
+}
+
+/// Waits for the link as long as the system's resolver does.
+async fn reach_name_server(world: &World) -> io::Result<()> {
+    timeout(RESOLVER_TIMEOUT, world.link())
+        .await
+        .map_err(|_| io::Error::other("Temporary failure in name resolution"))
 }
 
 /// The time that `bytes` take at `rate` bytes per second.
