@@ -139,9 +139,15 @@ impl Story {
                 rng.below(2)
             }
             4 | 5 => {
+                // A slow link slows all lanes, and a pin's second host has no other way to the content.
+                let needs_fast_lane = story.is_pin && story.callers > 1;
                 let peers = [
                     Peer::HolderWithLimit(rate),
-                    Peer::HolderBehindLink(rate),
+                    if needs_fast_lane {
+                        Peer::HolderWithLimit(rate)
+                    } else {
+                        Peer::HolderBehindLink(rate)
+                    },
                     Peer::ReaderWithLimit(rate),
                 ];
                 story.peer = rng.choose(&peers);
