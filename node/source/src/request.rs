@@ -52,6 +52,7 @@ pub struct ReadRequest {
     pub(crate) read_ahead_limit: Option<Arc<AtomicU64>>,
     pub(crate) parents: Option<Arc<Parents>>,
     pub(crate) expected: Option<Arc<Expected>>,
+    pub(crate) is_authorized: bool,
 }
 
 impl ReadRequest {
@@ -66,6 +67,7 @@ impl ReadRequest {
             read_ahead_limit: None,
             parents: None,
             expected: None,
+            is_authorized: false,
         }
     }
 
@@ -81,6 +83,15 @@ impl ReadRequest {
     #[must_use]
     pub fn with_expected(mut self, expected: Option<Arc<Expected>>) -> Self {
         self.expected = expected;
+        self
+    }
+
+    /// Says whether the caller may have a private version while the source is down. Its validation then ends as soon as
+    /// that of a public version.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_authorization(mut self, is_authorized: bool) -> Self {
+        self.is_authorized = is_authorized;
         self
     }
 

@@ -71,8 +71,8 @@ pub(super) async fn send(
     let has_credential = signer.is_some_and(|it| it.auth.is_some()) || has_user_info(&url);
     let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, has_credential);
     let mut hops = Vec::new();
-    let has_stand_in =
-        matches!(recipient.request.extent(), Extent::Validate { meta } if meta.public);
+    let request = recipient.request;
+    let has_stand_in = matches!(request.extent(), Extent::Validate { meta } if meta.public || request.is_authorized);
     loop {
         let host = host_of(chain.url());
         let mut headers = chain.headers();

@@ -1,7 +1,7 @@
 //! What the source's response about one caller means for that caller.
 
 use dfnode_gossip::Now;
-use dfnode_http::AUTHORIZATION_TTL_SOURCE_DOWN;
+use dfnode_http::{AUTHORIZATION_TTL_SOURCE_DOWN, Wait};
 use dfnode_source::is_web;
 use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use tracing::debug;
@@ -63,6 +63,18 @@ impl Access {
             }
             Answer::Failed(failure) => self.handle_unconfirmed(now, caller, meta, failure),
         }
+    }
+
+    /// Whether the caller's login will still be authorized for `version` when a silent source has been found to be down.
+    pub fn outlasts_silence(&self, now: Now, caller: CallerId, version: VersionId) -> bool {
+        let (Some(known), Some(applicant)) =
+            (self.tasks.get(&caller.task), self.callers.get(&caller))
+        else {
+            return false;
+        };
+        let age = AUTHORIZATION_TTL_SOURCE_DOWN.saturating_sub(Wait::PATIENT.silence);
+        applicant.credential.is_secret()
+            && known.is_granted(now, version, applicant.credential, age)
     }
 
     fn handle_unconfirmed(

@@ -401,3 +401,15 @@ fn each_user_of_a_credential_sees_the_task() {
     let users = scene.access.private_users(scene.last.task, None);
     assert_eq!(users, Some(&[1, 2].into()));
 }
+
+#[test]
+fn only_a_lasting_authorization_shortens_the_wait_for_a_silent_source() {
+    for (headers, seconds, expected) in [(ALICE, 90, true), (ALICE, 590, false), (BOB, 90, false)] {
+        let mut scene = Scene::given_to_alice(seconds);
+        assert_eq!(scene.come(request(headers)), Is::Asked);
+        let outlasts = scene
+            .access
+            .outlasts_silence(scene.now, scene.last, scene.meta.version);
+        assert_eq!(outlasts, expected, "{headers:?} after {seconds} s");
+    }
+}

@@ -145,8 +145,10 @@ impl Reads {
         let wanted_from = part_of(request).filter(|_| extent == Extent::Probe);
         let first = request.claim().and_then(|it| it.response_for(lease.id));
         let read_ahead_limit = Arc::new(AtomicU64::new(tracker.read_ahead_limit(&task, lease.id)));
+        let is_authorized = matches!(&extent, Extent::Validate { meta } if access.outlasts_silence(now, caller, meta.version));
         let mut request = request
             .for_source(lease.extent, limits)
+            .with_authorization(is_authorized)
             .with_first_response(first)
             .with_parents(self.context.parents.as_ref(), || request.may_cross())
             .with_read_ahead_limit(Arc::clone(&read_ahead_limit));

@@ -86,7 +86,8 @@ impl Reads {
         let version = meta.version;
         let request = applicant
             .request
-            .for_source(Extent::Validate { meta }, Vec::new());
+            .for_source(Extent::Validate { meta }, Vec::new())
+            .with_authorization(access.outlasts_silence(now, caller, version));
         let (share, outcome) = oneshot::channel();
         let may_vary = is_web(&applicant.request.url);
         if applicant.credential.is_secret() {
