@@ -60,6 +60,7 @@ const RARE_STORIES: &[u64] = &[
     833,  // As 334.
     1121, // A pin meets a slow token server.
     1508, // A registry is slow to grant a pin's layer.
+    2265, // A pin outlasts several tokens.
     2910, // `hf` resumes at a slow hub.
 ];
 

@@ -199,6 +199,10 @@ impl ImageReader {
             let (source, length) = match verdict.await {
                 Verdict::Allowed { length } => (SourcePolicy::Auto, Some(length)),
                 Verdict::Noted { .. } => (SourcePolicy::Never, None),
+                Verdict::Denied(answer) if answer.status() == StatusCode::UNAUTHORIZED => {
+                    self.log_in(&request, *answer, &mut has_logged_in).await?;
+                    continue;
+                }
                 Verdict::Denied(_) | Verdict::Failed(_) | Verdict::Unclear => {
                     let answer = self.send(&question::about(&request, path)).await?;
                     // An empty layer has no first byte.

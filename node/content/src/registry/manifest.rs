@@ -131,7 +131,8 @@ async fn read(
 ) -> Result<Bytes, StreamError> {
     let mut stream = registries.client.download(get.into(), None).await?;
     stream.expect(None, length);
-    stream.allow_for(delay);
+    // The node may have to open a connection first, and giving up would only repeat its request.
+    stream.allow_for(2 * delay);
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await? {
         bytes.extend_from_slice(&chunk);
