@@ -280,6 +280,7 @@ impl Read<'_> {
         let whole = Whole {
             length,
             validator,
+            date: None,
             version: started.stream.version(),
             about: self.about,
         };

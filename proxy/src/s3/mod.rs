@@ -124,6 +124,7 @@ impl Client<'_> {
         let whole = Whole {
             length,
             validator: Validator::Etag(grant.etag.clone()),
+            date: None,
             version: Some(version),
             about: HeaderMap::clone(&grant.about),
         };

@@ -163,6 +163,7 @@ impl Blob {
         let whole = Whole {
             length,
             validator: Validator::Digest,
+            date: None,
             version: started.stream.version(),
             about,
         };

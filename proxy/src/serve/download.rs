@@ -112,6 +112,8 @@ pub(crate) struct Whole {
     pub(crate) length: u64,
     /// Identifies the same content in upstream responses.
     pub(crate) validator: Validator,
+    /// The `Last-Modified` of a web server's file, by which another server's copy is recognized.
+    pub(crate) date: Option<HeaderValue>,
     /// The only version that the node may deliver.
     pub(crate) version: Option<VersionId>,
     /// Additional response headers.
@@ -132,6 +134,7 @@ pub(crate) async fn part(
     let Whole {
         length,
         validator,
+        date,
         version,
         about,
     } = whole;
@@ -180,6 +183,7 @@ pub(crate) async fn part(
         version,
         length,
         validator,
+        date,
     };
     let failover = match started.late {
         None => FailoverBody::new(source, started.stream, first..end),

@@ -159,6 +159,7 @@ pub(crate) async fn serve_or_redirect(
     let whole = Whole {
         length,
         validator: validator(&about, length, version),
+        date: about.get(LAST_MODIFIED).cloned(),
         version,
         about: content_headers(&about),
     };
@@ -277,6 +278,7 @@ async fn without_source(
     let whole = Whole {
         length: started.length?,
         validator: Validator::Unknown,
+        date: None,
         version: started.stream.version(),
         about: HeaderMap::from_iter([(WARNING, stale)]),
     };

@@ -72,8 +72,12 @@ impl Delivered {
         }
     }
 
+    pub(super) fn hash(&self) -> blake3::Hash {
+        self.hash.finalize()
+    }
+
     pub(super) fn has_hash(&self, hash: &blake3::Hasher) -> bool {
-        hash.finalize() == self.hash.finalize()
+        hash.finalize() == self.hash()
     }
 
     /// Feeds the delivered bytes to `hasher`. Returns `None` if their file has changed or cannot be read. Blocking.

@@ -350,6 +350,12 @@ impl ByteStream {
         Ok(self.digest.clone())
     }
 
+    /// The number and the hash of the bytes that were delivered from the node's file.
+    #[doc(hidden)]
+    pub fn delivered(&self) -> (u64, blake3::Hash) {
+        (self.delivered.bytes(), self.delivered.hash())
+    }
+
     /// Feeds the delivered bytes to `hasher` in the background. The result is `None` if the node's file has lost them.
     #[doc(hidden)]
     pub fn replay(&self, hasher: Hasher) -> JoinHandle<Option<Hasher>> {

@@ -1,6 +1,7 @@
 //! A response body that streams from the node and fails over to the upstream.
 
 mod retry;
+mod twin;
 mod upstream;
 mod validator;
 mod whole_file;
@@ -19,12 +20,13 @@ use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Request;
 use hyper::body::Frame;
-use hyper::header::RANGE;
+use hyper::header::{HeaderValue, RANGE};
 use tokio::select;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use self::retry::Retry;
+use self::twin::Twin;
 use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
 use self::whole_file::WholeFile;
@@ -57,6 +59,10 @@ pub(crate) struct FailoverBody {
     /// Number of bytes of a whole file that the client was given.
     sent_bytes: u64,
     upstream: Option<Upstream>,
+    /// The last resort, which replaces both the node and `upstream`.
+    twin: Option<Box<Twin>>,
+    /// The number and the hash of the bytes that the node had delivered when it last failed.
+    delivered: Option<(u64, blake3::Hash)>,
     at: u64,
     end: u64,
     /// Bytes to read from the upstream at the node's next stall.
@@ -86,6 +92,8 @@ pub(crate) struct Source {
     /// The resource's length.
     pub(crate) length: u64,
     pub(crate) validator: Validator,
+    /// The `Last-Modified` of a file that may have a [`Twin`].
+    pub(crate) date: Option<HeaderValue>,
     pub(crate) origins: Arc<Origins>,
 }
 
@@ -115,6 +123,8 @@ impl FailoverBody {
             source,
             node: Some(node),
             upstream: None,
+            twin: None,
+            delivered: None,
             at: range.start,
             end: range.end,
             failover_bytes: INITIAL_FAILOVER_BYTES,
@@ -229,7 +239,9 @@ impl FailoverBody {
 
     async fn next_unchecked(&mut self) -> Result<Option<Bytes>, BodyError> {
         while self.at < self.end {
-            let bytes = if self.upstream.is_some() {
+            let bytes = if self.twin.is_some() {
+                self.next_of_twin().await?
+            } else if self.upstream.is_some() {
                 self.next_of_upstream().await?
             } else {
                 let Some(node) = &mut self.node else {
@@ -308,7 +320,12 @@ impl FailoverBody {
     /// Fails over to the upstream at the current offset. A node that only stalled is tried again later.
     fn fail_over(&mut self, error: &StreamError) -> Result<(), BodyError> {
         let at = self.at;
+        self.delivered = self.node.as_ref().map(|node| node.delivered());
         if self.is_invalidated_by(error) {
+            let is_corrupt = matches!(error, StreamError::Get(_));
+            if !is_corrupt && self.turn_to_twin() {
+                return Ok(());
+            }
             return Err(self.abort(error));
         }
         let node = self.node.as_ref();
@@ -331,7 +348,7 @@ impl FailoverBody {
         let is_stalled = matches!(error, StreamError::Stalled(_))
             && !(never_begins && self.failover_bytes > INITIAL_FAILOVER_BYTES);
         if self.has_changed {
-            if is_stalled {
+            if is_stalled || self.turn_to_twin() {
                 return Ok(());
             }
             warn!(host = %self.source.origin.authority, at, %error, "aborting a response: the upstream has another version");
@@ -417,21 +434,28 @@ impl FailoverBody {
             }
         };
         if let Ok(Some(bytes)) = &read {
-            let hooks = self.source.shared.node.hooks();
-            hooks.count_from_source(bytes.len() as u64);
-            // A download that goes on counts these bytes as delivered when it gets them.
-            if self.node.is_none() && self.trial.is_none() {
-                hooks.journal().count_delivered(bytes.len() as u64);
-            }
+            self.count_direct(bytes.len() as u64);
         }
         read.or_else(|HasChanged| self.stay_with_node().map(|()| None))
+    }
+
+    /// Counts bytes that the client gets from the upstream.
+    fn count_direct(&self, bytes: u64) {
+        self.source.shared.stats.fallback_bytes.add(bytes);
+        self.source.origins.note_direct(bytes);
+        let hooks = self.source.shared.node.hooks();
+        hooks.count_from_source(bytes);
+        // A download that goes on counts these bytes as delivered when it gets them.
+        if self.node.is_none() && self.trial.is_none() {
+            hooks.journal().count_delivered(bytes);
+        }
     }
 
     /// Switches to the node permanently, because the upstream has another version.
     fn stay_with_node(&mut self) -> Result<(), BodyError> {
         info!(host = %self.source.origin.authority, at = self.at, "the upstream has another version, or sends no validator");
         self.node = self.node.take().or_else(|| self.trial.take());
-        if self.node.is_none() {
+        if self.node.is_none() && !self.turn_to_twin() {
             return Err("the upstream has another version by now".into());
         }
         self.has_changed = true;

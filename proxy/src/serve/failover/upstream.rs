@@ -121,11 +121,9 @@ impl Upstream {
             .into_data()
             .ok()
             .and_then(|bytes| self.resume.accept(bytes));
-        Ok(bytes.filter(|bytes| !bytes.is_empty()).inspect(|bytes| {
-            part.has_delivered = true;
-            source.shared.stats.fallback_bytes.add(bytes.len() as u64);
-            source.origins.note_direct(bytes.len() as u64);
-        }))
+        let bytes = bytes.filter(|bytes| !bytes.is_empty());
+        part.has_delivered |= bytes.is_some();
+        Ok(bytes)
     }
 
     /// Makes one attempt to get a response with the missing bytes.

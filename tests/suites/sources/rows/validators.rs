@@ -82,10 +82,26 @@ pub(super) const ROWS: &[Row] = &[
         "the file",
         "781flyingdutchman/background_downloader#541",
         Downloads {
-            copies: [2.3, 2.3, 3.3],
+            // At worst each client gets its own copy, after responses that were cut off for their tag.
+            copies: [2.3, 2.3, 5.3],
             ..Downloads::of(|it| {
                 let tag = format!("\"{}-5f3c\"", it.turn % 3);
                 it.file_with(&[("ETag", &tag), ("Last-Modified", LONG_AGO)])
+            })
+        },
+    ),
+    Row::new(
+        "etag-backend-leaves",
+        "sends the later parts of a file from a backend with another ETag",
+        "the file",
+        "RFC 9110, 8.8.3",
+        Downloads {
+            // Each host may read the beginning, two ends with the other tag, and the file for its node and for its client.
+            copies: [3.3, 5.3, 6.5],
+            ..Downloads::of(|it| {
+                let is_late = it.range().is_some_and(|range| range.start > 1_000_000);
+                let tag = if is_late { "\"1-5f3c\"" } else { "\"0-5f3c\"" };
+                it.file_with(&[("ETag", tag), ("Last-Modified", LONG_AGO)])
             })
         },
     ),
