@@ -111,6 +111,7 @@ impl<'a> Folder<'a> {
     async fn known(&self, reach: Reach) -> (Known, Vec<Listing>) {
         let mut known = self.claims().read(Closure::default(), Reach::Here).await;
         let mut listings = Vec::new();
+        let mut tags_differ = false;
         for (above, rest) in around(self.request) {
             let Some((topic, name)) = place_of(self.notes, &above) else {
                 continue;
@@ -141,6 +142,7 @@ impl<'a> Folder<'a> {
                     if exactness.is_none() && word == Word::Member {
                         exactness = self.exactness(&version, reach).await;
                     }
+                    tags_differ |= exactness == Some(false);
                     listings.push(Listing {
                         version,
                         tree,
@@ -169,7 +171,7 @@ impl<'a> Folder<'a> {
                         tree,
                         rest: String::new(),
                         is_pinned: false,
-                        is_exact: exactness != Some(false),
+                        is_exact: exactness.unwrap_or(!tags_differ),
                     });
                 }
             }
@@ -359,11 +361,6 @@ pub(super) async fn recall(
         .into_iter()
         .any(|word| known.has(word, &meaning.version));
     meaning.binds_files = listing.is_exact && is_numbered && !is_of_older_pin;
-    if !listing.is_exact {
-        // Each file comes in its newest version, so the caller goes back to no older one.
-        meaning.passed_over = None;
-        meaning.may_be_outdated = false;
-    }
     // A download of a file in the folder, or of a long listing, makes no claim.
     meaning.may_be_outdated |= meaning.binds_files;
     Some((page, meaning))
