@@ -21,6 +21,7 @@ mod config;
 pub mod containerd;
 mod entry;
 mod error;
+mod eviction;
 mod files;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;

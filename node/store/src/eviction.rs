@@ -1,0 +1,133 @@
+//! Evicts tasks for the quota, for the free space and for their age.
+
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use dfnode_base::ambient::unix_millis;
+use dfnode_base::limits::ByteSize;
+use dfnode_tracker::TaskId;
+use tracing::{debug, info};
+
+use super::StoreEvent;
+use super::error::ReserveError;
+use super::inner::Inner;
+
+/// A task counts as in use for this long after its last caller, because other hosts pull the same image a little later.
+const IDLE_AFTER_MS: u64 = 15_000;
+
+impl Inner {
+    /// Evicts tasks beyond the quota, least recently used first. Growing streams and files that were in use can push
+    /// the store over its quota.
+    pub(super) fn enforce_quota(&self) {
+        let corrected = self.catalog().follow_clock();
+        for entry in corrected {
+            self.committer.touch(&entry, 0);
+        }
+        loop {
+            let free = self.free_bytes();
+            let victim = {
+                let mut catalog = self.catalog();
+                catalog.measure_streams();
+                let config = self.config();
+                let quota = config.cache_bytes;
+                match config.spare_bytes {
+                    Some(spare) => catalog.victim_beyond(quota, free < spare),
+                    None if catalog.used_bytes() > quota => {
+                        catalog.least_used().map(|one| one.task)
+                    }
+                    None => None,
+                }
+            };
+            let Some(task) = victim else { return };
+            self.evict(task);
+        }
+    }
+
+    /// Enforces the quota if the disk has too little to spare. Concurrent calls wait for that too. Blocking.
+    pub(super) fn relieve_crowded_disk(&self) {
+        if self.free_bytes() < self.config().spare_bytes.unwrap_or(0) {
+            let _one_at_a_time = self
+                .admission
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            self.enforce_quota();
+        }
+    }
+
+    /// Evicts tasks, least recently used first, until the floor is free and stays so when all reservations are written.
+    /// Idle tasks go until `idle_floor` is free too.
+    pub(super) fn enforce_floor(&self, idle_floor: u64) {
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        // The disk is measured once, because some file systems show the space of a removed file only seconds later.
+        let (free, floor) = (self.free_bytes(), self.config().free_floor_bytes);
+        let idle_floor = idle_floor.max(floor);
+        let left = free.saturating_sub(self.catalog().unwritten_bytes());
+        self.is_tight
+            .store(idle_floor > floor && left < idle_floor, Ordering::Relaxed);
+        let idle_before_ms = unix_millis().saturating_sub(IDLE_AFTER_MS);
+        let mut freed = 0;
+        loop {
+            let victim = {
+                let catalog = self.catalog();
+                catalog.least_used().filter(|it| {
+                    let floor = if it.used_at_ms < idle_before_ms {
+                        idle_floor
+                    } else {
+                        floor
+                    };
+                    free.saturating_add(freed) < floor.saturating_add(catalog.unwritten_bytes())
+                })
+            };
+            let Some(victim) = victim else { break };
+            let entry = self.entry(victim.task);
+            let written = entry.map(|entry| entry.written_bytes());
+            if let Some(charge) = self.evict(victim.task) {
+                freed += written.unwrap_or(charge);
+            }
+        }
+        if freed > 0 {
+            let (freed, floor) = (ByteSize(freed), ByteSize(idle_floor));
+            info!(%freed, %floor, "the disk is filling up; evicted cached files to keep its floor free");
+        }
+    }
+
+    /// Evicts unpinned tasks that were last used before `unix_ms`.
+    pub(super) fn evict_unused_since(&self, unix_ms: u64) {
+        let stale = self.catalog().unused_since(unix_ms);
+        for task in stale {
+            self.evict(task);
+        }
+    }
+
+    /// Evicts the least recently used evictable task. Returns whether it did.
+    pub(super) fn evict_one(&self) -> bool {
+        let victim = self.catalog().least_used();
+        victim.and_then(|one| self.evict(one.task)).is_some()
+    }
+
+    /// Evicts a task unless it has been pinned meanwhile. Returns the bytes that it was charged.
+    pub(super) fn evict(&self, task: TaskId) -> Option<u64> {
+        if self.catalog().is_protected(task) {
+            return None;
+        }
+        if let Some(freed_bytes) = self.remove_newer(task) {
+            self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
+            debug!(%task, freed_bytes, "evicted what a newer release stored");
+            return Some(freed_bytes);
+        }
+        let taken = {
+            let mut catalog = self.catalog();
+            let may_go = catalog.is_evictable(task);
+            may_go.then(|| catalog.take(task)).flatten()
+        };
+        let (entry, freed_bytes) = taken?;
+        self.delete(&entry, ReserveError::Gone);
+        self.evicted_tasks.fetch_add(1, Ordering::Relaxed);
+        debug!(%task, freed_bytes, "evicted");
+        self.emit(StoreEvent::Evicted { task });
+        Some(freed_bytes)
+    }
+}
