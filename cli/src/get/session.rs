@@ -322,8 +322,9 @@ impl<'a> Session<'a> {
                 Ok(GetEvent::Restarted) => {
                     self.progress.show(&GetProgress::default());
                     if self.reached > 0 {
-                        self.progress
-                            .note("the data received so far is no longer valid; starting over");
+                        self.progress.note(
+                            "the node cannot go on with the data received so far; starting over",
+                        );
                     }
                     self.write(0, |output| {
                         output.restart();

@@ -58,6 +58,12 @@ impl StoreConfig {
             ..Self::default()
         })
     }
+
+    /// The free space that is kept for bytes which callers have got, but not yet written.
+    pub(crate) fn margin_bytes(&self) -> u64 {
+        let spare = self.spare_bytes.unwrap_or(self.free_floor_bytes);
+        spare.min(DEFAULT_FLOOR_BYTES)
+    }
 }
 
 /// Returns the size of the disk that holds `folder`, and the free space available to this user.

@@ -43,14 +43,22 @@ impl Inner {
         }
     }
 
-    /// Enforces the quota if the disk has too little to spare. Concurrent calls wait for that too. Blocking.
-    pub(super) fn relieve_crowded_disk(&self) {
-        if self.free_bytes() < self.config().spare_bytes.unwrap_or(0) {
-            let _one_at_a_time = self
-                .admission
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            self.enforce_quota();
+    /// Evicts idle tasks so that callers can write `bytes`, unless that would not be enough. Tasks beyond the quota leave
+    /// as soon as the disk has too little to spare. Concurrent calls wait for that too. Blocking.
+    pub(super) fn make_way(&self, bytes: u64) {
+        let wanted = bytes.saturating_add(self.catalog().unwritten_bytes());
+        if self.free_bytes() >= wanted.max(self.config().spare_bytes.unwrap_or(0)) {
+            return;
+        }
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.enforce_quota();
+        let free = self.free_bytes();
+        let evictable = self.catalog().evictable_bytes();
+        if free.saturating_add(evictable) >= wanted {
+            self.evict_for_floors(free, bytes, bytes);
         }
     }
 
@@ -61,12 +69,16 @@ impl Inner {
             .admission
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        // The disk is measured once, because some file systems show the space of a removed file only seconds later.
         let (free, floor) = (self.free_bytes(), self.config().free_floor_bytes);
         let idle_floor = idle_floor.max(floor);
         let left = free.saturating_sub(self.catalog().unwritten_bytes());
         self.is_tight
             .store(idle_floor > floor && left < idle_floor, Ordering::Relaxed);
+        self.evict_for_floors(free, floor, idle_floor);
+    }
+
+    /// `free` is measured once, because some file systems show the space of a removed file only seconds later.
+    fn evict_for_floors(&self, free: u64, floor: u64, idle_floor: u64) {
         let idle_before_ms = unix_millis().saturating_sub(IDLE_AFTER_MS);
         let mut freed = 0;
         loop {

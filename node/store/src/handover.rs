@@ -1,4 +1,4 @@
-//! Keeps files beyond the quota out of the way of clients that write their own copies, at any speed.
+//! Keeps idle files out of the way of clients that write their own copies, at any speed.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -9,17 +9,18 @@ use tokio::task::spawn_blocking;
 use super::Store;
 use super::inner::Inner;
 
-/// The disk is measured at least this often while clients get as many bytes as it should have to spare.
-const CHECKS_PER_SPARE: u64 = 16;
-/// The limit on the bytes that clients get between two measurements.
-const MAX_UNCHECKED_BYTES: u64 = 64 * 1024 * 1024;
+/// The disk is measured this often while clients get as many bytes as its margin has.
+const CHECKS_PER_MARGIN: u64 = 16;
+/// Clients get at least this much between two measurements.
+const MIN_UNCHECKED_BYTES: u64 = 1024 * 1024;
 
 /// One response on its way to a client, which may write it to the cache's disk. It does not keep the store open.
 #[derive(Debug, Default)]
 pub struct Handover {
-    /// Empty if the quota is a hard limit.
     store: Weak<Inner>,
-    bytes_per_check: u64,
+    margin_bytes: u64,
+    /// Whether files in use may exceed the quota.
+    is_elastic: bool,
     pinned: Option<TaskId>,
 }
 
@@ -27,12 +28,11 @@ impl Store {
     /// Begins a response.
     #[doc(hidden)]
     pub fn handover(&self) -> Handover {
-        let Some(spare) = self.inner().config().spare_bytes else {
-            return Handover::default();
-        };
+        let config = self.inner().config();
         Handover {
             store: Arc::downgrade(self.inner()),
-            bytes_per_check: (spare / CHECKS_PER_SPARE).min(MAX_UNCHECKED_BYTES),
+            margin_bytes: config.margin_bytes(),
+            is_elastic: config.spare_bytes.is_some(),
             pinned: None,
         }
     }
@@ -42,7 +42,7 @@ impl Handover {
     /// Sets the task whose file is being read. It stays in use after its download has ended, because the client's copy
     /// still needs room, and evicting an open file frees nothing.
     pub fn read_from(&mut self, task: Option<TaskId>) {
-        if task == self.pinned {
+        if !self.is_elastic || task == self.pinned {
             return;
         }
         let Some(store) = self.store.upgrade() else {
@@ -56,16 +56,16 @@ impl Handover {
         }
     }
 
-    /// Call this before the client gets `bytes`, wherever they come from. On a crowded disk, idle files beyond the quota
-    /// leave first.
+    /// Call this before the client gets `bytes`, wherever they come from. On a crowded disk, idle files leave first.
     pub async fn make_way(&self, bytes: u64) {
         let Some(store) = self.store.upgrade() else {
             return;
         };
         let earlier = store.unchecked_bytes.fetch_add(bytes, Relaxed);
-        if earlier.saturating_add(bytes) >= self.bytes_per_check {
+        let margin = self.margin_bytes;
+        if earlier.saturating_add(bytes) >= (margin / CHECKS_PER_MARGIN).max(MIN_UNCHECKED_BYTES) {
             store.unchecked_bytes.store(0, Relaxed);
-            let _ = spawn_blocking(move || store.relieve_crowded_disk()).await;
+            let _ = spawn_blocking(move || store.make_way(margin)).await;
         }
     }
 }

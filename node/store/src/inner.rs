@@ -50,6 +50,8 @@ pub(super) struct Inner {
     pub(super) refused_bytes: AtomicU64,
     /// What clients have got since the disk was last measured for them.
     pub(super) unchecked_bytes: AtomicU64,
+    /// The length of the drafts that callers are about to allocate.
+    pub(super) awaited_bytes: AtomicU64,
     pub(super) is_tight: AtomicBool,
     catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
@@ -81,6 +83,7 @@ impl Inner {
             evicted_tasks: AtomicU64::new(0),
             refused_bytes: AtomicU64::new(0),
             unchecked_bytes: AtomicU64::new(0),
+            awaited_bytes: AtomicU64::new(0),
             is_tight: AtomicBool::new(false),
             catalog,
             admission: Mutex::new(()),

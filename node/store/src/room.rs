@@ -87,25 +87,33 @@ impl Catalog {
 
     /// The free space required to reserve `need` more bytes.
     fn wanted_free(&self, config: &StoreConfig, need: u64) -> u64 {
-        let floor = config.free_floor_bytes;
+        let wanted = self.unwritten_bytes().saturating_add(need);
+        let above_floor = wanted.saturating_add(config.free_floor_bytes);
         match self.free_to_exceed_quota(config, need) {
-            Some(free_to_exceed_quota) if self.is_beyond(config, need) => free_to_exceed_quota,
-            _ => self
-                .unwritten_bytes()
-                .saturating_add(need)
-                .saturating_add(floor),
+            Some(free) if self.is_beyond(config, need) => free,
+            // A kept file has no quota, and no caller copies it.
+            Some(_) if config.cache_bytes < u64::MAX => {
+                let with_copies = self.with_copies(need);
+                above_floor.max(with_copies.saturating_add(config.margin_bytes()))
+            }
+            Some(_) | None => above_floor,
         }
     }
 
-    /// The free space required to exceed the quota, or `None` if that is not allowed. It includes a copy of every
-    /// file in use, written or not, because callers may write theirs to the same disk, and may lag behind the cache.
+    /// The free space required to exceed the quota, or `None` if that is not allowed.
     fn free_to_exceed_quota(&self, config: &StoreConfig, need: u64) -> Option<u64> {
         let spare = config.spare_bytes?.max(config.free_floor_bytes);
+        Some(self.with_copies(need).saturating_add(spare))
+    }
+
+    /// The bytes that will be written if `need` more are reserved. They include a copy of every file in use, written or
+    /// not, because callers may write theirs to the same disk, and may lag behind the cache.
+    fn with_copies(&self, need: u64) -> u64 {
         let wanted = self.unwritten_bytes().saturating_add(need);
         let in_use =
             (self.used_bytes() - self.evictable_bytes()).saturating_sub(self.protected_bytes());
         let copies = in_use.saturating_add(need).max(wanted);
-        Some(wanted.saturating_add(copies).saturating_add(spare))
+        wanted.saturating_add(copies)
     }
 
     pub(super) fn try_reserve(

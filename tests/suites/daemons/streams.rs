@@ -40,6 +40,35 @@ fn a_full_disk_sends_nobody_to_the_source() {
 }
 
 #[test]
+fn idle_files_make_way_for_what_callers_write() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [getting, pulling] = cluster.each();
+    getting.limit_disk(Some(200_000_000));
+    pulling.limit_disk(Some(200_000_000));
+    cluster.start_first(2);
+    let idle = cluster.source.publish("idle", &noise(1, 15_000_000));
+    let image = cluster
+        .source
+        .registry
+        .push("app:1", &[&noise(2, 2_000_000)]);
+    for node in [getting, pulling] {
+        node.get(&idle);
+        node.pull(&image.by_tag, &[]).unwrap();
+        // A restart leaves nothing in use.
+        node.stop();
+        node.start();
+        node.limit_disk(Some(32_000_000));
+        assert!(node.has(&idle));
+    }
+    let content = noise(3, 21_000_000);
+    assert!(getting.get(&cluster.source.publish("large", &content)) == content);
+    pulling.pull(&image.by_tag, &[]).unwrap();
+    for node in [getting, pulling] {
+        wait_until("the idle file to leave", || !node.has(&idle));
+    }
+}
+
+#[test]
 fn status_counts_what_the_proxy_reads_for_lack_of_room() {
     let cluster = Cluster::start(&["cache-size = '1M'"]);
     let [node] = cluster.each();

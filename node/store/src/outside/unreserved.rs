@@ -4,6 +4,7 @@
 //! reserves the space then, and fails the task if there is none.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dfnode_tracker::BlockIndex;
@@ -23,8 +24,8 @@ const MIN_DRAFT_BYTES: u64 = 1024 * 1024;
 const DRAFT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Inner {
-    /// Reserves the space that `wanted` needs. A large output evicts nothing, and a smaller one goes without a
-    /// reservation only if it gets none. Blocking; must be called within a tokio runtime.
+    /// Reserves the space that `wanted` needs. A large output evicts only what leaves it no room on the disk, and a smaller
+    /// one goes without a reservation only if it gets none. Blocking; must be called within a tokio runtime.
     pub(crate) fn admit_for(
         self: &Arc<Self>,
         entry: &Arc<Entry>,
@@ -50,10 +51,15 @@ impl Inner {
             }
             catalog.admit(entry.task, entry.charge());
         }
+        let others = self.awaited_bytes.fetch_add(length, Relaxed);
+        // The others may be allocated by now, so room for this one alone comes first.
+        self.make_way(length);
+        self.make_way(others + length);
         let (inner, entry) = (Arc::downgrade(self), Arc::clone(entry));
         Handle::current().spawn(async move {
             let _ = timeout(DRAFT_TIMEOUT, answered).await;
             if let Some(inner) = inner.upgrade() {
+                inner.awaited_bytes.fetch_sub(length, Relaxed);
                 let _ = spawn_blocking(move || inner.resume_writing(&entry)).await;
             }
         });
@@ -62,8 +68,10 @@ impl Inner {
 
     fn may_get_draft(&self, entry: &Entry) -> bool {
         // The draft's disk is not known yet, and is usually the cache's.
+        let evictable = self.catalog().evictable_bytes();
+        let room = self.free_bytes().saturating_add(evictable);
         !entry.grows()
-            && (MIN_DRAFT_BYTES..self.free_bytes()).contains(&entry.whole_bytes())
+            && (MIN_DRAFT_BYTES..room).contains(&entry.whole_bytes())
             && self.takes_draft(entry)
     }
 
