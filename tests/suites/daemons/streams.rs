@@ -52,7 +52,7 @@ fn idle_files_make_way_for_what_callers_write() {
         .registry
         .push("app:1", &[&noise(2, 2_000_000)]);
     for node in [getting, pulling] {
-        node.get(&idle);
+        node.ok(&["get", &idle, "-o", "/dev/null"]);
         node.pull(&image.by_tag, &[]).unwrap();
         // A restart leaves nothing in use.
         node.stop();

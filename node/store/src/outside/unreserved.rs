@@ -20,6 +20,8 @@ use crate::{ReserveError, Wanted, WriteFailure};
 
 /// A smaller draft is not preallocated, and so cannot be accepted.
 const MIN_DRAFT_BYTES: u64 = 1024 * 1024;
+/// `get` begins up to this many files at once, unless it is told otherwise.
+const OUTPUTS_AT_ONCE: u64 = 64;
 /// How long blocks wait for a caller that does not answer. They hold up the writes of other downloads.
 const DRAFT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,7 +41,8 @@ impl Inner {
         }
         // A second copy beyond the quota could take the room of the caller's next output.
         let is_small = length < MIN_OUTPUT_BYTES && length <= self.limits_for(entry).cache_bytes;
-        if (is_small || self.has_unused(length)) && self.admit(entry, None).is_ok() {
+        let wants_copy = (is_small || self.has_unused(length)) && !self.is_short_for_many(length);
+        if wants_copy && self.admit(entry, None).is_ok() {
             return Ok(());
         }
         let answered = entry.await_draft();
@@ -73,6 +76,13 @@ impl Inner {
         !entry.grows()
             && (MIN_DRAFT_BYTES..room).contains(&entry.whole_bytes())
             && self.takes_draft(entry)
+    }
+
+    /// Whether second copies of small outputs like this one could take the room of those that begin with it.
+    fn is_short_for_many(&self, length: u64) -> bool {
+        length < MIN_OUTPUT_BYTES
+            && self.config().spare_bytes.is_some()
+            && self.free_bytes() < 2 * OUTPUTS_AT_ONCE * length
     }
 
     /// Whether `bytes` fit without evicting anything.
