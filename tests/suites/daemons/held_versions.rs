@@ -1,6 +1,7 @@
 //! Which version of a file a pin holds when the source has moved on, and who can get it.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use dfnode_tests::files::noise;
 use dfnode_tests::servers::counting::Resource;
@@ -10,6 +11,8 @@ use tokio_util::sync::CancellationToken;
 use crate::fixture::{Cluster, Node};
 
 const LENGTH: usize = 1_000_000;
+/// Hosts tell each other the ages of their versions, so they can order only those that lie further apart than a message takes.
+const BETWEEN_VERSIONS: Duration = Duration::from_secs(1);
 
 fn refresh(node: &Node, url: &str) {
     node.ok(&["get", url, "-o", "out", "--max-age", "0"]);
@@ -144,6 +147,7 @@ fn no_stale_copy_hides_a_pinned_version() {
     let [holder, stale, reader] = cluster.each();
     let url = cluster.source.publish("file", b"stale");
     stale.get(&url);
+    thread::sleep(BETWEEN_VERSIONS);
     cluster.source.publish("file", b"pinned");
     holder.ok(&["pin", &url, "--zone", "z", "--wait"]);
     cluster.source.publish("file", &noise(3, 20 * LENGTH));
