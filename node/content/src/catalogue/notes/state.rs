@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::select;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -28,6 +29,8 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LATELY: Duration = Duration::from_mins(1);
 /// The limit on responses that wait to be noted. Further ones are not.
 const MAX_WAITING: usize = 8192;
+/// How long the notes of the last downloads may hold up a stop.
+const TIME_AFTER_STOP: Duration = Duration::from_millis(1500);
 /// How many listings are kept in parsed form.
 const MAX_TREES: usize = 4;
 
@@ -51,7 +54,7 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Notes are written in `tasks`, until `stop`.
+    /// Notes are written in `tasks`, until shortly after `stop`.
     pub fn new(node: Handle, tasks: TaskTracker, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             node,
@@ -68,12 +71,17 @@ impl Notes {
     }
 
     /// Notes something without making the caller wait.
-    pub fn spawn(&self, work: BoxFuture<'static, ()>) {
+    pub fn spawn(&self, mut work: BoxFuture<'static, ()>) {
         let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() else {
             return;
         };
-        let work = self.stop.clone().run_until_cancelled_owned(work);
-        self.tasks.spawn(async move { drop((work.await, permit)) });
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move {
+            if stop.run_until_cancelled(&mut work).await.is_none() {
+                let _ = timeout(TIME_AFTER_STOP, work).await;
+            }
+            drop(permit);
+        });
     }
 
     /// How long a hub gets when one of its own clients waits.
