@@ -245,6 +245,11 @@ impl Repository {
                 .first()
                 .filter(|it| it.version != commit)
             {
+                // The listing needs the hub, which may be about to fail, so it does not wait for the claim.
+                let (listed, commit) = (top.clone(), commit.to_owned());
+                self.notes.spawn(Box::pin(async move {
+                    listed.list_once(&commit, search).await;
+                }));
                 meant = top
                     .choose(&claims, Wanted::Unstated, search)
                     .await
@@ -261,7 +266,6 @@ impl Repository {
         let mut commits = Vec::new();
         if !earlier.is_empty() {
             texts.push(plain(self.earlier_name(), &Vec::from_iter(&earlier)));
-            commits.push(commit.to_owned());
             commits.extend(earlier.into_keys());
         }
         texts.push(plain(
