@@ -25,6 +25,8 @@ pub(super) struct Loaded {
     pub(super) call: Call,
     pub(super) at: usize,
     pub(super) output: String,
+    /// Whether its host's cache still has its files.
+    pub(super) is_cached: bool,
 }
 
 /// How a host's knowledge of a move may differ from that of others.
@@ -75,6 +77,20 @@ impl Ledger {
         self.loads.clear();
     }
 
+    /// Notes a download of a folder. A cache keeps only the newest version of a URL, unless a job holds another.
+    pub(super) fn replace_files(&mut self, call: Call) {
+        let new = call.part.of(&self.named[self.now()].files);
+        for load in &mut self.loads {
+            let old = load.call.part.of(&self.named[load.at].files);
+            let is_replaced = old
+                .iter()
+                .any(|(path, it)| new.get(path).is_some_and(|new| new != it));
+            if load.call.host == call.host && is_replaced {
+                load.is_cached = false;
+            }
+        }
+    }
+
     /// The last move at which the source named these files.
     pub(super) fn last_move_of(&self, part: Part, files: &Files) -> Option<usize> {
         self.named
@@ -96,10 +112,14 @@ impl Ledger {
             due = due.max(Some(preheat.at));
         }
         for Loaded {
-            call: earlier, at, ..
+            call: earlier,
+            at,
+            is_cached,
+            ..
         } in &self.loads
         {
-            if earlier.host == call.host
+            if *is_cached
+                && earlier.host == call.host
                 && earlier.client == call.client
                 && earlier.part.covers(call.part)
             {

@@ -8,7 +8,7 @@ use dfnode_tests::wait::wait_until;
 use super::content::{Files, Part, STALL_BYTES};
 use super::judge;
 use super::ledger::{Kept, Ledger, Loaded, Sight, Version};
-use super::story::{Call, HOSTS, Job, Step, Story};
+use super::story::{Call, HOSTS, Job, Kind, Step, Story};
 use super::world::{Verdict, World, eventually};
 
 /// Long enough for hosts to find each other again.
@@ -107,10 +107,18 @@ impl<'a> Player<'a> {
         judge::load(self.world, &self.ledger, call, &output)?;
         self.ledger
             .see(call.host, Sight::Loaded(call.client, call.part));
+        if self.world.kind == Kind::Folder {
+            self.ledger.replace_files(call);
+        }
         // Without clocks, nothing orders what hosts have seen while they were apart.
         if self.ledger.away.is_none() {
             let at = self.ledger.now();
-            self.ledger.loads.push(Loaded { call, at, output });
+            self.ledger.loads.push(Loaded {
+                call,
+                at,
+                output,
+                is_cached: true,
+            });
         }
         Ok(())
     }
