@@ -37,7 +37,9 @@ fn four_questions_take_one_command_each() {
         &status,
         &["source.test:80 went past the cluster", name_b, "`If-`"],
     );
-    assert!(!a.ok(&status).contains("404"));
+    // The slow source's rate may read "404.30 KiB/s".
+    let shown = a.ok(&status);
+    assert!(!shown.replace("404.", "").contains("404"), "{shown}");
     for command in [&status[..], &["peers"]] {
         a.wait_for_line(command, &[name_dead, "down for", "rack", "slot=2"]);
         a.wait_for_line(
