@@ -229,6 +229,7 @@ async fn unanswered_requests_do_not_block_other_clients() {
     let world = World::start_with(1, |config| {
         config.rules = vec![Clone::clone(&rule)];
         config.timeouts.response = SHORT;
+        config.timeouts.node = SHORT;
     })
     .await;
     let registry = world.registry(Kind::default()).await;
@@ -257,7 +258,10 @@ async fn unanswered_requests_do_not_block_other_clients() {
             // This request queues behind the first, but only for a while.
             timeout(SOON, host.get(&url)).await
         };
-        let (_stuck, got) = tokio::join!(timeout(SOON, host.get(&url)), second);
+        let got = tokio::select! {
+            _ = host.get(&url) => panic!("{url}: the first request has ended"),
+            got = second => got,
+        };
         assert_eq!(got.expect(&url).status, StatusCode::OK, "{url}");
     }
 }
