@@ -81,7 +81,7 @@ pub(super) async fn entries(
     let first = requester.get(requester.url().clone()).await?;
     let mut page = IndexPage::parse(first.url.clone(), &first.headers, &first.body)?;
     let folder = Folder::new(requester.url(), &page.url, depth);
-    check_is_open(requester.url(), &folder, &page)?;
+    check_is_open(requester.url(), depth, &folder, &page)?;
     page.ignore_inner_base(&folder);
     // After a redirect to another server, the further requests go there, and must not carry the caller's credentials.
     let mut request = requester.request.clone();
@@ -153,8 +153,14 @@ fn no_listing(url: &Url) -> SourceFailure {
     ))
 }
 
-/// Fails if the server has sent `page` in the place of the listing that was `asked` for.
-fn check_is_open(asked: &Url, folder: &Folder, page: &IndexPage) -> Result<(), SourceFailure> {
+/// Fails if the server has sent `page` in the place of the listing that was `asked` for, which lies `depth`
+/// levels below the top of the download.
+fn check_is_open(
+    asked: &Url,
+    depth: usize,
+    folder: &Folder,
+    page: &IndexPage,
+) -> Result<(), SourceFailure> {
     if page.is_sign_in() {
         return Err(final_(format!(
             "{} sends a sign-in page; send a session's cookie or a token with -H",
@@ -166,7 +172,13 @@ fn check_is_open(asked: &Url, folder: &Folder, page: &IndexPage) -> Result<(), S
     let is_application = !page.url.path().ends_with('/')
         || page.url.query().is_some_and(|it| Some(it) != asked.query())
         || page.outline.is_active && !page.is_dated;
-    if is_elsewhere && is_application && !page.shows_files() {
+    // A page outside the download stands for a subfolder only if it lists files. The top may have moved anywhere, but a
+    // script or a form that is not even beside it is an application's, whatever its date.
+    let mut around = names_of(asked);
+    around.truncate(around.len().saturating_sub(depth.max(1)));
+    let has_left = asked.host() != folder.url.host() || !names_of(&folder.url).starts_with(&around);
+    let is_foreign = has_left && (depth > 0 || page.outline.is_active);
+    if is_elsewhere && (is_application || is_foreign) && !page.shows_files() {
         return Err(no_listing(&page.url));
     }
     Ok(())
@@ -336,7 +348,7 @@ impl Crawl {
         }
         let found = requester.document(answer, &url).await?;
         let mut page = IndexPage::parse(found.url, &found.headers, &found.body)?;
-        check_is_open(&self.folder.url, &self.folder, &page)?;
+        check_is_open(&self.folder.url, 0, &self.folder, &page)?;
         if !self.folder.is_at(&page.url) && page.url != url && !page.shows_files() {
             return Err(no_listing(&page.url));
         }
