@@ -143,7 +143,8 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
             url
         }
         Err(url::ParseError::RelativeUrlWithoutBase)
-            if !text.starts_with("//") && Path::new(text).exists() =>
+            if !text.starts_with("//")
+                && (text.starts_with(['.', '/']) || Path::new(text).exists()) =>
         {
             let url = std::path::absolute(text).unwrap_or_else(|_| text.into());
             return wrong(format!(
@@ -161,10 +162,14 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
             let other = text
                 .parse::<ImageName>()
                 .map_or("", |_| ", or use `dfnode preheat` for an image");
-            return wrong(format!(
-                "the URL has no scheme: write https://{}{other}",
-                text.trim_start_matches('/')
-            ));
+            let name = text.trim_start_matches('/');
+            let first = name.split('/').next().unwrap_or_default();
+            let urls = if first.contains(['.', ':']) || first == "localhost" {
+                format!("https://{name}")
+            } else {
+                format!("hf://{name} for a model, dfnode://{name} for a share, or https://{name}")
+            };
+            return wrong(format!("the URL has no scheme: write {urls}{other}"));
         }
         Ok(url) => {
             let (unknown, program) = (check_scheme(&url).err(), program_name(url.scheme()));
@@ -239,6 +244,13 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn a_bare_name_suggests_models_and_shares() {
+        let error = source_url("Team/Model-0.5B").unwrap_err().to_string();
+        assert!(error.contains("write hf://Team/Model-0.5B"), "{error}");
+        assert!(error.contains("dfnode://Team/Model-0.5B"), "{error}");
     }
 
     #[test]

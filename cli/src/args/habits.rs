@@ -1,4 +1,4 @@
-//! Answers flags of curl and wget with the way that `dfnode get` does the same.
+//! Answers flags of curl, wget and `hf` with the way that `dfnode get` does the same.
 
 use std::ffi::OsString;
 
@@ -12,6 +12,10 @@ const HABITS: &[(&str, &str)] = &[
     ("-O --remote-name --remote-name-all --output-document", "the file is named after the URL by default; use `-o FILE` for another name, or `-o -` for stdout"),
     ("-J --remote-header-name --content-disposition --trust-server-names", "the server never chooses the name; use `-o FILE`"),
     ("-P --directory-prefix --output-dir --create-dirs", "use `-o FOLDER/FILE` with a folder that exists"),
+    ("--local-dir", "use `-o FOLDER`"),
+    ("--cache-dir", "use `--hub-cache -o FOLDER`"),
+    ("--repo-type", "write hf://datasets/OWNER/NAME or hf://spaces/OWNER/NAME"),
+    ("--token", "set HF_TOKEN, or run `hf auth login`"),
     ("-c -C --continue --continue-at", "not needed; the same command always resumes an interrupted download"),
     ("-L --location --max-redirs --max-redirect", "not needed; redirects are always followed"),
     ("--location-trusted", "redirects are followed, but credentials never go to another host; download the final URL"),
@@ -64,11 +68,31 @@ pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {
         // The parser would suggest passing the flag as the URL.
         error.remove(ContextKind::Suggested);
     }
+    if is_get && let Some(word) = word_after_url(&error, &words) {
+        return Failure::usage(if word.contains('*') {
+            format!("`{word}` is not a URL; each pattern needs its own --include or --exclude")
+        } else {
+            format!(
+                "`{word}` is not a URL, because it has no scheme; to name the output, write `-o {word}`"
+            )
+        });
+    }
     let first = words.iter().find(|word| !word.starts_with('-'));
     if error.use_stderr() && first.is_some_and(|word| word.contains("://")) {
         return Failure::usage("to download a file, write `dfnode get URL`");
     }
     error.exit()
+}
+
+/// The word that the parser has refused as a URL, if it follows one as the destination of `cp` would.
+fn word_after_url(error: &clap::Error, words: &[&str]) -> Option<String> {
+    let argument = error.get(ContextKind::InvalidArg)?.to_string();
+    let value = error.get(ContextKind::InvalidValue)?.to_string();
+    let before = &words[..words.iter().position(|word| *word == value)?];
+    let follows_url = before.windows(2).any(|pair| {
+        pair[1].contains("://") && !pair[1].starts_with('-') && !pair[0].starts_with("--endpoint")
+    });
+    (follows_url && !argument.starts_with('-') && !value.contains("://")).then_some(value)
 }
 
 /// Returns one line for each habit in `words`. Values are not repeated, because they may be passwords.
@@ -114,6 +138,19 @@ mod tests {
             let error = Cli::try_parse_from(["dfnode", "get", flag, "http://h/a"]).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{flag}");
             assert_eq!(advice(&[flag]).len(), 1, "{flag}");
+        }
+    }
+
+    #[test]
+    fn only_a_word_after_a_url_is_an_output() {
+        for (line, expected) in [
+            ("dfnode get http://h/a ./dir", Some("./dir")),
+            ("dfnode get http://h/a --range x", None),
+            ("dfnode get --endpoint http://h team/model", None),
+        ] {
+            let words: Vec<_> = line.split(' ').collect();
+            let error = Cli::try_parse_from(&words).unwrap_err();
+            assert_eq!(word_after_url(&error, &words).as_deref(), expected);
         }
     }
 

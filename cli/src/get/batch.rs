@@ -107,8 +107,8 @@ fn urls(args: &GetArgs) -> Result<Vec<Url>, Failure> {
     if let Some(path) = &args.folder.input {
         let text = text_file::read_up_to(path, MAX_LIST_BYTES);
         let text = text.map_err(|error| Failure::new(Exit::Usage, error))?;
-        for (index, line) in text.lines().map(str::trim).enumerate() {
-            if !line.is_empty() && !line.starts_with('#') {
+        for (index, line) in text.lines().map(without_comment).enumerate() {
+            if !line.is_empty() {
                 let wrong = |error| {
                     Failure::usage(format!("{}, line {}: {error}", path.display(), index + 1))
                 };
@@ -122,6 +122,13 @@ fn urls(args: &GetArgs) -> Result<Vec<Url>, Failure> {
         ));
     }
     Ok(urls)
+}
+
+/// A comment begins with a `#` at the start of a word. Any other `#` belongs to the URL.
+fn without_comment(line: &str) -> &str {
+    let mut starts = line.match_indices('#').map(|(at, _)| &line[..at]);
+    let before = starts.find(|it| it.is_empty() || it.ends_with(char::is_whitespace));
+    before.unwrap_or(line).trim()
 }
 
 async fn run(
@@ -313,17 +320,33 @@ impl Tally {
             );
             return Err(Failure::new(first.exit, what));
         }
-        let mut text =
-            "some files are missing; run the same command again to retry them".to_owned();
-        for (path, failure) in self.missing.iter().take(MAX_NAMED) {
-            let path = path.to_string_lossy().replace(char::is_control, "?");
-            let _ = write!(text, "\n  {path}: {}", line(failure));
-        }
-        if let Some(more @ 1..) = self.missing.len().checked_sub(MAX_NAMED) {
-            let _ = write!(text, "\n  and {more} more, which --json lists");
-        }
-        Err(Failure::new(first.exit, anyhow!(text)))
+        let what = anyhow!(
+            "some files are missing; run the same command again to retry them{}",
+            by_reason(&self.missing)
+        );
+        Err(Failure::new(first.exit, what))
     }
+}
+
+/// One line for each reason, with the files that are `missing` because of it.
+fn by_reason(missing: &[(PathBuf, Failure)]) -> String {
+    let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+    for (path, failure) in missing.iter().take(MAX_NAMED) {
+        let path = path.to_string_lossy().replace(char::is_control, "?");
+        let reason = format!("{:#}", failure.error);
+        match groups.iter_mut().find(|it| it.0 == reason) {
+            Some((_, paths)) => paths.push(path),
+            None => groups.push((reason, vec![path])),
+        }
+    }
+    let mut text = String::new();
+    for (reason, paths) in groups {
+        let _ = write!(text, "\n  {}: {reason}", paths.join(", "));
+    }
+    if let Some(more @ 1..) = missing.len().checked_sub(MAX_NAMED) {
+        let _ = write!(text, "\n  and {more} more, which --json lists");
+    }
+    text
 }
 
 /// Downloads one file, unless it is there already.
@@ -420,4 +443,22 @@ async fn fetch<'a>(
         session.progress.drop_part(entry.length);
     }
     (path, session.end(&outcome).0, outcome)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_is_no_part_of_a_url() {
+        assert_eq!(without_comment("http://h/a b#c\t # d #e"), "http://h/a b#c");
+        assert_eq!(without_comment("# http://h/a"), "");
+    }
+
+    #[test]
+    fn each_reason_is_printed_once() {
+        let missing = [("a", "gated"), ("b", "gone"), ("c", "gated")];
+        let missing = missing.map(|(path, why)| (PathBuf::from(path), Failure::usage(why)));
+        assert_eq!(by_reason(&missing), "\n  a, c: gated\n  b: gone");
+    }
 }

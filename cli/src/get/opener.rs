@@ -241,7 +241,13 @@ impl Opened {
                 let has_reason = reason.is_some() && *status != 401;
                 let advice = login.advice(url, self.auth.as_ref(), has_reason).await;
                 let gap = if advice.is_empty() { "" } else { "; " };
-                anyhow!("{error:#}{said}{gap}{advice}")
+                // The hub does not tell a missing repository from a private one.
+                let name = if url.scheme() == "hf" && *status == 401 && !said.contains("Gated") {
+                    "; or check the name, which for a data set begins with hf://datasets/"
+                } else {
+                    ""
+                };
+                anyhow!("{error:#}{said}{gap}{advice}{name}")
             }
             (Some(GetError::SourceFailed { what }), _)
                 if self.auth.is_some() && Place::of(url).is_some() =>
