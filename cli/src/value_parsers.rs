@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use dfnode_content::Target;
 use dfnode_content::helper::Helper;
 use dfnode_content::image::ImageName;
+use dfnode_content::{Selection, Target};
 use dfnode_daemon::settings::{ValueError, wrong};
 use dfnode_node::source::check_scheme;
 use dfnode_source::is_web;
@@ -116,7 +116,7 @@ impl FromStr for RemoveTarget {
 
 /// Reads a pattern for the paths below a folder.
 pub(crate) fn pattern(text: &str) -> Result<glob::Pattern, glob::PatternError> {
-    text.trim_start_matches("./").parse()
+    Selection::pattern(text.trim_start_matches("./"))
 }
 
 /// The program that reads `url`, unless dfnode does.

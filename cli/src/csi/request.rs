@@ -53,7 +53,13 @@ pub(super) async fn read(
         return Err(Status::invalid("a value in the Secret is too long"));
     }
     let patterns = |name| {
-        let all = attribute(name).split(',').map(str::trim);
+        // A comma between braces belongs to its pattern.
+        let mut depth = 0_usize;
+        let separates = move |sign: char| {
+            depth = (depth + usize::from(sign == '{')).saturating_sub(usize::from(sign == '}'));
+            sign == ',' && depth == 0
+        };
+        let all = attribute(name).split(separates).map(str::trim);
         all.filter(|it| !it.is_empty()).map(str::to_owned).collect()
     };
     Ok(PrepareVolume {

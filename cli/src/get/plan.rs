@@ -118,7 +118,13 @@ pub(super) async fn make(
         plan.bases.push((base, snapshot));
     }
     if plan.items.is_empty() && plan.missing.is_empty() {
-        return Err(anyhow!("found no matching file; check the URL and the filters").into());
+        let mut patterns = selection.include.iter().map(glob::Pattern::as_str);
+        let list = patterns.find(|it| it.contains(',') && !it.contains('{'));
+        let advice = list.map_or_else(
+            || "check the URL and the filters".to_owned(),
+            |list| format!("for several patterns, write --include '{{{list}}}'"),
+        );
+        return Err(anyhow!("found no matching file; {advice}").into());
     }
     Ok(plan)
 }
@@ -295,7 +301,7 @@ impl Plan {
             let file = place
                 .path
                 .split_off(place.path.rfind('/').map_or(0, |at| at + 1));
-            selection.include = vec![glob::Pattern::escape(&file).parse()?];
+            selection.include = vec![glob::Pattern::escape(&file).replace('{', "[{]").parse()?];
         } else if !place.path.is_empty() && !place.path.ends_with('/') {
             place.path.push('/');
         }

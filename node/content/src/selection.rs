@@ -1,9 +1,12 @@
 //! Which files of a folder or an image are downloaded.
 
 use dfnode_api::stand_in::Filters;
-use glob::Pattern;
+use glob::{Pattern, PatternError};
 use regex::Regex;
 use url::Url;
+
+/// The limit on the patterns that one with braces stands for.
+const MAX_ALTERNATIVES: usize = 64;
 
 /// Selects files. Paths are relative to the downloaded folder. A pattern that matches a folder matches all below it.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +26,15 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Reads a pattern, in which `{a,b}` stands for either.
+    ///
+    /// # Errors
+    /// If it is malformed, or has too many alternatives.
+    pub fn pattern(text: &str) -> Result<Pattern, PatternError> {
+        alternatives(text)?;
+        Pattern::new(text)
+    }
+
     /// The form in which it travels to a node.
     pub fn filters(&self) -> Filters {
         Filters {
@@ -87,5 +99,82 @@ fn matches_any(patterns: &[Pattern], path: &str) -> bool {
         .match_indices('/')
         .flat_map(|(at, _)| [&path[..at], &path[..=at]]);
     let mut paths = folders.chain([path]);
-    paths.any(|path| patterns.iter().any(|pattern| pattern.matches(path)))
+    // A name may have braces too, so each pattern also counts as it is written.
+    let braced = patterns.iter().filter(|it| it.as_str().contains('{'));
+    let further: Vec<_> = braced
+        .flat_map(|it| alternatives(it.as_str()).unwrap_or_default())
+        .collect();
+    paths.any(|path| patterns.iter().chain(&further).any(|it| it.matches(path)))
+}
+
+/// The patterns that `text` stands for.
+fn alternatives(text: &str) -> Result<Vec<Pattern>, PatternError> {
+    let (mut done, mut pending) = (Vec::new(), vec![text.to_owned()]);
+    while let Some(text) = pending.pop() {
+        let Some(marks) = first_choice(&text) else {
+            done.push(Pattern::new(&text)?);
+            continue;
+        };
+        let count = marks.len() - 1;
+        if done.len() + pending.len() + count > MAX_ALTERNATIVES {
+            return Err(PatternError {
+                pos: marks[0],
+                msg: "the braces have too many alternatives; write several patterns",
+            });
+        }
+        let (before, after) = (&text[..marks[0]], &text[marks[count] + 1..]);
+        for pair in marks.windows(2) {
+            pending.push([before, &text[pair[0] + 1..pair[1]], after].concat());
+        }
+    }
+    Ok(done)
+}
+
+/// The positions of the braces and commas of the `{a,b}` that ends first. Between `[` and `]` they are plain characters.
+fn first_choice(text: &str) -> Option<Vec<usize>> {
+    let mut open: Vec<Vec<usize>> = Vec::new();
+    let mut signs = text.char_indices().peekable();
+    while let Some((at, sign)) = signs.next() {
+        if sign == '[' {
+            signs.next_if(|it| it.1 == '!');
+            // The first character of a class may be `]`.
+            signs.next();
+            signs.find(|it| it.1 == ']')?;
+        } else if sign == '{' {
+            open.push(vec![at]);
+        } else if sign == ','
+            && let Some(marks) = open.last_mut()
+        {
+            marks.push(at);
+        } else if sign == '}'
+            && let Some(mut marks) = open.pop()
+            && marks.len() > 1
+        {
+            marks.push(at);
+            return Some(marks);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn braces_stand_for_alternatives() {
+        for (pattern, path, expected) in [
+            ("*.{json,bin}", "a/b.bin", true),
+            ("*.{json,bin}", "a.txt", false),
+            ("{a,b{1,2}}/x{,y}", "b2/x/file", true),
+            ("{a,b}", "{a,b}", true),
+            ("{a}", "a", false),
+            ("[{]a,b}", "b", false),
+            ("{[],],b}", ",", true),
+        ] {
+            let patterns = [Selection::pattern(pattern).unwrap()];
+            assert_eq!(matches_any(&patterns, path), expected, "{pattern}");
+        }
+        assert!(Selection::pattern(&"{a,b}".repeat(40)).is_err());
+    }
 }

@@ -276,7 +276,7 @@ async fn add(
 }
 
 pub(crate) fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {
-    let all: Result<Vec<_>, _> = texts.iter().map(|text| glob::Pattern::new(text)).collect();
+    let all: Result<Vec<_>, _> = texts.iter().map(|text| Selection::pattern(text)).collect();
     all.map_err(|error| Error::Invalid(error.to_string()))
 }
 
