@@ -206,7 +206,7 @@ pub(crate) struct JobArgs {
 /// Arguments of `dfnode apply`.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
-    /// JSON with `owner`, `pins`, `blocks` and `settings`; that owner's earlier entries are removed unless the file lists them
+    /// YAML or JSON with `owner`, `pins`, `blocks` and `settings`; that owner's earlier entries are removed unless the file lists them
     pub(crate) file: PathBuf,
 
     /// Keep running, try again what has failed, and restore what is removed or lost

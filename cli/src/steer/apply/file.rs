@@ -64,8 +64,35 @@ pub(super) fn read(path: &Path) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
     parse(&text_file::read(path)?).with_context(|| path.display().to_string())
 }
 
-fn parse(json: &str) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
-    let file: File = serde_json::from_str(json)?;
+fn from_yaml(yaml: &str) -> anyhow::Result<File> {
+    let file: File = yaml_serde::from_str(yaml)?;
+    for (number, pin) in (1..).zip(&file.pins) {
+        if let Some((key, _)) = pin.flags.iter().find(|it| has_lost_text(it.1)) {
+            bail!(
+                "pin {number}: YAML reads a value of `{key}` as a number or as null; put it in quotes"
+            );
+        }
+    }
+    Ok(file)
+}
+
+/// Whether YAML may have changed what the user wrote, as it turns the revision `1.10` into `1.1`.
+fn has_lost_text(value: &Value) -> bool {
+    let is_lost = |it: &Value| it.is_f64() || it.is_null();
+    match value {
+        Value::Array(all) => all.iter().any(is_lost),
+        Value::Object(all) => all.values().any(is_lost),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.is_f64(),
+    }
+}
+
+fn parse(content: &str) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
+    // The parser of YAML refuses some JSON, such as escaped surrogate pairs.
+    let file: File = if content.trim_start().starts_with('{') {
+        serde_json::from_str(content)?
+    } else {
+        from_yaml(content)?
+    };
     let settings = file.settings.into_iter().filter(|it| !it.1.is_null());
     let mut request = Apply {
         owner: file.owner,
@@ -137,5 +164,22 @@ impl Pin {
             hash.to_hex()[..16].to_owned(),
             JobArgs::from_arg_matches(&matches)?,
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn yaml_means_the_same_as_json() {
+        let hash = |content: &str| parse(content).map(|it| it.0.pins[0].0.clone());
+        let json =
+            r#"{"owner": "git", "pins": [{"name": "hf://a/b", "hosts": 2, "revision": "1.10"}]}"#;
+        let yaml =
+            "owner: git # ours\nblocks:\npins:\n- name: hf://a/b\n  hosts: 2\n  revision: '1.10'\n";
+        assert_eq!(hash(yaml).unwrap(), hash(json).unwrap());
+        let error = hash(&yaml.replace('\'', "")).unwrap_err();
+        assert!(error.to_string().contains("put it in quotes"), "{error}");
     }
 }
