@@ -178,7 +178,7 @@ pub(super) fn binds_length(entry: &Entry) -> bool {
 }
 
 /// Checks a download whose length differs from the one in `entry`. The download is correct if the file has changed
-/// since it was listed.
+/// since it was listed, or if its store unpacks it on the way.
 ///
 /// While the source is down altogether, the cluster's newest version counts. This then returns a warning for the user.
 pub(super) async fn check_change(
@@ -188,6 +188,12 @@ pub(super) async fn check_change(
     summary: &GetSummary,
 ) -> Result<Option<String>, Failure> {
     let (listed, length) = (entry.length.unwrap_or(0), summary.bytes);
+    if !summary.is_unconfirmed()
+        && let Ok(Some(found)) = Box::pin(listing::inspect(shared, folder.clone())).await
+        && found.is_unpacked(entry, length)
+    {
+        return Ok(None);
+    }
     let (path, mut cursor) = (entry.url.path(), None);
     folder
         .url

@@ -3,7 +3,7 @@
 use anyhow::anyhow;
 use dfnode_content::{Access, Selection, local};
 use dfnode_node::get::{Fetch, GetError};
-use dfnode_node::ops::{ListFolder, Meaning, Page, Recall};
+use dfnode_node::ops::{Inspect, Inspection, ListFolder, Meaning, Page, Recall};
 use dfnode_source::hubs::Place;
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Pause, Redacted};
@@ -124,6 +124,32 @@ pub(super) async fn recall(
         .await
         .ok()?
         .ok()?
+}
+
+/// Has the node ask the source about a file. It fails only if a download would fail too, and otherwise may not know.
+pub(super) async fn inspect(
+    shared: &Shared,
+    request: Fetch,
+) -> Result<Option<Inspection>, Failure> {
+    let opened = shared.opener.open(request).await?;
+    if opened.request.descriptor().is_some() {
+        return Ok(None);
+    }
+    let errand = Inspect {
+        request: opened.request.clone(),
+    };
+    let reply = Box::pin(shared.finder.lock().await.run(&errand)).await?;
+    match reply {
+        Ok(Ok(found)) => Ok(Some(found)),
+        Ok(Err(
+            error @ (GetError::Usage { .. }
+            | GetError::NotFound
+            | GetError::Cluster { .. }
+            | GetError::SourceRefused { status: 401 | 403 }),
+        )) => Err(shared.explain(&opened, error.into()).await),
+        // The cluster may stand in for a source that fails, and an older node cannot ask.
+        Ok(Err(_)) | Err(_) => Ok(None),
+    }
 }
 
 /// Has the node or a helper list a page.

@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
-use dfnode_node::ops::{ListFolder, OpError, Operation, Principal, Recall, ShowReason};
+use dfnode_node::ops::{Inspect, ListFolder, OpError, Operation, Principal, Recall, ShowReason};
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
 use rustix::fs::{Access, access};
@@ -109,7 +109,7 @@ macro_rules! errands {
     )*};
 }
 
-errands!(ListFolder, Recall, ShowReason);
+errands!(Inspect, ListFolder, Recall, ShowReason);
 
 /// A running download.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
 use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::share::{Target, is_share};
 use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
-use dfnode_source::{Auth, Page, Source, check_scheme, is_web, normalize};
+use dfnode_source::{Auth, Inspection, Page, Source, check_scheme, is_web, normalize};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -233,6 +233,22 @@ impl Sources {
             })
             .await?;
         at_endpoint_of(named.as_ref(), page)
+    }
+
+    /// Asks once about the file at the request's URL, for the local user `uid`.
+    ///
+    /// # Errors
+    /// If the request is malformed, or the source fails or refuses it.
+    pub async fn inspect(
+        &self,
+        settings: SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+    ) -> Result<Inspection, GetError> {
+        let waiter = Waiter::Within(Duration::ZERO);
+        self.direct(&settings, uid, &mut request, &waiter).await?;
+        let read = request.for_source(Extent::Probe, Vec::new());
+        Ok(self.source.inspect(&read).await?)
     }
 
     /// See [`StandIn::recall`].

@@ -34,6 +34,7 @@ mod held;
 mod hints;
 mod http;
 pub mod hubs;
+mod inspection;
 mod listing;
 pub mod parent;
 mod parts;
@@ -91,6 +92,7 @@ pub use self::headers::{check_header_count, is_signed};
 pub use self::held::{Held, held};
 use self::http::{Endpoint, HttpReader};
 use self::hubs::{Lookups, Repositories};
+pub use self::inspection::Inspection;
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
 use self::parts::Role;
@@ -220,6 +222,16 @@ impl Source {
     ) -> Result<Page, SourceFailure> {
         let requester = self.requester(request)?;
         requester.backend.list(&requester, cursor).await
+    }
+
+    /// Asks once about the file at the request's URL.
+    ///
+    /// # Errors
+    /// If the source fails, refuses the caller, or has no such file.
+    #[doc(hidden)]
+    pub async fn inspect(&self, request: &ReadRequest) -> Result<Inspection, SourceFailure> {
+        let requester = self.requester(request)?;
+        Box::pin(Inspection::of(&requester)).await
     }
 
     /// Returns when something may stand in for the answer of the request's server. Run it beside the request.

@@ -1,11 +1,11 @@
-//! The operations that list a folder of a source.
+//! The operations that list a folder of a source, or ask about one of its files.
 
 use std::sync::Arc;
 
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
 use dfnode_api::stand_in::{Filters, Meaning};
-use dfnode_source::{Page, is_web};
+use dfnode_source::{Inspection, Page, is_web};
 use serde::{Deserialize, Serialize};
 
 use super::dispatch::Operations;
@@ -29,12 +29,28 @@ pub struct Recall {
     pub filters: Filters,
 }
 
+/// Asks a source about a file without downloading it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Inspect {
+    /// The file.
+    pub request: Fetch,
+}
+
 fn uid_of(who: Principal) -> u32 {
     if let Principal::Owner(caller) | Principal::User(caller) = who {
         caller.uid
     } else {
         rustix::process::getuid().as_raw()
     }
+}
+
+pub(super) async fn inspect(
+    node: Arc<Operations>,
+    who: Principal,
+    Inspect { request }: Inspect,
+) -> Result<Result<Inspection, GetError>, OpError> {
+    let settings = node.settings.borrow().of_sources();
+    Ok(Box::pin(node.sources.inspect(settings, uid_of(who), request)).await)
 }
 
 pub(super) async fn recall(

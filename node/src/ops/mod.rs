@@ -32,7 +32,7 @@ pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::everywhere::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 #[doc(hidden)]
-pub use self::folders::Recall;
+pub use self::folders::{Inspect, Recall};
 pub use self::layers::ShowLayers;
 pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
@@ -56,6 +56,8 @@ pub use crate::web::pages::answer;
 pub use dfnode_api::principal::{Principal, Right};
 #[doc(hidden)]
 pub use dfnode_api::stand_in::{Filters, Meaning};
+#[doc(hidden)]
+pub use dfnode_source::Inspection;
 pub use dfnode_source::{Entry, Page};
 pub use dfnode_store::containerd::Layers;
 
@@ -75,6 +77,7 @@ crate::operations! {
         "announce-removal":  AnnounceRemoval  => Result<RemoveOutcome, RemoveError>,  Manage, removal::announce;
         "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
         "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
+        "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
         "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
@@ -154,6 +157,7 @@ mod tests {
                     "remove",
                     "list-folder",
                     "recall",
+                    "inspect",
                     "reason",
                     "layers"
                 ]

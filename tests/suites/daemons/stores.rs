@@ -117,3 +117,17 @@ fn a_wrong_token_is_not_called_missing() {
         );
     }
 }
+
+#[test]
+fn only_an_unpacked_object_may_have_another_length() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    store.put("packed/log", b"gzip");
+    store.put("packed/replaced", b"gzip");
+    let done = node.run(&["get", "s3://packed/", "-o", &node.path("all")]);
+    assert!(
+        done.stderr.contains("replaced: the source lists 4 bytes"),
+        "{done:#?}"
+    );
+    assert_eq!(fs::read(node.path("all/log")).unwrap(), b"unpacked text");
+}
