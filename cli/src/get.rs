@@ -2,6 +2,7 @@
 //! and lists, and `share` for what users have shared.
 
 pub(crate) mod batch;
+mod dry_run;
 mod embedded;
 mod file;
 mod hub_tree;

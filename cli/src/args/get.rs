@@ -109,7 +109,7 @@ pub(crate) struct FolderArgs {
     #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
     pub(crate) exclude: Vec<Pattern>,
 
-    /// Print the files instead of downloading them
+    /// Print the files and their sizes instead of downloading them
     #[arg(long)]
     pub(crate) dry_run: bool,
 

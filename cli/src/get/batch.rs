@@ -23,7 +23,7 @@ use super::progress::Progress;
 use super::report::Report;
 use super::session::{Session, unwritable};
 use super::shared::{Shared, options};
-use super::{listed, name, request};
+use super::{dry_run, listed, name, request};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::interrupt::{interrupted, interruptible};
@@ -152,6 +152,11 @@ async fn run(
     if manner.max_files.is_some_and(|most| count > most) {
         return Err(anyhow!("the folder has {count} files; raise --max-files").into());
     }
+    if args.folder.dry_run && !manner.lists_relative {
+        let asking = Box::pin(dry_run::inspect(shared, &mut plan));
+        let asked = shared.stop.run_until_cancelled(asking).await;
+        asked.ok_or_else(interrupted)??;
+    }
     let mut tally = Tally {
         total: Report::new(&urls[0], &plan.folder),
         files: 0,
@@ -166,7 +171,7 @@ async fn run(
         tally.missing.push((path, failure));
     }
     if args.folder.dry_run {
-        print_plan(&plan, manner, is_json)?;
+        print_plan(&plan, manner, is_json, shared.is_quiet)?;
         return tally.outcome(count);
     }
     let checking = shared
@@ -206,7 +211,13 @@ async fn run(
     tally.outcome(count)
 }
 
-fn print_plan(plan: &Plan, manner: &Manner, is_json: bool) -> Result<(), Failure> {
+fn print_plan(
+    plan: &Plan,
+    manner: &Manner,
+    is_json: bool,
+    is_quiet: bool,
+) -> Result<Exit, Failure> {
+    let mut files = Vec::new();
     for (path, item) in &plan.items {
         let snapshot = plan.bases[item.base].1.as_ref();
         let links = item.links.iter();
@@ -221,11 +232,11 @@ fn print_plan(plan: &Plan, manner: &Manner, is_json: bool) -> Result<(), Failure
                     path.strip_prefix(&plan.folder).unwrap_or(&path).display()
                 ))?;
             } else {
-                print::line(path.display())?;
+                files.push((path, item.entry.length));
             }
         }
     }
-    Ok(())
+    dry_run::print_files(&files, is_quiet)
 }
 
 impl Tally {

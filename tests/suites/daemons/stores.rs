@@ -131,3 +131,27 @@ fn only_an_unpacked_object_may_have_another_length() {
     );
     assert_eq!(fs::read(node.path("all/log")).unwrap(), b"unpacked text");
 }
+
+#[test]
+fn a_dry_run_shows_sizes_and_refusals() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    let url = store.put("bucket/a", b"open");
+    let done = node.run(&["get", &url, "--dry-run"]);
+    assert!(
+        done.stdout == "a\n" && done.stderr.contains("1 file, 4 B"),
+        "{done:#?}"
+    );
+    for (url, said) in [
+        ("hf://team/model:v1", "OWNER/REPOSITORY"),
+        ("s3://bucket/b.kms", "status 403"),
+        ("s3://bucket/c", "check the bucket"),
+    ] {
+        let done = node.run(&["get", url, "--dry-run"]);
+        assert!(
+            done.stdout.is_empty() && done.stderr.contains(said),
+            "{done:#?}"
+        );
+    }
+    assert_eq!(node.tasks(), 0);
+}

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
+use crate::get::dry_run::print_files;
 use crate::get::file::print_report;
 use crate::get::output::{Output, hold, is_stdout};
 use crate::get::progress::Progress;
@@ -145,16 +146,14 @@ impl Version<'_> {
             return Err(anyhow!("found no matching file in the share; check the filters").into());
         }
         if self.args.folder.dry_run {
-            for file in &list.files {
-                print::line(
-                    path.join(
-                        on_disk(&file.path)
-                            .to_string_lossy()
-                            .replace(char::is_control, "?"),
-                    )
-                    .display(),
-                )?;
-            }
+            let sized = |file: &File| {
+                let name = on_disk(&file.path)
+                    .to_string_lossy()
+                    .replace(char::is_control, "?");
+                (path.join(name), Some(file.length))
+            };
+            let files: Vec<_> = list.files.iter().map(sized).collect();
+            print_files(&files, self.shared.is_quiet)?;
             return Ok(None);
         }
         let place = match hold(destination).map_err(session::unwritable)? {

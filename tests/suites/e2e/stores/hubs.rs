@@ -106,7 +106,7 @@ fn a_model_costs_one_copy_and_loads_offline() {
     let seen = hub.log().len();
     hub.run(
         &nodes[0],
-        "wrong_key dfnode get hf://owner/gated --dry-run; dfnode get $URL -o plain",
+        "exits 3 wrong_key dfnode get hf://owner/gated --dry-run; dfnode get $URL -o plain",
     );
     assert!(
         file_requests(&hub.log()[seen..]).1 < 100,
