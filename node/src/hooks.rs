@@ -206,6 +206,13 @@ impl<'a> Hooks<'a> {
         full.unwrap_or_else(|| url.clone())
     }
 
+    /// `request` at this node's upstream hub and without its credentials, if it names no hub.
+    pub fn at_upstream(self, mut request: Fetch) -> Fetch {
+        let settings = self.0.ops.settings.borrow().of_sources();
+        self.0.ops.sources.move_to_upstream(&settings, &mut request);
+        request
+    }
+
     /// The request of the user `uid` with the URL and the credential that its source would get.
     pub async fn as_sent(self, uid: u32, request: Fetch) -> Option<Fetch> {
         let settings = self.0.ops.settings.borrow().of_sources();

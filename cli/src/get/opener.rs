@@ -235,6 +235,11 @@ impl Opened {
     pub(crate) async fn explain(&self, failure: Failure, reason: Option<String>) -> Failure {
         let said = reason.as_deref().map(quoted).unwrap_or_default();
         let (url, error) = (&self.request.url, &failure.error);
+        let upstream = if self.auth.is_some() && Place::lacks_endpoint(url) {
+            "; if the node has its own upstream hub, your token goes there only if you name it with --endpoint"
+        } else {
+            ""
+        };
         let explained = match (error.downcast_ref(), &self.login) {
             (Some(GetError::SourceRefused { status }), Some(login)) => {
                 // A 401 is about the credential, whatever its reason.
@@ -247,7 +252,7 @@ impl Opened {
                 } else {
                     ""
                 };
-                anyhow!("{error:#}{said}{gap}{advice}{name}")
+                anyhow!("{error:#}{said}{gap}{advice}{name}{upstream}")
             }
             (Some(GetError::SourceFailed { what }), _)
                 if self.auth.is_some() && Place::of(url).is_some() =>
@@ -276,7 +281,7 @@ impl Opened {
                 anyhow!("no peer has the listed version, and the source is down or busy")
             }
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
-                anyhow!("{error:#}{said}; {}", not_found_advice(url))
+                anyhow!("{error:#}{said}; {}{upstream}", not_found_advice(url))
             }
             _ => return failure,
         };
@@ -298,10 +303,12 @@ pub(crate) fn quoted(reason: &str) -> String {
 fn not_found_advice(url: &Url) -> String {
     let normal = normalize(url).unwrap_or_else(|_| url.clone());
     let endpoint = normal.query_pairs().find(|(name, _)| name == "endpoint");
+    let endpoint = endpoint.filter(|_| !Place::lacks_endpoint(url));
     let asked = endpoint.map_or_else(String::new, |(_, it)| {
         format!(" and that {it} is its server")
     });
     let what = match url.scheme() {
+        "hf" | "modelscope" if asked.is_empty() => "the repository, revision and path",
         "hf" | "modelscope" => "the repository, revision and path,",
         _ if asked.is_empty() => "the path",
         _ => "the bucket and key,",

@@ -292,8 +292,8 @@ impl Plan {
         base: &Fetch,
         selection: &Selection,
     ) -> Result<Snapshot, Failure> {
-        let place = Place::of(&shared.opener.locate(&base.url).await?)
-            .filter(|_| base.url.scheme() == "hf");
+        let located = shared.opener.locate(&base.url).await?;
+        let place = Place::of(&located).filter(|_| base.url.scheme() == "hf");
         let place = place.ok_or_else(|| Failure::usage("--hub-cache needs an hf:// URL"))?;
         let mut place = place.map_err(Failure::usage)?;
         let mut selection = selection.clone();
@@ -310,7 +310,7 @@ impl Plan {
         let root =
             root.ok_or_else(|| Failure::usage("name the hub's cache with HF_HUB_CACHE or -o"))?;
         let mut folder = base.clone();
-        folder.url = place.url().map_err(Failure::usage)?;
+        folder.url = place.url_like(&located).map_err(Failure::usage)?;
         let (missed, everything) = (self.missing.len(), Selection::default());
         let mut contents = self
             .list(shared, &folder, [&everything, &selection], Path::new(""))
@@ -331,7 +331,10 @@ impl Plan {
         let snapshot = Snapshot::new(&root, &place, &commit)
             .ok_or_else(|| anyhow!("the hub names no commit"))?;
         if !args.folder.dry_run && !contents.files.is_empty() && !snapshot.has_tree() {
-            folder.url = place.at(&commit, "").url().map_err(Failure::usage)?;
+            folder.url = place
+                .at(&commit, "")
+                .url_like(&located)
+                .map_err(Failure::usage)?;
             Box::pin(hub_tree::write(shared, &snapshot, &folder, all)).await?;
         }
         for File { path, entry, .. } in contents.files {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use dfnode_base::locality::is_own_address;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::{Hub, Place};
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use url::Url;
@@ -49,8 +49,26 @@ impl OwnListeners {
 
     /// The URL of the hub behind the endpoint `/hf`.
     pub fn hugging_face(&self) -> Option<String> {
+        self.hub_at("/hf")
+    }
+
+    /// `url` at the hub of the proxy's clients, if it names no endpoint and that hub is not the vendor's.
+    pub(crate) fn upstream(&self, url: &Url) -> Option<Url> {
+        let usual = Place::of(url)?
+            .ok()
+            .filter(|_| Place::lacks_endpoint(url))?;
+        let hub = self.hub_at(match usual.hub {
+            Hub::HuggingFace => "/hf",
+            Hub::ModelScope => "/modelscope",
+        })?;
+        let mut url = url.clone();
+        url.query_pairs_mut().append_pair("endpoint", &hub);
+        (Place::of(&url)?.ok()? != usual).then_some(url)
+    }
+
+    fn hub_at(&self, own: &str) -> Option<String> {
         let all = self.0.lock();
-        let found = all.values().flatten().find(|(path, _)| *path == "/hf");
+        let found = all.values().flatten().find(|(path, _)| *path == own);
         found.map(|(_, hub)| hub.clone())
     }
 

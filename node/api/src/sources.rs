@@ -309,6 +309,8 @@ impl Sources {
 
     /// The URL that names the task of `url`, or `url` itself if that is malformed.
     pub async fn name(&self, settings: SourceSettings, url: &Url) -> Url {
+        let upstream = self.upstream(&settings, url);
+        let url = upstream.as_ref().unwrap_or(url);
         let applied = self.keys.apply(&settings.keys, url, User::Nobody).await;
         let url = applied.map_or_else(|_| url.clone(), |(url, _)| url);
         self.own.behind(&url).await.unwrap_or(url)
@@ -354,8 +356,26 @@ impl Sources {
         }
     }
 
-    /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint,
-    /// it goes to the hub behind that, and the URL that it had is returned.
+    /// `url` at this node's upstream hub, unless it names a server or one of the node's keys does.
+    fn upstream(&self, settings: &SourceSettings, url: &Url) -> Option<Url> {
+        let upstream = self.own.upstream(url)?;
+        let normal = normalize(&upstream).ok()?;
+        (!settings.keys.values().any(|key| key.covers(&normal))).then_some(upstream)
+    }
+
+    /// Moves a request that names no hub to this node's upstream, and returns the URL that it had. It loses its
+    /// credentials, which are meant for the vendor's hub.
+    pub fn move_to_upstream(&self, settings: &SourceSettings, request: &mut Fetch) -> Option<Url> {
+        // An allowlist was checked against the URL as the caller wrote it.
+        let upstream = self
+            .upstream(settings, &request.url)
+            .filter(|_| request.allowlist().is_none())?;
+        request.drop_credentials();
+        Some(std::mem::replace(&mut request.url, upstream))
+    }
+
+    /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint
+    /// or none, it goes to the hub behind that, and the URL that it had is returned.
     async fn direct(
         &self,
         settings: &SourceSettings,
@@ -363,6 +383,7 @@ impl Sources {
         request: &mut Fetch,
         waiter: &Waiter,
     ) -> Result<Option<Url>, GetError> {
+        let bare = self.move_to_upstream(settings, request);
         self.log_in(settings, uid, request).await?;
         let behind = self.own.behind(&request.url).await;
         // An allowlist was checked against the URL as the caller wrote it.
@@ -378,7 +399,7 @@ impl Sources {
             request.url = full.url().map_err(usage)?;
             self.log_in(settings, uid, request).await?;
         }
-        Ok(named)
+        Ok(bare.or(named))
     }
 
     /// Normalizes the URL, and gives a caller without a credential that of the node, if it may use one.
@@ -410,11 +431,13 @@ impl Sources {
 
 /// Moves a hub's page to the endpoint that the caller has `named`, because the caller gives its token only to that.
 fn at_endpoint_of(named: Option<&Url>, mut page: Page) -> Result<Page, GetError> {
-    if let Some(Ok(named)) = named.and_then(Place::of) {
+    if let Some(url) = named
+        && let Some(Ok(named)) = Place::of(url)
+    {
         for entry in &mut page.entries {
             if let Some(Ok(place)) = Place::of(&entry.url) {
                 let endpoint = named.endpoint.clone();
-                entry.url = Place { endpoint, ..place }.url().map_err(usage)?;
+                entry.url = Place { endpoint, ..place }.url_like(url).map_err(usage)?;
             }
         }
     }

@@ -100,7 +100,8 @@ impl NodeKey {
     }
 
     /// Whether the normalized `url` is this key's, or lies below that.
-    fn covers(&self, url: &Url) -> bool {
+    #[doc(hidden)]
+    pub fn covers(&self, url: &Url) -> bool {
         let mut own = self.url.clone();
         // Any endpoint will do. At a hub, a single name is that of an owner.
         own.set_query(url.query());

@@ -155,3 +155,30 @@ fn a_dry_run_shows_sizes_and_refusals() {
     }
     assert_eq!(node.tasks(), 0);
 }
+
+#[test]
+fn an_unnamed_upstream_hub_gets_no_token() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit("team/open", &[("config.json", b"{}")]);
+    hub.commit("team/secret", &[("config.json", b"[]")]);
+    hub.make_private("team/secret", "right");
+    let run = |line: &str| {
+        let mut command = node.command(&line.split(' ').collect::<Vec<_>>());
+        command.env("HF_TOKEN", "right").env_remove("HF_ENDPOINT");
+        Job::new(command).run()
+    };
+    for line in [
+        "get hf://team/open",
+        "get hf://team/open --hub-cache -o hub",
+        "pin hf://team/open/config.json --wait",
+    ] {
+        run(line).expect_success(line);
+        let done = run(&line.replace("open", "secret"));
+        assert!(
+            done.stderr.contains("your token goes there only"),
+            "{done:#?}"
+        );
+    }
+    run("has hf://team/open").expect_success("has");
+}

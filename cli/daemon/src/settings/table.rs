@@ -214,7 +214,7 @@ settings! {
     #[arg(long, value_name = "URL", env = "DFNODE_MIRROR_UPSTREAM", help_heading = "Proxy")]
     mirror_upstream: Option<Url>, Restart;
 
-    /// The hub behind `HF_ENDPOINT=http://127.0.0.1:65001/hf` [default: <https://huggingface.co>]
+    /// The hub behind `HF_ENDPOINT=http://127.0.0.1:65001/hf`, and of `hf://` URLs that name no other [default: <https://huggingface.co>]
     #[arg(long, value_name = "URL", env = "DFNODE_HUB_UPSTREAM", help_heading = "Proxy")]
     hub_upstream: Option<HubUrl>, LiveOnHost;
 

@@ -407,11 +407,15 @@ impl Fetch {
             format!("{}://{authority}", url.scheme())
         };
         if origin(&url) != origin(&self.url) {
-            self.request.headers.clear();
-            (self.auth, self.key_roots) = (None, None);
+            self.drop_credentials();
         }
         self.request.url = url;
         self
+    }
+
+    pub(crate) fn drop_credentials(&mut self) {
+        self.request.headers.clear();
+        (self.auth, self.key_roots) = (None, None);
     }
 
     /// The credential, apart from those in the URL and the headers.

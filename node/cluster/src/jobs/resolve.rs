@@ -205,6 +205,8 @@ async fn add(
     }
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
     let fetch = target.url().map(|url| fetch(request, name, url));
+    // The files' URLs name their hub, so the credential must be settled before it is copied to them.
+    let fetch = fetch.map(|it| jobs.cx.node.hooks().at_upstream(it));
     if let Some(fetch) = &fetch {
         target = Target::of_url(&fetch.url, request.recursive);
     }
@@ -336,7 +338,13 @@ impl Access for JobAccess<'_> {
 
     fn request(&self, url: &Url) -> Result<Fetch, Error> {
         let given = self.fetch.clone();
-        let mut fetch = given.unwrap_or_else(|| Fetch::new(url.clone()));
+        let mut fetch = given.unwrap_or_else(|| {
+            self.jobs
+                .cx
+                .node
+                .hooks()
+                .at_upstream(Fetch::new(url.clone()))
+        });
         if fetch.url.scheme() == FILE_SCHEME || check_scheme(&fetch.url).is_err() {
             let scheme = fetch.url.scheme();
             return Err(Error::Invalid(format!(

@@ -151,6 +151,28 @@ impl Place {
         self.url_with("revision", &self.revision)
     }
 
+    /// Whether `url` is a hub's, and leaves the choice of the server to the node.
+    #[doc(hidden)]
+    pub fn lacks_endpoint(url: &Url) -> bool {
+        Hub::of(url).is_some() && !url.query_pairs().any(|(name, _)| name == "endpoint")
+    }
+
+    /// Like [`Self::url`], but without the endpoint if `named` [lacks one](Self::lacks_endpoint).
+    ///
+    /// # Errors
+    /// As [`Self::url`].
+    #[doc(hidden)]
+    pub fn url_like(&self, named: &Url) -> Result<Url, String> {
+        let mut url = self.url()?;
+        if Self::lacks_endpoint(named) {
+            url.set_query(Some(&format!(
+                "revision={}",
+                url_parts::encode(&self.revision)
+            )));
+        }
+        Ok(url)
+    }
+
     /// The URL of the file with this digest. The revision is in the fragment, so that it does not name the task.
     ///
     /// No caller can send such a URL, and so plant one file under the digest of another: [`Self::parse`] refuses it.
