@@ -50,6 +50,10 @@ pub(super) async fn inspect(
     Inspect { request }: Inspect,
 ) -> Result<Result<Inspection, GetError>, OpError> {
     let settings = node.settings.borrow().of_sources();
+    let url = Box::pin(node.sources.name(settings.clone(), &request.url)).await;
+    if let Err(blocked) = node.policy.check_url(&url) {
+        return Ok(Err(blocked.into()));
+    }
     Ok(Box::pin(node.sources.inspect(settings, uid_of(who), request)).await)
 }
 
