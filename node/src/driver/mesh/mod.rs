@@ -13,6 +13,7 @@ mod twins;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Event, EventKind, Gossip, Member, Now, Output, PeerId, PublishError, Subject};
@@ -90,10 +91,12 @@ struct Syncs {
 /// What the loop knows about rival records.
 #[derive(Default)]
 struct Rivals {
-    /// The addresses to dial next.
-    to_dial: watch::Sender<Vec<SocketAddr>>,
-    /// The addresses of the records that have overtaken this node, newest first.
-    overtakings: VecDeque<Vec<SocketAddr>>,
+    /// When this node got its first peer.
+    joined: Option<Now>,
+    /// The addresses to dial next, and the delay before that.
+    to_dial: watch::Sender<(Vec<SocketAddr>, Duration)>,
+    /// The addresses of the records that have overtaken this node, each with its seniority then, newest first.
+    overtakings: VecDeque<(Vec<SocketAddr>, Duration)>,
 }
 
 impl Mesh {
@@ -268,7 +271,7 @@ impl Mesh {
             debug!("nobody answered; serving alone");
             self.check_ready(now, tracker);
         }
-        self.check_rival();
+        self.check_rival(now);
         discovery.set_alone(self.is_alone());
     }
 
