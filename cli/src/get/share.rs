@@ -4,6 +4,7 @@ mod folder;
 mod watch;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_cluster::shares::{FindShare, ShareVersion};
@@ -12,6 +13,7 @@ use dfnode_content::destination::Destination;
 use dfnode_content::share::List;
 use dfnode_node::get::Fetch;
 use dfnode_source::share::{Address, Target as ShareTarget};
+use tokio::time::{Instant, sleep};
 use url::Url;
 
 use super::file::one_file;
@@ -22,6 +24,10 @@ use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::print;
+
+/// How long the lookup of a name is repeated, because the daemon may be restarting.
+const RESTART_TIME: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether `args` ask for one share, or for what only a share can do.
 pub(super) fn is_asked(args: &GetArgs) -> bool {
@@ -50,7 +56,7 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
         }
         _ if args.share.watch => Err(needs_name()),
         name @ ShareTarget::Name(_) => {
-            let versions = find(args, FindShare::Get(name)).await?;
+            let versions = Box::pin(look_up(args, &name)).await?;
             let newest = versions
                 .first()
                 .ok_or_else(|| anyhow!("the name has no version"))?;
@@ -71,6 +77,17 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
             }
             Box::pin(download(args, address, &versions, output)).await
         }
+    }
+}
+
+async fn look_up(args: &GetArgs, name: &ShareTarget) -> Result<Vec<ShareVersion>, Failure> {
+    let began = Instant::now();
+    loop {
+        match find(args, FindShare::Get(name.clone())).await {
+            Err(failure) if failure.exit == Exit::Other && began.elapsed() < RESTART_TIME => {}
+            found => return found,
+        }
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
