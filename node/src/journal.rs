@@ -253,6 +253,14 @@ impl Journal {
         all
     }
 
+    /// Whether somebody on this host waits for a download. Jobs, volumes and child clusters do not count.
+    pub fn has_local_callers(&self) -> bool {
+        self.0.lock().running.values().any(|running| {
+            let request = running.request.lock();
+            !request.is_background && !matches!(request.caller, Caller::REMOTE | Caller::POD)
+        })
+    }
+
     /// Counts bytes that a client of the proxy has got after its download had failed.
     pub fn count_delivered(&self, bytes: u64) {
         let mut state = self.0.lock();

@@ -1,85 +1,109 @@
-//! Stops taking pulls, while those under way finish.
+//! Finds a moment at which the proxy can close without breaking a download.
 //!
-//! A pull consists of many requests. containerd sends each one to the registry if its mirror refuses it, but other
-//! clients depend on the proxy until their last layer. A drain therefore has two steps:
-//!
-//! 1. While such a client is pulling, the proxy serves the requests that continue a pull and refuses all others.
-//! 2. The listener closes, and each connection closes after its last response.
+//! A download consists of many requests, so a client counts as busy for a short pause after each. A draining proxy serves
+//! everybody until no client is busy. Then all listeners and connections close together.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The longest pause between two requests of one pull.
-const PULL_PAUSE: Duration = Duration::from_secs(1);
+/// The longest pause between two requests of one download.
+pub(crate) const DOWNLOAD_PAUSE: Duration = Duration::from_secs(1);
+/// The time that a client needs for another connection, as after a redirect.
+const RECONNECTION_PAUSE: Duration = Duration::from_millis(100);
 
-/// How far the proxy is with stopping.
-#[derive(Default)]
+/// What the clients of all listeners are doing.
 pub(crate) struct Drain {
-    has_begun: AtomicBool,
-    /// The registry requests of clients that depend on the proxy.
+    /// All requests.
+    pub(crate) requests: Activity,
+    /// The requests of engines that depend on the proxy. Some keep no connection open between two of them.
     pub(crate) pulls: Activity,
-    /// Cancelled at the second step.
+    connections: Mutex<Vec<Weak<Mutex<Work>>>>,
+    /// Cancelled when the proxy closes.
     pub(crate) closing: CancellationToken,
 }
 
+impl Default for Drain {
+    fn default() -> Self {
+        Self {
+            requests: Activity::new(RECONNECTION_PAUSE),
+            pulls: Activity::new(DOWNLOAD_PAUSE),
+            connections: Mutex::default(),
+            closing: CancellationToken::new(),
+        }
+    }
+}
+
 impl Drain {
-    /// Whether new pulls are refused.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.has_begun.load(Ordering::Relaxed)
+    /// Returns the activity of a new connection, which is busy until it is dropped or has had no work for `pause`.
+    pub(crate) fn connection(&self, pause: Duration) -> Activity {
+        let activity = Activity::new(pause);
+        activity.touch();
+        let mut all = self.connections.lock();
+        if all.len() == all.capacity() {
+            all.retain(|work| work.strong_count() > 0);
+        }
+        all.push(Arc::downgrade(&activity.0));
+        activity
     }
 
-    /// Runs the first step, and starts the second.
-    pub(crate) async fn finish_pulls(&self) {
-        self.has_begun.store(true, Ordering::Relaxed);
-        self.pulls.idle_for(PULL_PAUSE).await;
-        self.closing.cancel();
+    /// Whether no client is busy.
+    pub(crate) fn is_idle(&self) -> bool {
+        let connections = self.connections.lock();
+        let lasting = [&self.requests, &self.pulls].map(|it| Arc::clone(&it.0));
+        let mut all = connections.iter().filter_map(Weak::upgrade).chain(lasting);
+        all.all(|work| work.lock().is_idle())
     }
 }
 
 /// Counts unfinished units of work, such as requests or bytes.
-#[derive(Clone, Default)]
-pub(crate) struct Activity(watch::Sender<Work>);
+#[derive(Clone)]
+pub(crate) struct Activity(Arc<Mutex<Work>>);
 
-#[derive(Clone, Copy, Default)]
 struct Work {
     unfinished: usize,
     last_finished: Option<Instant>,
+    pause: Duration,
+}
+
+impl Work {
+    fn is_idle(&self) -> bool {
+        let has_paused = |since: Instant| since.elapsed() >= self.pause;
+        self.unfinished == 0 && self.last_finished.is_none_or(has_paused)
+    }
 }
 
 impl Activity {
+    fn new(pause: Duration) -> Self {
+        Self(Arc::new(Mutex::new(Work {
+            unfinished: 0,
+            last_finished: None,
+            pause,
+        })))
+    }
+
     pub(crate) fn begin(&self, units: usize) {
-        self.0.send_modify(|work| work.unfinished += units);
+        self.0.lock().unfinished += units;
     }
 
     pub(crate) fn finish(&self, units: usize) {
-        self.0.send_modify(|work| {
-            work.unfinished -= units;
-            work.last_finished = Some(Instant::now());
-        });
+        let mut work = self.0.lock();
+        work.unfinished -= units;
+        work.last_finished = Some(Instant::now());
+    }
+
+    /// Starts the pause again.
+    pub(crate) fn touch(&self) {
+        self.finish(0);
     }
 
     /// Begins one unit, which finishes when the guard is dropped.
     pub(crate) fn guard(&self) -> ActivityGuard {
         self.begin(1);
         ActivityGuard(self.clone())
-    }
-
-    /// Resolves once there has been no work for `pause`, which includes the time before the call.
-    pub(crate) async fn idle_for(&self, pause: Duration) {
-        let mut changes = self.0.subscribe();
-        loop {
-            let idle = changes.wait_for(|work| work.unfinished == 0);
-            let Ok(Some(since)) = idle.await.map(|work| work.last_finished) else {
-                return;
-            };
-            if timeout_at(since + pause, changes.changed()).await.is_err() {
-                return;
-            }
-        }
     }
 }
 
@@ -89,5 +113,28 @@ pub(crate) struct ActivityGuard(Activity);
 impl Drop for ActivityGuard {
     fn drop(&mut self) {
         self.0.finish(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_is_busy_until_silent_or_closed() {
+        let drain = Drain::default();
+        let connection = drain.connection(DOWNLOAD_PAUSE);
+        let request = connection.guard();
+        advance(2 * DOWNLOAD_PAUSE).await;
+        assert!(!drain.is_idle());
+        drop(request);
+        assert!(!drain.is_idle());
+        advance(DOWNLOAD_PAUSE).await;
+        assert!(drain.is_idle());
+        connection.touch();
+        drop(connection);
+        assert!(drain.is_idle());
     }
 }

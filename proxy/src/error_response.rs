@@ -79,14 +79,6 @@ pub(crate) fn too_many_connections() -> Response<Body> {
     )
 }
 
-/// Builds the 503 for a request that arrives during a drain.
-pub(crate) fn stopping() -> Response<Body> {
-    error(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "the node is stopping; try again when it has restarted",
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

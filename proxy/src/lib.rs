@@ -12,7 +12,7 @@
 //! - `shared` is the context that all handlers use. It asks upstreams and registries through `dfnode-content`.
 //! - `bypass` counts what is relayed or tunnelled, by its reason, and `pulls` records which engines use the proxy; `survey` tells both.
 //! - `usage` counts the bytes of each local user, for `dfnode exec`.
-//! - `drain` lets the pulls under way finish before the proxy stops.
+//! - `drain` finds a moment at which the proxy can close without breaking a download.
 
 mod accept;
 mod bypass;

@@ -11,7 +11,6 @@ use dfnode_content::upstream::ListUnshared;
 use dfnode_node::Handle;
 use dfnode_node::checkup::ProxyState;
 use dfnode_node::outbound::{Allowlist, HostPattern, TrustError, keep_alive};
-use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -19,13 +18,16 @@ use tracing::{info, warn};
 
 use crate::accept::entry;
 use crate::config::Config;
+use crate::drain::Drain;
 use crate::intercept::ca::{Ca, CaError};
-use crate::shared::ProxyContext;
+use crate::shared::{ProxyContext, Succession};
 use crate::tools::{self, Tools, own_address};
 use crate::{survey, usage};
 
 /// Delay after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How often a drain checks whether the proxy is idle.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long shutdown waits for connections to close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit on connections and tunnels of pods. It is their own, so that they cannot keep this host's engines out.
@@ -62,6 +64,8 @@ pub struct Proxy {
     shared: Arc<ProxyContext>,
     /// The listeners for pods. Each has its own connections to upstreams and its own authorizations.
     pods: Vec<Arc<ProxyContext>>,
+    /// The contexts of earlier nodes, whose listeners and connections are still in use.
+    earlier: Vec<Arc<ProxyContext>>,
     addr: SocketAddr,
     tools: Mutex<Tools>,
 }
@@ -77,11 +81,12 @@ fn context(
     node: Handle,
     listen: SocketAddr,
     pods: Option<(Arc<Allowlist>, &ProxyContext)>,
+    drain: Arc<Drain>,
 ) -> Result<ProxyContext, StartError> {
     config.listen = listen;
     let (ca, mirror) = (Ca::load(&config.data)?, mirror(&config)?);
     let (allowlist, main) = pods.unzip();
-    let context = ProxyContext::new(config, node, allowlist, main, mirror, ca)?;
+    let context = ProxyContext::new(config, node, allowlist, main, mirror, ca, drain)?;
     context.set_tools(tools);
     Ok(context)
 }
@@ -94,6 +99,27 @@ fn state(shared: &ProxyContext) -> ProxyState {
         authority: shared.leaves().map(|leaves| leaves.ca().pem().to_owned()),
         tunnelled: tunnelled.iter().map(ToString::to_string).collect(),
     }
+}
+
+/// Lets the node show the metrics and the state of its proxy.
+fn offer_views(shared: &Arc<ProxyContext>) {
+    let stats = Arc::clone(&shared.stats);
+    shared.node.show_metrics(move || stats.rows());
+    let bypasses = Arc::clone(&shared.bypasses);
+    let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
+    shared.node.offer(list);
+    survey::answer_for(shared);
+    usage::answer_for(&shared.node, Arc::clone(&shared.accounts));
+    tools::view::answer_for(shared);
+    let node = Arc::downgrade(shared);
+    shared.node.offer(move |_, _: ListImageParts| {
+        let notes = node.upgrade().map(|shared| shared.node.own_notes());
+        std::future::ready(Ok(ImagePart::all_of(notes.unwrap_or_default())))
+    });
+    let weak = Arc::downgrade(shared);
+    shared
+        .node
+        .show_proxy(move || Some(state(&*weak.upgrade()?)));
 }
 
 impl Proxy {
@@ -130,25 +156,9 @@ impl Proxy {
         };
         let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
         let listen = listener.local_addr().map_err(bind)?;
-        let shared = Arc::new(context(config, &tools, node, listen, None)?);
+        let shared = Arc::new(context(config, &tools, node, listen, None, Arc::default())?);
         own_address::apply(&[&shared], tools.clone());
-        let stats = Arc::clone(&shared.stats);
-        shared.node.show_metrics(move || stats.rows());
-        let bypasses = Arc::clone(&shared.bypasses);
-        let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
-        shared.node.offer(list);
-        survey::answer_for(&shared);
-        usage::answer_for(&shared.node, Arc::clone(&shared.accounts));
-        tools::view::answer_for(&shared);
-        let node = Arc::downgrade(&shared);
-        shared.node.offer(move |_, _: ListImageParts| {
-            let notes = node.upgrade().map(|shared| shared.node.own_notes());
-            std::future::ready(Ok(ImagePart::all_of(notes.unwrap_or_default())))
-        });
-        let weak = Arc::downgrade(&shared);
-        shared
-            .node
-            .show_proxy(move || Some(state(&*weak.upgrade()?)));
+        offer_views(&shared);
         if shared.leaves().is_none() {
             info!(
                 "no certificate authority yet (dfnode ca install): TLS connections are tunnelled, mirror mode works"
@@ -161,6 +171,7 @@ impl Proxy {
         Ok(Self {
             shared,
             pods: Vec::new(),
+            earlier: Vec::new(),
             addr: listen,
             tools: Mutex::new(tools),
         })
@@ -176,25 +187,66 @@ impl Proxy {
     pub fn serve_pods(
         &mut self,
         listener: TcpListener,
-        mut config: Config,
+        config: Config,
         upstreams: Vec<HostPattern>,
     ) -> Result<(), StartError> {
         let addr = config.listen;
         let listen = listener.local_addr();
         let listen = listen.map_err(|source| StartError::Bind { addr, source })?;
+        let pods = self.add_pods(config, listen, Arc::new(Allowlist::new(upstreams)))?;
+        pods.spawn(accept(Arc::clone(&pods), listener));
+        Ok(())
+    }
+
+    /// Adds the context of a listener for pods.
+    fn add_pods(
+        &mut self,
+        mut config: Config,
+        listen: SocketAddr,
+        allowlist: Arc<Allowlist>,
+    ) -> Result<Arc<ProxyContext>, StartError> {
         config.max_connections = config.max_connections.min(MAX_POD_CONNECTIONS);
-        let (node, allowlist) = (&self.shared.node, Arc::new(Allowlist::new(upstreams)));
-        let tools = self.tools.get_mut();
+        let (node, drain) = (&self.shared.node, Arc::clone(&self.shared.drain));
+        let tools = self.tools.get_mut().clone();
         let confined = Some((Arc::clone(&allowlist), &*self.shared));
-        let pods = context(config, tools, node.clone(), listen, confined)?;
+        let pods = context(config, &tools, node.clone(), listen, confined, drain)?;
         let help = "Upstreams that pods were not allowed to reach";
         node.show_metrics(move || vec![("proxy_pod_refusals", help, allowlist.refusals())]);
         let pods = Arc::new(pods);
-        let tools = tools.clone();
         self.pods.push(Arc::clone(&pods));
         self.update_tools(tools);
-        pods.spawn(accept(Arc::clone(&pods), listener));
-        Ok(())
+        Ok(pods)
+    }
+
+    /// Lets new requests wait for [`resume`](Self::resume), because the node is about to restart.
+    #[doc(hidden)]
+    pub fn pause(&self) {
+        for shared in self.contexts() {
+            shared.succession.send_replace(Succession::Paused);
+        }
+    }
+
+    /// Goes on with another node. All listeners and connections stay open.
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing is left running.
+    #[doc(hidden)]
+    pub fn resume(mut self, config: &Config, node: Handle) -> Result<Self, StartError> {
+        let (tools, drain) = (self.tools.get_mut().clone(), Arc::clone(&self.shared.drain));
+        let main = context(config.clone(), &tools, node, self.addr, None, drain)?;
+        let before: Vec<_> = self.contexts().cloned().collect();
+        self.earlier.extend_from_slice(&before);
+        (self.shared, self.pods) = (Arc::new(main), Vec::new());
+        self.update_tools(tools);
+        offer_views(&self.shared);
+        for old in before {
+            let new = match old.client.allowlist.clone() {
+                Some(allowlist) => self.add_pods(config.clone(), old.listen, allowlist)?,
+                None => Arc::clone(&self.shared),
+            };
+            old.succession.send_replace(Succession::Replaced(new));
+        }
+        Ok(self)
     }
 
     fn contexts(&self) -> impl Iterator<Item = &Arc<ProxyContext>> {
@@ -221,12 +273,20 @@ impl Proxy {
         *current = tools;
     }
 
-    /// Refuses new pulls, and resolves when those under way have finished and all connections are closed.
+    /// Serves on until no client is busy. Then stops listening, and resolves when all connections are closed.
     ///
     /// Clients decide how long that takes, so use a timeout and then [`stop`](Self::stop).
     pub async fn drain(&self) {
-        let drains = self.contexts().map(|shared| shared.drain.finish_pulls());
-        join_all(drains).await;
+        self.drain_with(|| true).await;
+    }
+
+    /// Like [`drain`](Self::drain), but waits for a moment at which the node is idle too.
+    #[doc(hidden)]
+    pub async fn drain_with(&self, is_node_idle: impl Fn() -> bool) {
+        while !(self.shared.drain.is_idle() && is_node_idle()) {
+            sleep(DRAIN_POLL_INTERVAL).await;
+        }
+        self.shared.drain.closing.cancel();
         self.closed().await;
     }
 
@@ -238,14 +298,14 @@ impl Proxy {
     }
 
     fn cancel(&self) {
-        for shared in self.contexts() {
+        for shared in self.earlier.iter().chain(self.contexts()) {
             shared.node.sources().own_listeners().remove(shared.listen);
             shared.client.stop.cancel();
         }
     }
 
     async fn closed(&self) {
-        for shared in self.contexts() {
+        for shared in self.earlier.iter().chain(self.contexts()) {
             shared.client.tasks.close();
             shared.client.tasks.wait().await;
         }
@@ -267,6 +327,7 @@ async fn accept(shared: Arc<ProxyContext>, listener: TcpListener) {
         };
         match accepted {
             Ok((stream, _)) => {
+                let shared = shared.current().await;
                 let Some(permit) = shared.try_permit() else {
                     continue;
                 };

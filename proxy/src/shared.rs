@@ -69,7 +69,19 @@ pub(crate) struct ProxyContext {
     /// Permits for client connections and tunnels.
     permits: Arc<Semaphore>,
     leaves: Mutex<Certificates>,
-    pub(crate) drain: Drain,
+    pub(crate) drain: Arc<Drain>,
+    pub(crate) succession: watch::Sender<Succession>,
+}
+
+/// Which context takes a listener's new requests. A context belongs to one node, but connections outlast its restart.
+#[derive(Clone)]
+pub(crate) enum Succession {
+    /// This one.
+    Serving,
+    /// None, until the next node has started.
+    Paused,
+    /// That of the next node.
+    Replaced(Arc<ProxyContext>),
 }
 
 impl std::fmt::Debug for ProxyContext {
@@ -97,6 +109,7 @@ impl ProxyContext {
         main: Option<&Self>,
         mirror: Base,
         ca: Option<Ca>,
+        drain: Arc<Drain>,
     ) -> Result<Self, TrustError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let counts = match main {
@@ -142,9 +155,24 @@ impl ProxyContext {
                 data: config.data,
                 provider,
             }),
-            drain: Drain::default(),
+            drain,
+            succession: watch::Sender::new(Succession::Serving),
             node,
         })
+    }
+
+    /// Returns the context for a new request to this listener. Waits while the node restarts.
+    pub(crate) async fn current(self: &Arc<Self>) -> Arc<Self> {
+        let mut context = Arc::clone(self);
+        loop {
+            let mut changes = context.succession.subscribe();
+            let succession = changes.borrow_and_update().clone();
+            match succession {
+                Succession::Serving => return context,
+                Succession::Paused => _ = changes.changed().await,
+                Succession::Replaced(next) => context = next,
+            }
+        }
     }
 
     pub(crate) fn servers(&self) -> Arc<Servers> {

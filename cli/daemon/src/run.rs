@@ -72,6 +72,8 @@ struct State {
     membership: Membership,
     labels: NodeLabels,
     is_renewed: AtomicBool,
+    /// The proxy, between two nodes.
+    paused: Option<Proxy>,
 }
 
 impl Daemon {
@@ -98,6 +100,7 @@ impl Daemon {
             membership,
             labels,
             is_renewed: AtomicBool::new(false),
+            paused: None,
         });
         Box::pin(start_serving(state, false)).await
     }
@@ -163,8 +166,9 @@ async fn start_serving(mut state: Box<State>, is_restart: bool) -> Result<Daemon
         .process
         .observe(&node.handle(), &of_services.steering.name);
     let labels = state.labels.all().clone();
-    let services = match Services::start(of_services, saved, labels, settings, node.handle()).await
-    {
+    let paused = state.paused.take();
+    let starting = Services::start(of_services, saved, labels, settings, node.handle(), paused);
+    let services = match Box::pin(starting).await {
         Ok(services) => services,
         Err(failure) => {
             // Do not keep running without a configured part.
@@ -221,29 +225,28 @@ async fn run_until_stopped(
         never = serve_reloads(&handle, &mut services, running, process) => match never {},
     };
     let Services { proxy, steering } = services;
-    // Nobody waits for a job, so its reads must not hold up the drain.
-    steering.stop().await;
-    let drain_timeout = running.in_effect().values.drain_timeout;
-    let drain_timeout = drain_timeout.map_or(DRAIN_TIMEOUT, |span| span.0);
     if is_restart {
-        // Only pulls are waited for, because `get` resumes by itself and can then share.
-        if let Some(proxy) = proxy {
-            let _ = timeout(drain_timeout, proxy.drain()).await;
-            proxy.stop().await;
-        }
-        shut_down(&handle).await;
+        // Nothing is waited for: `get` resumes by itself, and the proxy's responses go on from their upstreams.
+        steering.stop().await;
+        copy_deleted(&handle).await;
+        state.paused = proxy.inspect(Proxy::pause);
+        handle.shutdown();
         return timeout(STOP_TIMEOUT, stopped)
             .await
             .map(|()| None)
             .map_err(too_slow);
     }
-    let stop = async {
+    let drain_timeout = running.in_effect().values.drain_timeout;
+    let drain_timeout = drain_timeout.map_or(DRAIN_TIMEOUT, |span| span.0);
+    let stop = Box::pin(async {
         handle.announce_stop();
         info!("stopping; send the signal again to stop immediately");
         drain(&handle, proxy, drain_timeout).await;
-        shut_down(&handle).await;
+        steering.stop().await;
+        copy_deleted(&handle).await;
+        handle.shutdown();
         timeout(STOP_TIMEOUT, stopped).await
-    };
+    });
     tokio::select! {
         biased;
         () = process.shutdown_requested() => Ok(Some(Exit::Interrupted)),
@@ -251,12 +254,11 @@ async fn run_until_stopped(
     }
 }
 
-/// Copies the shared files that were deleted into the cache, which may take long, and then tells the node to stop.
-async fn shut_down(node: &Handle) {
+/// Copies the shared files that were deleted into the cache, which may take long.
+async fn copy_deleted(node: &Handle) {
     if let Some(store) = node.hooks().store() {
         Box::pin(store.copy_deleted()).await;
     }
-    node.shutdown();
 }
 
 /// Ends the start. Then reloads the configuration on `SIGHUP` and for `dfnode reload`, and follows the cluster's settings.
@@ -287,15 +289,16 @@ async fn serve_reloads(
     }
 }
 
-/// Waits at most `limit` for this host's pulls and downloads, then stops the proxy. Peers are not waited for, because
-/// they turn to other peers or the source.
+/// Serves until this host has no pull and no download, but at most for `limit`. Then stops the proxy.
 async fn drain(node: &Handle, proxy: Option<Proxy>, limit: Duration) {
+    let is_idle = || !node.hooks().journal().has_local_callers();
     let finished = async {
         if let Some(proxy) = &proxy {
-            proxy.drain().await;
-        }
-        while node.status().await.downloads > 0 {
-            sleep(DRAIN_POLL_INTERVAL).await;
+            proxy.drain_with(is_idle).await;
+        } else {
+            while !is_idle() {
+                sleep(DRAIN_POLL_INTERVAL).await;
+            }
         }
     };
     if timeout(limit, finished).await.is_err() && !limit.is_zero() {

@@ -74,17 +74,19 @@ impl ServicesConfig {
 }
 
 impl Services {
+    /// `paused` is the proxy of the node before a restart.
     pub(crate) async fn start(
         config: ServicesConfig,
         saved: Saved,
         node_labels: BTreeMap<String, String>,
         settings: &Settings,
         node: Handle,
+        paused: Option<Proxy>,
     ) -> Result<Self, Failure> {
         let steering = Steering::start(saved, config.steering, node_labels, node.clone()).await?;
         let proxy = match config.proxy {
             Some(config) => Some(
-                start_proxy(config, settings, node)
+                start_proxy(config, settings, node, paused)
                     .await
                     .map_err(|error| Failure::new(Exit::Other, error))?,
             ),
@@ -103,12 +105,16 @@ impl Services {
     }
 }
 
-/// Starts the proxy, and its listener for pods if there is one.
+/// Starts the proxy, and its listener for pods if there is one, or resumes both.
 async fn start_proxy(
     config: dfnode_proxy::Config,
     settings: &Settings,
     node: Handle,
+    paused: Option<Proxy>,
 ) -> anyhow::Result<Proxy> {
+    if let Some(proxy) = paused {
+        return Ok(proxy.resume(&config, node)?);
+    }
     let mut proxy = Proxy::start_with(config.clone(), settings.values.tools(), node).await?;
     let upstreams = &settings.values.pod_upstream;
     if let Some(StatusAddr::At(addr)) = settings.values.pod_proxy {

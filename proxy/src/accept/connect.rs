@@ -86,7 +86,6 @@ pub(crate) async fn serve(
                 drop(permit);
             });
         }
-        Route::Tunnel(..) if shared.drain.has_begun() => return error_response::stopping(),
         Route::Tunnel(stream, why) => {
             shared
                 .bypasses
@@ -94,10 +93,10 @@ pub(crate) async fn serve(
             shared.stats.tunnels.add(1);
             record_tunnel(&shared.client, &target, None);
             debug!(host = %target, "tunnel");
-            let closing = shared.drain.closing.clone();
+            let drain = Arc::clone(&shared.drain);
             let stream = account.count_tunnel(&target, why, stream);
             shared.spawn(async move {
-                tunnel::join(client, stream, closing).await;
+                tunnel::join(client, stream, drain).await;
                 drop(permit);
             });
         }

@@ -28,7 +28,10 @@ pub(crate) async fn serve_connection(shared: &Arc<ProxyContext>, stream: TcpStre
     let service = |mut request: Request<Incoming>| {
         request.extensions_mut().insert(account.clone());
         let shared = Arc::clone(shared);
-        async move { Ok::<_, Infallible>(answer(&shared, socket, request).await) }
+        async move {
+            let shared = shared.current().await;
+            Ok::<_, Infallible>(answer(&shared, socket, request).await)
+        }
     };
     if let Err(error) = server::serve(shared, stream, service).await {
         debug!(%error, "a client's connection broke");

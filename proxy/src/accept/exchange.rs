@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::outage::{HasAlternative, IsPull};
 use dfnode_content::registry::patience::Came;
-use dfnode_content::registry::{ContentPath, is_image_content};
 use dfnode_content::upstream::{body, head, strip, trace_parent};
 use dfnode_http::{Body, Http2Link};
 use dfnode_node::outbound::ConnectionLogins;
@@ -33,7 +33,7 @@ pub(crate) struct HasFallback;
 #[derive(Clone, Copy)]
 pub(crate) struct ToMirror;
 
-/// Serves a request for `origin`, unless it is forbidden or a [drain](crate::drain) refuses it.
+/// Serves a request for `origin`, unless it is forbidden.
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
@@ -55,11 +55,6 @@ async fn serve_allowed(
     let is_token = shared.client.tokens.is_realm(origin, path);
     let has_fallback = request.extensions().get::<HasFallback>().is_some();
     let depends_on_proxy = !has_fallback && (is_token || path.contains("/v2/"));
-    // A push ends with the PUT of its manifest.
-    let continues = is_token || is_image_content(path) || request.method() == Method::PUT;
-    if shared.drain.has_begun() && !(depends_on_proxy && continues) {
-        return error_response::stopping();
-    }
     let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
     let client = pulls::client_of_blob(&request);
     let is_pull = is_token || reads_image(&request);

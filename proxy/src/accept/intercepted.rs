@@ -20,6 +20,7 @@ use tracing::{debug, warn};
 
 use crate::accept::{exchange, server};
 use crate::bypass::Bypass;
+use crate::drain::DOWNLOAD_PAUSE;
 use crate::intercept::client::{ClientKind, ClientSocket};
 use crate::intercept::distrust::Sign;
 use crate::intercept::leaf::{LeafCache, PROTOCOLS};
@@ -54,6 +55,7 @@ pub(super) struct Interception {
 impl Interception {
     /// Serves the connection until it closes.
     pub(super) async fn run(self, client: OnUpgrade) {
+        let _handshake = self.shared.drain.connection(DOWNLOAD_PAUSE);
         if let Err(error) = self.serve(client).await {
             debug!(host = %self.target, %error, "a client's connection broke");
         }
@@ -98,7 +100,7 @@ impl Interception {
         there.write_all(received).await?;
         there.flush().await?;
         let there = self.account.count_tunnel(&self.target, why, there);
-        tunnel::copy(client, there, shared.drain.closing.clone()).await;
+        tunnel::copy(client, there, &shared.drain).await;
         Ok(())
     }
 
@@ -122,7 +124,10 @@ impl Interception {
             let mut request = request.map(body::incoming);
             request.extensions_mut().insert(link.clone());
             request.extensions_mut().insert(self.account.clone());
-            async move { Ok::<_, Infallible>(exchange::serve(&shared, &origin, request).await) }
+            async move {
+                let shared = shared.current().await;
+                Ok::<_, Infallible>(exchange::serve(&shared, &origin, request).await)
+            }
         };
         let served = server::serve(&self.shared, stream, service).await;
         // Node.js checks the certificate only after the handshake.
@@ -136,7 +141,7 @@ impl Interception {
         let (shared, host) = (&self.shared, &self.target);
         shared.stats.rejected.add(u64::from(sign == Sign::Alert));
         if host.host() != TEST_REGISTRY
-            && !shared.drain.has_begun()
+            && !shared.drain.closing.is_cancelled()
             && shared.distrust.note_rejection(host, kind, sign)
         {
             // A program that does not try again has failed, and its user must learn why.

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use crate::accept::half_close::HalfClosing;
 use crate::config::Timeouts;
+use crate::drain::DOWNLOAD_PAUSE;
 use crate::shared::ProxyContext;
 
 /// Maximum size of a request head.
@@ -42,12 +43,14 @@ where
     let asked = Arc::clone(&has_asked);
     let logins = ConnectionLogins::default();
     let (stream, requests) = HalfClosing::new(stream);
+    let activity = shared.drain.connection(DOWNLOAD_PAUSE);
+    let of_all = shared.drain.requests.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(logins.clone());
         asked.store(true, Ordering::Relaxed);
-        let awaited = requests.begin(&request);
+        let guards = (requests.begin(&request), activity.guard(), of_all.guard());
         let answer = service(request);
-        async move { Ok::<_, Infallible>(answer.await?.map(|body| body::holding(body, awaited))) }
+        async move { Ok::<_, Infallible>(answer.await?.map(|body| body::holding(body, guards))) }
     });
     let serving = builder(shared.timeouts);
     let mut connection =

@@ -74,7 +74,11 @@ const fn is_recoverable(error: &StreamError) -> bool {
     use StreamError::{Get, Stalled};
     matches!(
         error,
-        Stalled(_) | Get(GetError::SourceFailed { .. } | GetError::NoSource | GetError::NoSpace)
+        Stalled(_)
+            | Get(GetError::SourceFailed { .. }
+                | GetError::NoSource
+                | GetError::NoSpace
+                | GetError::Cancelled)
     )
 }
 

@@ -1,5 +1,7 @@
 //! Relays requests and responses unchanged, streaming both ways without caching.
 
+use std::sync::Arc;
+
 use dfnode_content::upstream::{UpstreamError, has_word, is_unavailable, strip};
 use dfnode_http::Body;
 use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
@@ -72,10 +74,10 @@ pub(crate) fn respond(
     strip(answer.headers_mut());
     if let (StatusCode::SWITCHING_PROTOCOLS, Some((client, permit))) = (answer.status(), client) {
         let there = hyper::upgrade::on(&mut answer);
-        let closing = shared.drain.closing.clone();
+        let drain = Arc::clone(&shared.drain);
         shared.spawn(async move {
             if let Ok(there) = there.await {
-                tunnel::join(client, TokioIo::new(there), closing).await;
+                tunnel::join(client, TokioIo::new(there), drain).await;
             }
             drop(permit);
         });

@@ -1,17 +1,16 @@
-//! A draining proxy takes no new pulls, and finishes those under way.
+//! A draining proxy serves on until it is idle.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::poll;
-use reqwest::StatusCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::mirrors;
 use crate::registry::{Kind, content};
-use crate::world::{Host, TIMEOUT, World, collect, eventually};
+use crate::world::{Host, TIMEOUT, World, collect};
 
 /// Longer than any pause that a drain takes for the end of a client's work.
 const LONG_PAUSE: Duration = Duration::from_secs(3);
@@ -69,8 +68,7 @@ async fn a_proxied_pull_gets_its_remaining_layers() {
     let mut drain = pin!(host.proxy().drain());
     assert!(timeout(LONG_PAUSE, &mut drain).await.is_err());
 
-    let new_pull = host.get(&registry.url("/v2/b/manifests/latest")).await;
-    assert_eq!(new_pull.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert!(host.get(&registry.url("/v2/")).await.status.is_success());
     assert!(host.get(&second).await.body == layers[1]);
     registry.resume();
     assert!(under_way.bytes().await.unwrap() == layers[0]);
@@ -78,7 +76,7 @@ async fn a_proxied_pull_gets_its_remaining_layers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_stops_listening_and_finishes_responses() {
+async fn a_mirror_listens_until_it_is_idle() {
     let world = World::start(1).await;
     let (host, registry) = (world.host(0), world.registry(stalling(true)).await);
     let layer = content(92, 3_000_000);
@@ -86,14 +84,15 @@ async fn a_mirror_stops_listening_and_finishes_responses() {
     let url = format!("http://{mirror}/v2/a/blobs/{digest}?ns={}", registry.addr());
     let under_way = mirrors::client().get(url).send().await.unwrap();
     let mut drain = pin!(host.proxy().drain());
-    eventually("the listener closes", async || {
-        assert!(poll!(&mut drain).is_pending());
-        TcpStream::connect(mirror).await.is_err()
-    })
-    .await;
+    assert!(poll!(&mut drain).is_pending());
+    let digest = registry.put("a", &content(93, 1000));
+    let url = format!("http://{mirror}/v2/a/blobs/{digest}?ns={}", registry.addr());
+    let new_pull = collect(mirrors::client().get(url)).await.unwrap();
+    assert!(new_pull.body == content(93, 1000));
     registry.resume();
     assert!(under_way.bytes().await.unwrap() == layer);
     timeout(TIMEOUT, drain).await.unwrap();
+    assert!(TcpStream::connect(mirror).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,6 +25,7 @@ mod preheat;
 mod problems;
 mod record;
 mod removal;
+mod restarts;
 mod roles;
 mod room;
 mod settings;

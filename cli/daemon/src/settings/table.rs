@@ -32,7 +32,7 @@ use crate::config::absolute;
 use crate::log::DEFAULT_LEVEL;
 
 /// The default of `--drain-timeout`.
-pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(50);
 
 settings! {
     /// Join the cluster through this member; all addresses of a name are used
@@ -143,7 +143,7 @@ settings! {
     #[arg(long, env = "DFNODE_NO_HARD_LINKS", bool_flag())]
     no_hard_links: Option<bool> = false, Restart;
 
-    /// On SIGTERM or Ctrl-C, give pulls and downloads under way this long to finish [default: 20s]
+    /// On SIGTERM or Ctrl-C, serve on until the node is idle, but at most this long [default: 50s]
     #[arg(long, value_name = "TIME", env = "DFNODE_DRAIN_TIMEOUT")]
     drain_timeout: Option<Span> = Span(DRAIN_TIMEOUT), LiveInCluster;
 

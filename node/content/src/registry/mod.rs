@@ -24,7 +24,7 @@ use std::sync::Arc;
 use self::authorization_cache::{AuthorizationCache, Key};
 pub use self::base::Base;
 use self::images::Images;
-pub use self::path::{ContentPath, is_image_content, tasks_at};
+pub use self::path::{ContentPath, tasks_at};
 use crate::upstream::{Client, KeyedLocks};
 
 /// What one [`Client`] has lately learned from registries.

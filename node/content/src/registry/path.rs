@@ -66,11 +66,6 @@ impl<'a> ContentPath<'a> {
     }
 }
 
-/// Whether the path is of a blob, an upload or a manifest by digest, which clients request after a pull or push began.
-pub fn is_image_content(path: &str) -> bool {
-    path.contains("/v2/") && (path.contains("/blobs/") || path.contains("/manifests/sha"))
-}
-
 /// Accepts only the canonical lowercase form.
 fn is_digest(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);

@@ -22,7 +22,7 @@ pub(super) enum Retry {
     Never,
     /// Once this host has free space for the file.
     FreeSpace(SpaceWatch),
-    /// After a backoff, in which the source may recover or peers may appear.
+    /// After a backoff, in which the source may recover, peers may appear or the node may restart.
     Later {
         at: Instant,
         /// Number of backoffs before this one.
@@ -46,7 +46,8 @@ impl FailoverBody {
                 StreamError::Get(
                     GetError::SourceFailed { .. }
                     | GetError::SourceRefused { .. }
-                    | GetError::NoSource,
+                    | GetError::NoSource
+                    | GetError::Cancelled,
                 )
                 | StreamError::Stalled(_),
                 before,
@@ -101,12 +102,8 @@ impl FailoverBody {
             return Ok(());
         }
         let remaining = Some((self.at, Some(self.end - 1)));
-        match source
-            .shared
-            .client
-            .download(source.get.clone(), remaining)
-            .await
-        {
+        let shared = source.shared.current().await;
+        match shared.client.download(source.get.clone(), remaining).await {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
                 if matches!(self.retry, Retry::FreeSpace(_)) {
