@@ -1,6 +1,7 @@
 //! The packages, made by `packaging/build` from the binary under test, and installed as docs/guides/install.md says.
 
 mod portable;
+mod restarts;
 mod service;
 mod systemd;
 mod version;
