@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dfnode_gossip::{Member, Now, PeerId};
 use dfnode_tracker::{FileMessage, LinkState, LocalTracker, Message, PeerRef, wire};
 use dfnode_transport::{Close, Link, PacketKind, is_lost};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::{Mesh, Report};
 
@@ -235,7 +235,7 @@ impl Mesh {
         }
         let all: Vec<Link> = self.links.up.values().map(|up| up.link.clone()).collect();
         for link in all.iter().filter(|link| self.is_unroutable(link)) {
-            warn!(host = %self.context.host(&link.peer()), addr = %link.remote(), "no route to a host; closing its link");
+            info!(host = %self.context.host(&link.peer()), addr = %link.remote(), "no route to a host; closing its link");
             link.close(Close::Silent);
             self.announce_address(&link.peer());
         }

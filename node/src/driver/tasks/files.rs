@@ -282,7 +282,10 @@ impl Tasks {
             .store
             .put_hashed(task, version, block, bytes, Some(digest))
         {
-            warn!(url = %self.url(task), %block, %error, task = %task.short(), "cannot store a block");
+            // A block may arrive after its file was evicted or replaced, or after a failure that has its own line.
+            if !matches!(error, PutError::NotReserved) {
+                warn!(url = %self.url(task), %block, %error, task = %task.short(), "cannot store a block");
+            }
             if is_current {
                 // Otherwise the block would count as present and never be fetched again.
                 tracker.handle_block_damaged(now, &task, block);

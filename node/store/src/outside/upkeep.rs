@@ -134,7 +134,7 @@ impl Store {
             }
         };
         if timeout(MAX_STOP_TIME, recall).await.is_err() {
-            warn!("no time to cache all of an unfinished download; the rest will be fetched again");
+            info!("no time to cache all of an unfinished download; the rest will be fetched again");
         }
     }
 }

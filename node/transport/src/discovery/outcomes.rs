@@ -115,7 +115,9 @@ impl Outcomes {
         let warnings: Vec<_> = affected
             .map(|(target, entry)| entry.outcome.fail(target, addr, error))
             .collect();
-        for warning in warnings.iter().flatten() {
+        // A list of targets may name hosts that have gone, which is harmless once another has answered.
+        let is_harmless = matches!(error, ConnectError::Unreachable(_)) && self.has_joined();
+        for warning in warnings.iter().flatten().filter(|_| !is_harmless) {
             self.log(warning);
         }
         !warnings.is_empty()
