@@ -27,9 +27,9 @@ use super::{View, members};
 use crate::entries::job::bytes_of;
 use crate::problems::of_stall;
 
-/// A source is slow if a host has waited this long for it, and got less than this each second.
+/// A source is slow if a host has waited this long for it, and all its downloads from there got less than this each second.
 const SLOW_SECONDS: u64 = 5;
-const SLOW_RATE: u64 = 10 << 20;
+const SLOW_RATE: u64 = 1 << 20;
 /// How much of a digest names a layer.
 const SHORT_DIGEST: usize = 12;
 
@@ -296,6 +296,24 @@ impl Runs {
         })
     }
 
+    /// The rate of the other downloads from `server` while `slow` ran. They have shared the host's link with it.
+    fn rate_beside(&self, slow: &Record, server: &Text) -> u64 {
+        let now = unix_millis();
+        let span = |it: &Record| (it.began_unix_ms, it.end.as_ref().map_or(now, |end| end.0));
+        let (began, ended) = span(slow);
+        let others =
+            self.files.iter().flatten().filter(|it| {
+                it.subject.server == *server && !std::ptr::eq(&raw const it.record, slow)
+            });
+        let bytes = others.map(|it| {
+            let ((from, to), got) = (span(&it.record), Origins::from(it.record.bytes));
+            let common = to.min(ended).saturating_sub(from.max(began));
+            (got.from_source + got.from_peers).saturating_mul(common)
+                / to.saturating_sub(from).max(1)
+        });
+        bytes.sum::<u64>().saturating_mul(1000) / ended.saturating_sub(began).max(1)
+    }
+
     /// The slow sources, the stalls, and the downloads that have failed and not succeeded since. They name no host yet.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let (mut found, since) = (
@@ -327,7 +345,9 @@ impl Runs {
                     {
                         (ProblemKind::FailedDownloads, 1)
                     }
-                    (None | Some(Outcome::Done | Outcome::Abandoned), Some(rate @ ..SLOW_RATE)) => {
+                    (None | Some(Outcome::Done | Outcome::Abandoned), Some(rate @ ..SLOW_RATE))
+                        if self.rate_beside(record, &subject.server) < SLOW_RATE - rate =>
+                    {
                         (ProblemKind::SlowSource, rate)
                     }
                     _ => continue,
