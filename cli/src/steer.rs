@@ -90,7 +90,7 @@ async fn block(steer: &Steer, request: AddBlock) -> Result<Exit, Failure> {
         0 => Ok(exit),
         refusing => Err(anyhow!(
             "{refusing} of {} hosts refuse the block and go on serving the content; `dfnode audit` on such a host says why",
-            change.report.len()
+            change.report.iter().filter(|it| it.is_expected()).count()
         )
         .into()),
     }

@@ -111,6 +111,11 @@ impl Gossip {
         self.roster.get(peer)
     }
 
+    /// Whether a member is down because it has [left](Self::leave), and not because it has stopped answering.
+    pub fn has_left(&self, peer: &PeerId) -> bool {
+        self.swim.has_left(peer)
+    }
+
     /// Takes the newest rival of this node's record that has arrived since the last call.
     pub fn take_rival(&mut self) -> Option<Rival> {
         self.swim.take_rival()

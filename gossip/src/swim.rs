@@ -4,7 +4,7 @@
 //! not travel in foca's packets: its custom broadcasts starve behind membership updates, have no cap, and wait behind
 //! the slowest item (see `docs/internals/protocol-gossip.md`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -80,6 +80,8 @@ pub(crate) struct Swim {
     token: Option<TimerToken>,
     /// The members that we knew when the last of them went down.
     lost: BTreeMap<PeerId, Member>,
+    /// Those of the dead and the lost members that announced their leaving.
+    goodbyes: BTreeSet<PeerId>,
     is_cut_off: bool,
     seeds: Xoshiro256PlusPlus,
     caught_up: Option<Now>,
@@ -104,6 +106,7 @@ impl Swim {
             news: VecDeque::new(),
             token: None,
             lost: BTreeMap::new(),
+            goodbyes: BTreeSet::new(),
             is_cut_off: false,
             seeds,
             caught_up: None,
@@ -206,6 +209,7 @@ impl Swim {
             && !self.records().any(|record| record.id().peer == peer)
         {
             self.filter().forget(&peer);
+            self.goodbyes.remove(&peer);
         }
         self.drain(now);
     }
@@ -232,6 +236,10 @@ impl Swim {
             .map(|record| record.id().member())
             .chain(self.lost.values())
             .filter(move |member| member.peer != me)
+    }
+
+    pub(crate) fn has_left(&self, peer: &PeerId) -> bool {
+        self.goodbyes.contains(peer)
     }
 
     /// Makes `me` our own record; it must be newer than the present one.
@@ -306,11 +314,15 @@ impl Swim {
         match notification {
             OwnedNotification::MemberUp(id) => {
                 self.lost.remove(&id.peer);
+                self.goodbyes.remove(&id.peer);
                 self.filter().came_up(&id.peer);
                 self.news.push_back(SwimOutput::Up(id.member().clone()));
             }
             OwnedNotification::MemberDown(id) => {
                 let incarnation = self.incarnation(&id);
+                if incarnation == Incarnation::MAX {
+                    self.goodbyes.insert(id.peer);
+                }
                 self.news.push_back(SwimOutput::Down(id.peer));
                 self.filter().went_down(id, incarnation);
             }

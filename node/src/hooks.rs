@@ -350,6 +350,15 @@ impl Mesh<'_> {
         members.await.unwrap_or_default()
     }
 
+    /// Those of these former members that have said goodbye.
+    pub async fn goodbyes(self, peers: Vec<PeerId>) -> Vec<PeerId> {
+        let left = self
+            .0
+            .ops
+            .ask_driver(|reply| Command::Goodbyes(peers, reply));
+        left.await.unwrap_or_default()
+    }
+
     /// Waits until [`Self::members`] may have changed since the last wait. Only one task may wait.
     pub async fn members_changed(self) {
         self.0.ops.news.members.notified().await;

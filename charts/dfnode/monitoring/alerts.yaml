@@ -34,7 +34,7 @@ groups:
         for: 10m
         labels: {severity: info}
         annotations:
-          summary: "Members of {{ $labels.job }} have left or stopped answering within an hour"
+          summary: "Many members of {{ $labels.job }}, or one that a pin needs, have stopped answering"
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodePullsFailing

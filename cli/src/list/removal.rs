@@ -263,11 +263,12 @@ impl Removal {
 
     /// Fails unless every host has confirmed. For a single file, scripts rely on success regardless.
     pub(super) fn exit(&self) -> Result<Exit, Failure> {
-        let open = self.report.iter().filter(|it| it.problem.is_some()).count();
+        let expected = self.report.iter().filter(|it| it.is_expected());
+        let open = expected.clone().filter(|it| it.problem.is_some()).count();
         if open == 0 || self.outcome.task != NO_TASK {
             return Ok(Exit::Ok);
         }
-        let all = self.report.len();
+        let all = expected.count();
         Err(anyhow!("{open} of {all} hosts did not confirm the removal; a host that returns within a day still removes the files, unless its dfnode is too old").into())
     }
 

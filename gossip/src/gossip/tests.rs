@@ -333,6 +333,7 @@ fn a_node_sends_nothing_after_leaving() {
         two.handle_datagram(at(11), peer(1), &bytes).unwrap();
     }
     assert!(drain(&mut two).contains(&Output::Down(peer(1))));
+    assert!(two.has_left(&peer(1)));
     assert_eq!(one.poll_timeout(), None);
     assert_eq!(
         one.publish(at(20), subject(1), EventKind::Progress, Bytes::new()),

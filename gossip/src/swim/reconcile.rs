@@ -169,6 +169,7 @@ impl Swim {
             .records()
             .map(|record| (record.id().peer, record.id().member().clone()));
         self.lost = known.collect();
+        self.goodbyes.retain(|peer| self.lost.contains_key(peer));
         let me = self.me().renewed();
         let id = Identity::new(me.clone());
         self.filter().forget_all();

@@ -28,12 +28,12 @@ pub struct Checkup {
     pub hosts: Vec<Host>,
     /// The names to join that have no address.
     pub unresolved: Vec<String>,
-    /// The members that went down within a day and have not come back, the most recent first.
+    /// The members that stopped answering within 15 minutes and have not come back, the most recent first.
     #[serde(default)]
     pub down: Vec<DownMember>,
 }
 
-/// A member that has left or stopped answering.
+/// A member that has stopped answering, without saying that it leaves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DownMember {
@@ -43,6 +43,12 @@ pub struct DownMember {
     pub addr: SocketAddr,
     /// How long ago it went down.
     pub down_for: Duration,
+}
+
+impl DownMember {
+    /// How long such a member is shown. After that, it has probably been removed.
+    #[doc(hidden)]
+    pub const SHOWN_FOR: Duration = Duration::from_mins(15);
 }
 
 /// A host that was probed.

@@ -49,6 +49,8 @@ pub(crate) enum Command {
     Transport(oneshot::Sender<Transport>),
     /// List the live members with their cards.
     Members(oneshot::Sender<Vec<(Member, Option<Bytes>)>>),
+    /// Say which of these former members have said goodbye.
+    Goodbyes(Vec<PeerId>, oneshot::Sender<Vec<PeerId>>),
     /// Replace this node's card.
     SetCard(Bytes),
     /// Send a member a hint.
@@ -110,6 +112,10 @@ impl Driver {
             Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view(now))),
             Command::Transport(reply) => drop(reply.send(self.context.transport.clone())),
             Command::Members(reply) => drop(reply.send(self.mesh.members())),
+            Command::Goodbyes(mut peers, reply) => {
+                peers.retain(|peer| self.mesh.gossip().has_left(peer));
+                drop(reply.send(peers));
+            }
             Command::SetCard(card) => self.mesh.set_card(now, card),
             Command::SendHint(peer, hint) => self.mesh.send_hint(&peer, &hint),
             Command::Replicate(replica, reply) => {

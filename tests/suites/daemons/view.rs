@@ -32,7 +32,7 @@ fn four_questions_take_one_command_each() {
     // Is it working?
     let status = ["status", "--all"];
     a.wait_for_line(&status, &["warning", "source.test is slow"]);
-    a.wait_for_line(&status, &["ERROR", name_dead, "is down"]);
+    a.wait_for_line(&status, &["warning", name_dead, "is down"]);
     a.wait_for_line(
         &status,
         &["source.test:80 went past the cluster", name_b, "`If-`"],

@@ -15,7 +15,10 @@ use crate::record::RecordStore;
 use crate::record::audit::AuditLine;
 use crate::view::members;
 
-/// Lists the members, and those that went down within a day.
+/// The state of a host that has left, or that vanished long ago. Only the report of a removal names such a host.
+pub(super) const GONE: &str = "gone";
+
+/// Lists the members, and those that stopped answering within 15 minutes.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListHosts {}
@@ -62,7 +65,9 @@ pub(crate) async fn list(
     _: Actor,
     _: ListHosts,
 ) -> Result<Vec<HostView>, Error> {
-    Ok(all(&record))
+    let mut hosts = all(&record);
+    hosts.retain(|it| it.state != GONE);
+    Ok(hosts)
 }
 
 pub(super) fn all(record: &RecordStore) -> Vec<HostView> {
@@ -74,7 +79,8 @@ pub(super) fn all(record: &RecordStore) -> Vec<HostView> {
         zone: host.member.labels.zone.to_string(),
         labels: host.labels(),
         state: match (&host.card, host.down_since) {
-            (_, Some(_)) => "down",
+            (_, Some(_)) if host.is_missed() => "down",
+            (_, Some(_)) => GONE,
             (Some(_), None) => "alive",
             (None, None) => "too-old",
         }
@@ -82,9 +88,11 @@ pub(super) fn all(record: &RecordStore) -> Vec<HostView> {
     });
     let mut views: Vec<_> = views.collect();
     // A host that was rebuilt is listed only with its new identity.
-    let down = members::down(&roster, &[]);
-    let down: BTreeSet<&str> = down.iter().map(|it| &*it.peer).collect();
-    views.retain(|it| it.state != "down" || down.contains(it.peer.as_str()));
+    let absent = members::absent(&roster);
+    let absent: BTreeSet<&str> = absent.iter().map(|it| &*it.peer).collect();
+    views.retain(|it| {
+        !matches!(it.state.as_str(), "down" | GONE) || absent.contains(it.peer.as_str())
+    });
     views.sort_by(|one, other| one.name.cmp(&other.name));
     views
 }

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::host::HostView;
+use super::host::{GONE, HostView};
 use crate::entries::removal::PREFIX;
 use crate::record::removals::{Outcome, outdated};
 use crate::record::sync::pull_all;
@@ -26,6 +26,8 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_NAMED: usize = 8;
 /// The start of the report for a host that refuses the entry, for example because it does not accept the signer.
 const REFUSES: &str = "refuses it";
+/// The problem of a host that has left, or that vanished long ago.
+const IS_GONE: &str = "is no longer in the cluster, and may still have it";
 
 /// Gives a member the entry of a removal or a block, and asks what it has removed.
 #[derive(Serialize, Deserialize)]
@@ -150,7 +152,11 @@ impl HostRemoval {
         }
         all.extend(known.values().map(|it| Self {
             name: it.name.clone(),
-            ..failed("is down, and may still have it")
+            ..failed(if it.state == GONE {
+                IS_GONE
+            } else {
+                "is down, and may still have it"
+            })
         }));
         all
     }
@@ -158,6 +164,11 @@ impl HostRemoval {
     /// Whether it has removed anything. A node of release 2059bc71 reports only the bytes.
     pub const fn has_removed(&self) -> bool {
         self.files > 0 || self.freed_bytes > 0
+    }
+
+    /// Whether it still belongs to the cluster, so that its answer is due.
+    pub fn is_expected(&self) -> bool {
+        self.problem.as_deref() != Some(IS_GONE)
     }
 
     /// Whether it has rejected the entry, so that it will not obey it later either.
@@ -208,7 +219,10 @@ pub fn folder_hint(target: &Target, hosts: &[HostRemoval]) -> Option<String> {
 pub fn lines(hosts: &[HostRemoval]) -> Vec<String> {
     let count = |is: fn(&HostRemoval) -> bool| hosts.iter().filter(|it| is(it)).count() as u64;
     let sum = |of: fn(&HostRemoval) -> u64| hosts.iter().map(of).fold(0, u64::saturating_add);
-    let (all, answered) = (hosts.len() as u64, count(|it| it.problem.is_none()));
+    let (all, answered) = (
+        count(HostRemoval::is_expected),
+        count(|it| it.problem.is_none()),
+    );
     let first = match count(HostRemoval::has_removed) {
         0 if count(|it| it.in_use > 0 || it.needed > 0) > 0 => "removed no file".to_owned(),
         0 => format!(

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Jobs;
 use super::names::replaces;
-use super::placement::{is_abandoned, place};
+use super::placement::{is_abandoned, is_eligible, place};
 use super::progress::Problem;
 use crate::entries::job::Job;
 use crate::problems::platform;
@@ -165,6 +165,24 @@ impl Jobs {
                 })
             });
         found.collect()
+    }
+
+    /// Whether a pin or share has too few hosts, and one that could hold it has lately vanished.
+    pub(crate) fn lack_a_vanished_host(&self) -> bool {
+        let (all, roster, now) = (self.all(), self.members.roster(), Instant::now());
+        let missed: Vec<_> = roster.all().filter(|it| it.is_missed()).collect();
+        all.values()
+            .filter(|job| job.spec.is_pin && job.is_active())
+            .filter(|job| {
+                missed.iter().any(|host| {
+                    is_eligible(&job.spec, host, host.down_since.unwrap_or(now))
+                        && !roster.declines(host, job.id)
+                })
+            })
+            .any(|job| {
+                let placed = place(job.id, &job.spec, job.asking_host, &roster, now);
+                placed.chosen.len() < placed.wanted.max(1)
+            })
     }
 
     /// Gives one of this host's own findings its whole cause, if `who` may see the job's name.

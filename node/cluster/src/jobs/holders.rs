@@ -220,7 +220,7 @@ impl Holders for OfPins {
             // The rule for names counts the files of every cache.
             if found.is_empty() && wanted.only.is_some() {
                 let roster = jobs.members.roster();
-                let hosts = roster.all().take(MAX_ASKED_CACHES).collect();
+                let hosts = roster.live().take(MAX_ASKED_CACHES).collect();
                 return ask_in_turn(&jobs, hosts, None, wanted.after(began.elapsed())).await;
             }
             newest(&found, Instant::now())

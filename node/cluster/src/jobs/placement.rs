@@ -94,14 +94,16 @@ pub(super) fn is_abandoned(job: &Job, roster: &Roster) -> bool {
             .is_none_or(|asking_host| asking_host.down_since.is_some())
 }
 
-fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
+pub(super) fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
     let (Some(card), wanted) = (&host.card, &spec.hosts) else {
         return false;
     };
     let is_there = if spec.is_pin {
         // A host that never uploads does not count as a replica.
         let can_serve = wanted.count.is_none() || !host.member.labels.leech;
-        can_serve && host.down_since.is_none_or(|since| now - since < GRACE)
+        // A host that had left before the pin was made has nothing to keep.
+        let was_there = host.left_unix_ms.is_none_or(|left| left >= spec.created);
+        can_serve && was_there && host.down_since.is_none_or(|since| now - since < GRACE)
     } else {
         // Neither a new host nor a dead one holds a preheat up, unless it is named.
         !wanted.names.is_empty()

@@ -91,7 +91,8 @@ impl Logged {
             }
             self.hosts.insert(peer, host.clone());
         }
-        let went: Vec<_> = before.into_values().collect();
+        let latest = |host: Host| roster.get(&host.member.peer).cloned().unwrap_or(host);
+        let went: Vec<_> = before.into_values().map(latest).collect();
         if now - self.period.0 >= PERIOD {
             self.period = (now, MAX_LINES);
         }
@@ -103,6 +104,11 @@ impl Logged {
             is_summed: left.is_none(),
         }
     }
+}
+
+/// A member without a card may be the node of a download, which is meant to end.
+const fn has_vanished(host: &Host) -> bool {
+    host.card.is_some() && !host.has_left()
 }
 
 impl Changes {
@@ -118,9 +124,10 @@ impl Changes {
                 .map(tracing::field::display)
         };
         for host in &self.went {
-            // A member without a card may be the node of a download, which is meant to leave.
-            if host.card.is_some() {
-                warn!(host = %host.name(), addr = addr(host), "a host has left or stopped answering");
+            if has_vanished(host) {
+                warn!(host = %host.name(), addr = addr(host), "a host has stopped answering");
+            } else if host.has_left() {
+                info!(host = %host.name(), addr = addr(host), "a host has left");
             } else {
                 info!(addr = addr(host), "a member has left or stopped answering");
             }
@@ -135,8 +142,12 @@ impl Changes {
             let names = hosts.iter().take(MAX_NAMES).map(Host::name);
             names.collect::<Vec<_>>().join(",")
         };
-        if !self.went.is_empty() {
-            warn!(count = self.went.len(), among = %some(&self.went), "hosts have left or stopped answering");
+        let (vanished, left): (Vec<_>, Vec<_>) = self.went.iter().cloned().partition(has_vanished);
+        if !vanished.is_empty() {
+            warn!(count = vanished.len(), among = %some(&vanished), "hosts have stopped answering");
+        }
+        if !left.is_empty() {
+            info!(count = left.len(), among = %some(&left), "hosts have left");
         }
         if !self.came.is_empty() {
             info!(count = self.came.len(), among = %some(&self.came), "hosts are up");

@@ -158,6 +158,15 @@ impl Members {
         let members = mesh.members().await;
         let count = members.len();
         let mut next = before.next(Instant::now(), members);
+        let missed: Vec<_> = next
+            .all()
+            .filter(|it| it.is_missed())
+            .map(|it| it.member.peer)
+            .collect();
+        if !missed.is_empty() {
+            let left = mesh.goodbyes(missed).await;
+            next.take_goodbyes(&left, unix_millis());
+        }
         next.long_lists.clone_from(&self.long_lists.borrow());
         self.label_sets.send_if_modified(|sets| {
             sets.extend(card.label_hash.map(|hash| (hash, Arc::new(set))));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{MAX_BODY_BYTES, Member, PeerId};
+use dfnode_node::checkup::DownMember;
 use dfnode_record::PREHEATER_IDS;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -58,6 +59,8 @@ pub(crate) struct Host {
     /// `None` for an older release, and for the node of a single download.
     pub(crate) card: Option<Arc<MemberInfo>>,
     pub(crate) down_since: Option<Instant>,
+    /// When its goodbye arrived, in milliseconds since 1970. A host that is down without one has vanished.
+    pub(crate) left_unix_ms: Option<u64>,
     /// When this run of it became known here.
     joined: Instant,
     /// The set that its card names, or the one before until that has arrived.
@@ -191,6 +194,21 @@ impl Host {
             .map_or_else(|| self.address(), |card| card.name.clone())
     }
 
+    pub(crate) const fn has_left(&self) -> bool {
+        self.left_unix_ms.is_some()
+    }
+
+    /// Whether it has left or vanished so recently that it may only be restarting.
+    pub(crate) fn went_lately(&self) -> bool {
+        self.down_since
+            .is_some_and(|since| since.elapsed() < DownMember::SHOWN_FOR)
+    }
+
+    /// Whether the views show it as down.
+    pub(crate) fn is_missed(&self) -> bool {
+        self.went_lately() && !self.has_left()
+    }
+
     pub(super) fn label_hash(&self) -> Option<&String> {
         self.card.as_ref()?.label_hash.as_ref()
     }
@@ -316,6 +334,15 @@ impl Roster {
         sets.retain(|hash, _| named.contains(hash));
     }
 
+    /// Records that these hosts, which are down, have said goodbye.
+    pub(crate) fn take_goodbyes(&mut self, peers: &[PeerId], unix_ms: u64) {
+        for peer in peers {
+            if let Some(host) = self.hosts.get_mut(peer) {
+                host.left_unix_ms = Some(unix_ms);
+            }
+        }
+    }
+
     /// The roster in which `members` are alive, this node first.
     pub(crate) fn next(&self, now: Instant, members: Vec<(Member, Option<Bytes>)>) -> Self {
         let (me, mut hosts) = (
@@ -337,6 +364,7 @@ impl Roster {
                     member,
                     card,
                     down_since: None,
+                    left_unix_ms: None,
                     joined: known.map_or(now, |it| it.joined),
                 },
             );

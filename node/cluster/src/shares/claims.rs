@@ -30,7 +30,11 @@ pub(super) async fn is_witnessed(jobs: &Jobs, name: Option<&Name>) -> bool {
     jobs.members.await_newcomers().await;
     let roster = jobs.members.roster();
     let mut peers = roster.others();
-    let down = roster.all().filter(|it| it.down_since.is_some()).count();
+    // A host that has left for good is not on the other side of a partition.
+    let down = roster
+        .all()
+        .filter(|it| it.down_since.is_some() && (it.went_lately() || !it.has_left()))
+        .count();
     let are_most_up = peers.len() >= down;
     peers.sort_by_cached_key(|_| seed());
     peers.truncate(MAX_ASKED);

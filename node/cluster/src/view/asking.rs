@@ -81,7 +81,7 @@ impl Asker {
 
     /// How long a reply is kept. Every question costs every host a connection.
     fn refresh(&self) -> Duration {
-        Duration::from_secs(match self.view.members.roster().all().count() {
+        Duration::from_secs(match self.view.members.roster().live().count() {
             ..=250 => 2,
             251..=2500 => 5,
             2501.. => 10,

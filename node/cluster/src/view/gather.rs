@@ -17,6 +17,7 @@ use tokio::time::{sleep_until, timeout};
 
 use super::runs::Sight;
 use super::{View, here, members};
+use crate::members::roster::Host;
 
 /// The limit on the ids and aliases that a question carries in place of private names.
 pub(super) const MAX_KNOWN: usize = 1000;
@@ -153,7 +154,11 @@ pub(super) async fn ask_members(view: &View, request: &Summarize) -> Vec<Summary
             }
         }
     }
-    let silent = tree.silent().filter_map(|peer| roster.get(&peer));
+    let latest = view.members.roster();
+    let silent = tree
+        .silent()
+        .filter(|peer| !latest.get(peer).is_some_and(Host::has_left))
+        .filter_map(|peer| roster.get(&peer));
     replies.push(Summary {
         silent: silent.map(|host| host.name().into()).collect(),
         ..Summary::default()

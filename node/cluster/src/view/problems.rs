@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::ambient::unix_millis;
 use dfnode_content::upstream::ListUnshared;
 use dfnode_node::control::Service as _;
 use dfnode_node::hooks::{Incident, Occurrences, RefreshMetrics};
@@ -31,8 +30,6 @@ const PROBLEMS: Metric = Metric::new(
 const BYPASS_MEMORY: Duration = Duration::from_hours(1);
 /// The reason of bypasses that cost less than sharing would.
 const HARMLESS_BYPASS: &str = "short";
-/// A host that has been down for this long has probably been removed.
-const REMOVED_AFTER_MS: u64 = 60 * 60 * 1000;
 /// How long this host's own list names the members that were silent when it last asked.
 const SILENCE_MEMORY: Duration = Duration::from_mins(1);
 
@@ -164,7 +161,7 @@ fn of_incident(incident: Incident, server: &str, seen: &Occurrences) -> Finding 
         amount: seen.count,
         since_unix_ms: Some(seen.since_unix_ms),
         ..Finding::saying(kind, format!("{what}{colon}{}", seen.cause), platform())
-            .mild_if(incident == Incident::UnknownRegistry)
+            .mild_if(incident == Incident::UnknownRegistry || seen.has_passed)
     }
 }
 
@@ -176,27 +173,23 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
         ..Finding::new(kind, Text::default(), hosts)
     };
     let down = members::down(&roster, &summary.down);
-    let down = |are_removed: bool| {
-        let is_removed = |since: u64| unix_millis().saturating_sub(since) >= REMOVED_AFTER_MS;
-        let hosts: Vec<_> = down
-            .iter()
-            .filter(|it| it.down_since_unix_ms.is_some_and(is_removed) == are_removed)
-            .collect();
-        Finding {
-            since_unix_ms: hosts.iter().filter_map(|it| it.down_since_unix_ms).min(),
-            ..finding(
-                ProblemKind::HostDown,
-                hosts.iter().map(|it| it.name.clone()).collect(),
-            )
-            .mild_if(are_removed)
-        }
+    let times: Vec<_> = down.iter().filter_map(|it| it.down_since_unix_ms).collect();
+    let since_unix_ms = times.iter().copied().min();
+    let is_grave =
+        members::are_many(times, roster.live().count()) || view.jobs.lack_a_vanished_host();
+    let down = Finding {
+        since_unix_ms,
+        ..finding(
+            ProblemKind::HostDown,
+            down.into_iter().map(|it| it.name).collect(),
+        )
+        .mild_if(!is_grave)
     };
     let too_old = roster
         .live()
         .filter(|it| members::state(it) == HostState::TooOld);
     let mut common = vec![
-        down(false),
-        down(true),
+        down,
         finding(ProblemKind::HostSilent, summary.silent.clone()),
         finding(
             ProblemKind::TooOld,

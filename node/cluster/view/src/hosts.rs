@@ -51,7 +51,7 @@ pub struct Load {
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum HostState {
-    /// It has left or stopped answering gossip, within a day.
+    /// It has stopped answering gossip within 15 minutes, without saying that it leaves.
     Down,
     /// It runs an older release, or only the node of a download.
     TooOld,
@@ -125,7 +125,7 @@ pub struct HostCounts {
     pub total: u64,
     /// Those that answered.
     pub alive: u64,
-    /// Those that went down within a day.
+    /// Those that stopped answering gossip within 15 minutes.
     pub down: u64,
     /// The members that did not answer in time.
     pub silent: u64,

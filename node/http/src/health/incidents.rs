@@ -12,6 +12,8 @@ use crate::origin::Origin;
 
 /// The limit on incidents. A further one replaces the one that was seen longest ago.
 const MAX_INCIDENTS: usize = 256;
+/// Pulls that fail for longer are more than a brief outage, even if the server answers other requests.
+const BRIEF_MS: u64 = 60_000;
 
 /// What has gone wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +39,8 @@ pub struct Occurrences {
     pub count: u64,
     /// When the first was, in milliseconds since 1970.
     pub since_unix_ms: u64,
+    /// Whether they fell into a brief outage, after which the server has answered again.
+    pub has_passed: bool,
     last_unix_ms: u64,
 }
 
@@ -84,12 +88,19 @@ impl Incidents {
             cause.clone_into(&mut seen.cause);
         }
         (seen.count, seen.last_unix_ms) = (seen.count + 1, now);
+        seen.has_passed = false;
         all.insert(key, seen);
     }
 
     /// Ends an incident, because the same thing has worked.
     pub fn end(&self, incident: Incident, server: &str) {
-        self.0.lock().remove(&(incident, server.to_owned()));
+        let mut all = self.0.lock();
+        if all.remove(&(incident, server.to_owned())).is_some()
+            && incident == Incident::Down
+            && let Some(pulls) = all.get_mut(&(Incident::FailedPull, server.to_owned()))
+        {
+            pulls.has_passed = pulls.last_unix_ms.abs_diff(pulls.since_unix_ms) < BRIEF_MS;
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -125,6 +136,20 @@ impl Incidents {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_pulls_pass_with_their_outage() {
+        let incidents = Incidents::default();
+        let has_passed = || incidents.current().values().any(|it| it.has_passed);
+        incidents.add(Incident::FailedPull, "a", "");
+        incidents.end(Incident::Down, "a");
+        assert!(!has_passed(), "they had another cause");
+        incidents.add(Incident::Down, "a", "");
+        incidents.end(Incident::Down, "a");
+        assert!(has_passed());
+        incidents.add(Incident::FailedPull, "a", "");
+        assert!(!has_passed());
+    }
 
     #[test]
     fn incidents_are_bounded_and_name_no_bucket() {

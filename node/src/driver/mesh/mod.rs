@@ -194,7 +194,8 @@ impl Mesh {
                 }
                 Output::Down(peer) => {
                     debug!(peer = %peer.short(), "member down");
-                    self.departures.handle_down(now, peer);
+                    self.departures
+                        .handle_down(now, peer, self.gossip.has_left(&peer));
                     self.context.news.members.notify_one();
                     tracker.handle_member(now, &MemberChange::Down(peer));
                 }
@@ -300,12 +301,14 @@ impl Mesh {
     pub(super) fn cluster_view(&self, now: Now) -> ClusterView {
         let members = self.gossip.members();
         let others = members.filter(|member| member.peer != self.context.me);
+        let mut remembered = self.joining.remembered.addrs();
+        remembered.retain(|addr| !self.departures.has_left(*addr));
         ClusterView {
             transport: self.context.transport.clone(),
             me: self.gossip.me().clone(),
             members: others.cloned().collect(),
             down: self.departures.list(now),
-            remembered: self.joining.remembered.addrs(),
+            remembered,
         }
     }
 }

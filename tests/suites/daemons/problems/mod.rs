@@ -6,6 +6,7 @@ mod views;
 use std::thread;
 
 use dfnode_tests::servers::counting::Resource;
+use dfnode_tests::wait::wait_until;
 use dfnode_view::problems::ProblemKind;
 use parking_lot::Mutex;
 
@@ -51,6 +52,26 @@ fn every_kind_has_a_row_and_an_alert() {
             "{name} is not documented"
         );
     }
+}
+
+#[test]
+fn a_host_that_leaves_is_no_problem() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [node, leaving] = cluster.each();
+    leaving.stop();
+    wait_until("the goodbye", || node.log().contains("a host has left"));
+    let file = cluster.source.publish("file", b"data");
+    assert_eq!(node.json(&["pin", &file, "--hosts=all"])["wanted"], 1);
+    for command in [&["hosts"][..], &["status", "--all"]] {
+        let shown = node.ok(command);
+        assert!(!shown.contains(leaving.name()), "{shown}");
+    }
+    let said = node.ok(&["rm", "--cluster", "s3://bucket/data/"]);
+    assert!(
+        said.contains("host-1: is no longer in the cluster"),
+        "{said}"
+    );
+    views::expect_health(node);
 }
 
 #[test]

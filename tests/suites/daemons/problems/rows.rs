@@ -24,7 +24,7 @@ const CONDITION: (&str, &str) = ("If-None-Match", "\"x\"");
 /// A new kind does not compile without a row.
 pub(super) fn of(kind: ProblemKind) -> &'static [fn(Views)] {
     match kind {
-        ProblemKind::HostDown => &[stopped_host],
+        ProblemKind::HostDown => &[vanished_host, vanished_hosts],
         ProblemKind::CannotJoin => &[absent_seed],
         ProblemKind::DiskFull => &[full_disk],
         ProblemKind::FailedPulls => &[failing_registry],
@@ -72,11 +72,20 @@ fn blob(cluster: &Cluster) -> String {
     )
 }
 
-fn stopped_host(views: Views) {
+fn vanished_host(views: Views) {
     let cluster = Cluster::start(&[""; 2]);
     let [node, other] = cluster.each();
-    other.stop();
-    views.see(node, Error, "host-1 is down", || other.start());
+    other.kill();
+    views.see(node, Warning, "host-1 is down", || other.start());
+}
+
+fn vanished_hosts(views: Views) {
+    let cluster = Cluster::start(&[""; 3]);
+    let [node, others @ ..] = cluster.each::<3>();
+    others.iter().for_each(Node::kill);
+    views.see(node, Error, "host-1, host-2 are down", || {
+        others.iter().for_each(Node::start);
+    });
 }
 
 fn absent_seed(views: Views) {

@@ -27,10 +27,7 @@ fn each_download_and_host_gets_one_line() {
     first
         .get(&format!("{missing}?key=hidden"), &output(first))
         .run();
-    let (came, went) = (
-        "INFO a host is up",
-        "WARN a host has left or stopped answering",
-    );
+    let (came, went) = ("INFO a host is up", "INFO a host has left");
     let host = format!("host=rack-{}", second.host().name());
     wait_until("the line of the host", || first.log().contains(came));
     wait_until("the line of the proxy", || second.log().contains("a.iso"));
@@ -40,7 +37,7 @@ fn each_download_and_host_gets_one_line() {
         .process()
         .signal(rustix::process::Signal::TERM);
     let first = &cluster.nodes()[0];
-    wait_until("the warning", || first.log().contains(went));
+    wait_until("the goodbye", || first.log().contains(went));
     let log = first.log();
     for (log, about, words) in [
         (

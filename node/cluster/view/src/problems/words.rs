@@ -11,8 +11,8 @@ impl ProblemKind {
     pub const fn remedy(self, platform: Platform) -> &'static str {
         match self {
             Self::HostDown => platform.choose(
-                "start the node there; for a host that was removed on purpose, this is a warning after an hour and ends after a day",
-                "see why dfnode's pod there does not run, with `kubectl describe pod`; for a node that was removed on purpose, this is a warning after an hour and ends after a day",
+                "start the node there; if the host was removed on purpose, this ends after 15 minutes",
+                "see why dfnode's pod there does not run, with `kubectl describe pod`; if the node was removed on purpose, this ends after 15 minutes",
             ),
             Self::CannotJoin => platform.choose(
                 "check --join, the cluster key and the firewalls",

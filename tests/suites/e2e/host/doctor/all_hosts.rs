@@ -143,14 +143,14 @@ fn a_dead_host_is_named_everywhere() {
     for peer in a.json("peers").unwrap().as_array().unwrap() {
         assert!(peer["addrs"][0].is_string(), "{peer:#}");
     }
-    let tells = |line: &str| line.contains("left or stopped answering") && line.contains(&dead);
+    let tells = |line: &str| line.contains("has stopped answering") && line.contains(&dead);
     wait_until("the log line", || a.log().lines().any(tells));
     expect(a, &[("note", "cluster", &format!("down or gone: {dead}"))]);
     expect_all(
         a,
         &[
             ("note", &topic(&cluster.nodes()[2]), "has been down"),
-            ("fail", "cluster", "is down"),
+            ("note", "cluster", "is down"),
         ],
     );
     wait_until("the metric", || {

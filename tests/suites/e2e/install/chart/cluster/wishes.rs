@@ -162,7 +162,7 @@ pub(super) fn an_upgrade_brings_wishes_and_tls(site: &mut Site<'_>) {
 
 pub(super) fn no_problem_is_shown(site: &mut Site<'_>) {
     site.cluster.run(APPLIED);
-    // A pod that was replaced counts as down for a moment.
+    // A pod that was just replaced may not answer yet.
     for command in ["status --all", "doctor --all", "doctor"] {
         let line = format!("kubectl exec daemonset/dfnode -- dfnode {command} --json");
         wait_for(&format!("no problem in `{line}`"), || {
