@@ -136,9 +136,13 @@ impl DeltaUpload {
             .delta_for(key, *reach, digest, length, versions);
         let delta = context.faults.on_upload(delta.await?);
         let bytes = u64::from(header.length);
+        let timer = context.compression.time_delta(&delta, length);
         let outcome = link.send_compressed(*header, &delta, throttle).await;
         if outcome.ok_or(NoDelta::NoLane)?.is_err() {
             return Ok(Sent::BrokenOff);
+        }
+        if let Some(timer) = timer {
+            timer.delivered(delta.len());
         }
         let saved = bytes.saturating_sub(delta.len() as u64);
         context.stats.delta_saved_sending.add(saved);
@@ -186,6 +190,11 @@ impl Versions for Stored {
 
     async fn read_base(&self, span: Range<u64>) -> Option<Bytes> {
         read(&self.context, self.base.task, self.base.version, span).await
+    }
+
+    fn peek(&self, span: Range<u64>) -> Option<Bytes> {
+        let BlockHeader { task, version, .. } = self.header;
+        self.context.store.read_span_unverified(task, version, span)
     }
 
     fn peek_at_base(&self, span: Range<u64>) -> Option<Bytes> {

@@ -1,4 +1,4 @@
-//! Measures whether the network is slower than the compressor.
+//! Measures whether the network is slower than the compressor, or than making a delta.
 
 use std::time::Duration;
 
@@ -18,12 +18,19 @@ pub(super) struct LinkSpeed {
     changed: Option<Now>,
     busy: Duration,
     bytes: usize,
-    is_slow: bool,
+    /// `busy` and `bytes` of the last complete sample.
+    last: (Duration, usize),
 }
 
 impl LinkSpeed {
-    pub(super) const fn is_slow(&self) -> bool {
-        self.is_slow
+    pub(super) fn is_slow(&self) -> bool {
+        self.last.0 >= SAMPLE_TIME
+    }
+
+    /// Whether the link needs longer than `time` for `bytes`. It counts as fast until it has been measured.
+    pub(super) const fn needs_longer(&self, bytes: usize, time: Duration) -> bool {
+        let (busy, sent) = self.last;
+        busy.as_nanos() * bytes as u128 > time.as_nanos() * sent as u128
     }
 
     pub(super) fn begin(&mut self, now: Now) {
@@ -42,7 +49,7 @@ impl LinkSpeed {
             self.busy += now.saturating_since(since);
         }
         if self.busy >= SAMPLE_TIME || self.bytes >= SAMPLE_BYTES {
-            self.is_slow = self.busy >= SAMPLE_TIME;
+            self.last = (self.busy, self.bytes);
             (self.busy, self.bytes) = (Duration::ZERO, 0);
         }
     }

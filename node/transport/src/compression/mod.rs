@@ -1,7 +1,8 @@
 //! Compresses blocks for links that are slower than the compressor.
 //!
 //! The first node that sends a block compresses it into a zstd *frame*. Receivers keep the frame and pass it on as it
-//! is. Digests are always those of the plain bytes. A [delta](DeltaRequest) is a frame too, and pays off on any link.
+//! is. Digests are always those of the plain bytes. A [delta](DeltaRequest) is a frame too. A small one is used on
+//! any link, and large ones only while they save more time on the link than it takes to make them.
 
 pub(crate) mod delta;
 mod frames;
@@ -15,6 +16,7 @@ mod versions;
 use std::ops::Range;
 use std::sync::Arc;
 use std::thread::available_parallelism;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
@@ -36,6 +38,8 @@ pub use self::versions::Versions;
 const LEVEL: i32 = 1;
 /// A frame is used only if it saves at least one byte in this many.
 const MIN_SAVING: usize = 10;
+/// A delta is small if it has at most one byte in this many of its block.
+const SMALL_DELTA: usize = 4;
 
 /// What a block's delta depends on, besides its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,23 +144,34 @@ impl Compression {
             _ => Kind::Delta(of.base, reach),
         };
         let (key, file) = (Key::Delta(of, reach, digest.0), (of.task, kind));
-        let slot = {
+        let (slot, is_due) = {
             let mut state = self.lock();
             if let Some(delta) = state.frames.delta(of, reach, digest.0) {
                 return Ok(delta);
             }
             match state.frames.get(key) {
-                Some(slot) => slot,
+                Some(slot) => (Some(slot), true),
                 None if versions.is_none() => return Err(NoDelta::NoBase),
-                None if state.sampling.is_due(file) => state.frames.add(key, length),
-                None => return Err(NoDelta::NoGain),
+                None => (None, state.sampling.is_due(file)),
             }
         };
+        if !is_due
+            && let Some(versions) = versions.clone()
+            && !self.is_similar(of, reach, length, versions).await
+        {
+            return Err(NoDelta::NoGain);
+        }
+        let slot = slot.unwrap_or_else(|| self.lock().frames.add(key, length));
         let make = move || async move {
             let versions = versions.ok_or(NoDelta::NoBase)?;
-            let delta = self.make_delta(of, reach, versions).await?;
+            let (delta, work) = self.make_delta(of, reach, versions).await?;
             let mut state = self.lock();
-            state.sampling.note(file, delta.is_some());
+            let has_paid = delta.as_ref().is_some_and(|delta| {
+                let saved = length.saturating_sub(delta.len());
+                is_small(delta, length) || state.link.needs_longer(saved, work)
+            });
+            // The work is done, so even a delta that has not paid is sent.
+            state.sampling.note(file, has_paid);
             state
                 .frames
                 .shrink(key, delta.as_ref().map_or(0, Bytes::len));
@@ -166,14 +181,38 @@ impl Compression {
         delta.clone().ok_or(NoDelta::NoGain)
     }
 
-    /// Returns `Ok(None)` if a delta gains nothing.
+    /// Whether a few bytes of the block promise a small delta. This finds the frozen layers between trained ones.
+    async fn is_similar(
+        &self,
+        of: DeltaKey,
+        reach: Reach,
+        length: usize,
+        versions: impl Versions,
+    ) -> bool {
+        let shifts = match reach {
+            Reach::InPlace => vec![0],
+            Reach::Anywhere => {
+                let finder = self.lock().finders.get(of, versions.length());
+                finder.likely_shifts(of.offset, versions.base_length())
+            }
+        };
+        let probe = move || {
+            shifts
+                .into_iter()
+                .find(|shift| versions::is_similar(&versions, of.offset, length, *shift))
+        };
+        self.in_background(probe).await.is_some()
+    }
+
+    /// Returns the delta unless it gains nothing, and the time for which it has occupied a processor.
     async fn make_delta(
         &self,
         of: DeltaKey,
         reach: Reach,
         versions: impl Versions,
-    ) -> Result<Option<Bytes>, NoDelta> {
+    ) -> Result<(Option<Bytes>, Duration), NoDelta> {
         let block = versions.read_block().await.ok_or(NoDelta::NoBase)?;
+        let mut work = Duration::ZERO;
         let found = match reach {
             Reach::InPlace => Some(vec![Segment {
                 length: block.len(),
@@ -183,16 +222,17 @@ impl Compression {
                 let finder = self.lock().finders.get(of, versions.length());
                 let (versions, block) = (versions.clone(), block.clone());
                 let search = move || Some(versions::search(&versions, &finder, &block, of.offset));
-                self.in_background(search).await.ok_or(NoDelta::Off)??
+                self.timed(&mut work, search).await.ok_or(NoDelta::Off)??
             }
         };
         let Some(segments) = found else {
-            return Ok(None);
+            return Ok((None, work));
         };
         let old = versions::gather(&versions, &segments).await;
         let old = old.ok_or(NoDelta::NoBase)?;
         let make = move || delta::make(of.base, of.offset, &block, &segments, &old);
-        Ok(self.in_background(make).await)
+        let delta = self.timed(&mut work, make).await;
+        Ok((delta, work))
     }
 
     /// Like [`Self::decode`], for a delta. `old` reads a span of the base, up to its end, and may block.
@@ -207,10 +247,12 @@ impl Compression {
         let apply = move || delta::apply(&input, of.offset, length, old);
         let (block, digest) = self.in_background(apply).await?;
         let (mut state, key) = (self.lock(), Key::Delta(of, reach, digest.0));
-        for served in Reach::ALL.into_iter().filter(|it| *it >= reach) {
-            state
-                .sampling
-                .note((of.task, Kind::Delta(of.base, served)), true);
+        if is_small(&delta, length) {
+            for served in Reach::ALL.into_iter().filter(|it| *it >= reach) {
+                state
+                    .sampling
+                    .note((of.task, Kind::Delta(of.base, served)), true);
+            }
         }
         let delta_bytes = delta.len();
         let _already_there = state.frames.add(key, length).set(Some(delta));
@@ -249,11 +291,31 @@ impl Compression {
         }
     }
 
+    /// Like [`Self::time_upload`], for the delta of a block of `length` bytes. A small one would show only the latency.
+    pub fn time_delta(&self, delta: &[u8], length: usize) -> Option<UploadTimer<'_>> {
+        (!is_small(delta, length)).then(|| self.time_upload())
+    }
+
     /// Frees the frames, and what searches have learnt, if none was used since the last call.
     pub fn release_idle(&self) {
         let mut state = self.lock();
         state.frames.release_idle();
         state.finders.release_idle();
+    }
+
+    /// Runs `work` in the background, and adds its time to `total`. Waiting for its turn does not count.
+    async fn timed<T: Send + 'static>(
+        &self,
+        total: &mut Duration,
+        work: impl FnOnce() -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        let measure = move || {
+            let began = Clock::now();
+            Some((work()?, Clock::now().saturating_since(began)))
+        };
+        let (result, took) = self.in_background(measure).await?;
+        *total += took;
+        Some(result)
     }
 
     async fn in_background<T: Send + 'static>(
@@ -297,6 +359,10 @@ impl Drop for UploadTimer<'_> {
             .link
             .end(Clock::now(), self.delivered);
     }
+}
+
+const fn is_small(delta: &[u8], block_bytes: usize) -> bool {
+    delta.len() <= block_bytes / SMALL_DELTA
 }
 
 pub(crate) fn compress(block: &[u8], digest: BlockDigest) -> Option<Bytes> {

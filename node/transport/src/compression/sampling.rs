@@ -1,4 +1,4 @@
-//! Stops compressing a file that does not shrink, except for samples.
+//! Stops compressing a file whose frames do not pay, except for samples.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use dfnode_tracker::TaskId;
 
 use super::{Base, Reach};
 
-/// After this many blocks in a row that did not shrink, a file is only sampled.
+/// After this many blocks in a row whose frames did not pay, a file is only sampled.
 const MAX_MISSES: u32 = 6;
 /// One block in this many is a sample.
 const SAMPLE_EVERY: u32 = 24;
@@ -25,7 +25,7 @@ pub(super) enum Kind {
     Appended(Base),
 }
 
-/// The files whose last block did not shrink.
+/// The files whose last frame did not pay.
 #[derive(Default)]
 pub(super) struct Sampling(BTreeMap<File, Streak>);
 
@@ -47,8 +47,8 @@ impl Sampling {
             })
     }
 
-    pub(super) fn note(&mut self, file: File, has_shrunk: bool) {
-        if has_shrunk {
+    pub(super) fn note(&mut self, file: File, has_paid: bool) {
+        if has_paid {
             self.0.remove(&file);
             return;
         }

@@ -62,6 +62,10 @@ impl Versions for InMemory {
         ready(self.peek_at_base(span).filter(|_| self.is_intact))
     }
 
+    fn peek(&self, span: Range<u64>) -> Option<Bytes> {
+        reader(self.new.clone())(span)
+    }
+
     fn peek_at_base(&self, span: Range<u64>) -> Option<Bytes> {
         reader(self.old.clone())(span)
     }
@@ -272,10 +276,33 @@ async fn unrelated_versions_are_only_sampled() {
     }
     let mut made = Vec::new();
     for seed in 10..40 {
-        made.push(delta_of(&node, &noise(seed), &noise(seed)).await.is_ok());
+        // Only a search finds these bytes, because each version moves them by another distance.
+        let old = noise(seed);
+        let mut new = old.to_vec();
+        new.rotate_left(seed.into());
+        made.push(delta_of(&node, &new.into(), &old).await.is_ok());
     }
     assert!(!made[0] && made[24] && made.is_sorted(), "{made:?}");
     assert!(frame(&node, &text(1)).await.is_some());
+}
+
+#[tokio::test]
+async fn large_deltas_are_made_only_for_slow_links() {
+    // No processor is so fast or so slow that it would change the outcome.
+    for (micros, bytes, expected) in [(1, 16_000_000, 6), (1_000_000, 1, 10)] {
+        let (node, old, mut made) = (Compression::new(|| true), noise(0), 0);
+        node.lock().link.begin(Now::from_micros(0));
+        node.lock().link.end(Now::from_micros(micros), bytes);
+        for seed in 1..=10 {
+            let mut new = noise(seed).to_vec();
+            for (byte, kept) in new.iter_mut().zip(&old).step_by(2) {
+                *byte = *kept;
+            }
+            made += usize::from(delta_of(&node, &new.into(), &old).await.is_ok());
+        }
+        assert_eq!(made, expected);
+        assert!(delta_of(&node, &edited(&old), &old).await.is_ok());
+    }
 }
 
 #[test]

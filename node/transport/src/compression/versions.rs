@@ -11,7 +11,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::TaskId;
 
-use super::search::{Finder, Old, Segment};
+use super::search::{Finder, Old, PROBE_BYTES, PROBES, Segment, differences, is_match};
 use super::{Base, DeltaKey, NoDelta};
 
 /// The limit on files whose searches are remembered.
@@ -35,6 +35,9 @@ pub trait Versions: Clone + Send + Sync + 'static {
 
     /// Reads a span of the base without verifying it. These bytes only guide the search. Blocking.
     fn peek_at_base(&self, span: Range<u64>) -> Option<Bytes>;
+
+    /// The same for a span of the block's version.
+    fn peek(&self, span: Range<u64>) -> Option<Bytes>;
 }
 
 /// The finders of the latest files, newest first.
@@ -61,6 +64,21 @@ impl Finders {
             *self = Self::default();
         }
     }
+}
+
+/// Whether the block of `length` bytes at `offset` matches the base at `shift`, judged by a few places. Blocking.
+pub(super) fn is_similar(versions: &impl Versions, offset: u64, length: usize, shift: i64) -> bool {
+    let step = length / PROBES;
+    let length = step.min(PROBE_BYTES);
+    let span = |from| Segment { length, from }.span();
+    let matches = |at: u64| {
+        let old = versions.peek_at_base(span(at.checked_add_signed(shift)?))?;
+        Some(is_match(
+            differences(&versions.peek(span(at))?, &old),
+            length,
+        ))
+    };
+    (0..PROBES).all(|probe| matches(offset + (probe * step) as u64) == Some(true))
 }
 
 /// Searches the base for the block at `offset`. It fails if the block may lie in a part that cannot be read. Blocking.

@@ -50,7 +50,7 @@ fn key(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Counts the bytes of `new` that `old` does not have in the same place.
-pub(super) fn differences(new: &[u8], old: &[u8]) -> usize {
+pub(crate) fn differences(new: &[u8], old: &[u8]) -> usize {
     const LOW_BITS: u128 = u128::from_le_bytes([0x7f; 16]);
     let shared = new.len().min(old.len());
     let (words, rest) = new[..shared].as_chunks();
@@ -70,6 +70,6 @@ pub(super) fn differences(new: &[u8], old: &[u8]) -> usize {
 }
 
 /// Whether `length` bytes with so many differences count as found.
-pub(super) const fn is_match(differences: usize, length: usize) -> bool {
+pub(crate) const fn is_match(differences: usize, length: usize) -> bool {
     differences <= length / 4
 }

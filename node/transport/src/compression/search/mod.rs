@@ -17,7 +17,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use self::index::differences;
+pub(super) use self::index::{differences, is_match};
 use self::samples::Samples;
 use self::window::{MARGIN_BYTES, Window};
 
@@ -32,8 +32,8 @@ const MAX_KNOWN_SHIFTS: usize = 1024;
 const MIN_GAP_BYTES: usize = 1024;
 const MAX_GAPS: usize = 64;
 /// A gap is compared with a position in the base at this many points, each [`PROBE_BYTES`] long.
-const PROBES: usize = 4;
-const PROBE_BYTES: usize = MIN_GAP_BYTES / PROBES;
+pub(super) const PROBES: usize = 4;
+pub(super) const PROBE_BYTES: usize = MIN_GAP_BYTES / PROBES;
 /// They are related if one byte in this many is equal. A float that changes a little keeps one byte in four.
 const RELATED: usize = 5;
 /// The search gives up unless it finds one of the block's bytes in this many.
@@ -116,7 +116,7 @@ impl Finder {
         (found > block.len() / MIN_FOUND).then_some(segments)
     }
 
-    fn likely_shifts(&self, offset: u64, old_length: u64) -> Vec<i64> {
+    pub(super) fn likely_shifts(&self, offset: u64, old_length: u64) -> Vec<i64> {
         let known = self.shifts.lock();
         let before = known.range(..offset).next_back();
         let nearest = before.into_iter().chain(known.range(offset..).next());
