@@ -1,6 +1,8 @@
 //! `dfnode get` of a share: finds the version that a name means, and downloads it.
 
 mod folder;
+mod named;
+mod owner;
 mod watch;
 
 use std::path::{Path, PathBuf};
@@ -16,6 +18,7 @@ use dfnode_source::share::{Address, Target as ShareTarget};
 use tokio::time::{Instant, sleep};
 use url::Url;
 
+use self::named::Named;
 use super::file::one_file;
 use super::name;
 use super::output::is_stdout;
@@ -48,19 +51,39 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
     };
     let url = only_share(args).ok_or_else(needs_name)?;
     let output = args.output.clone().unwrap_or_else(|| name::of_folder(url));
-    match url.as_str().parse().map_err(Failure::usage)? {
-        ShareTarget::Name(name)
-            if args.share.watch && !is_stdout(&output) && !args.folder.dry_run =>
-        {
-            Box::pin(watch::run(args, &name, &output)).await
+    let readings = named::readings(url)?;
+    if args.share.watch {
+        let is_name = matches!(readings[0].share, ShareTarget::Name(_));
+        if !is_name || is_stdout(&output) || args.folder.dry_run {
+            return Err(needs_name());
         }
-        _ if args.share.watch => Err(needs_name()),
+        return Box::pin(watch::run(args, url, &readings, &output)).await;
+    }
+    let chosen = named::choose(args, &readings).await;
+    let outcome = Box::pin(once(args, chosen, output.clone())).await;
+    if outcome.as_ref().is_err_and(|it| it.exit == Exit::NotFound) {
+        // A name that was shared just now may not have reached this host. Looking it up waits for that.
+        if *chosen != readings[0] {
+            let _ = find(args, FindShare::Get(readings[0].share.clone())).await;
+        }
+        let later = named::choose(args, &readings).await;
+        if later != chosen {
+            return Box::pin(once(args, later, output)).await;
+        }
+    }
+    outcome
+}
+
+/// Downloads the version that `named` means at present.
+async fn once(args: &GetArgs, named: &Named, output: PathBuf) -> Result<Exit, Failure> {
+    let inside = &named.inside;
+    match named.share.clone() {
         name @ ShareTarget::Name(_) => {
             let versions = Box::pin(look_up(args, &name)).await?;
             let newest = versions
                 .first()
                 .ok_or_else(|| anyhow!("the name has no version"))?;
-            Box::pin(download(args, newest.address, &versions, output)).await
+            Box::pin(download(args, newest.address, inside, &versions, output)).await
         }
         ShareTarget::Address(mut address) => {
             let mut versions = Vec::new();
@@ -75,7 +98,7 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
                 // People leave out the last `/`.
                 address = versions.first().map_or(address, |it| it.address);
             }
-            Box::pin(download(args, address, &versions, output)).await
+            Box::pin(download(args, address, inside, &versions, output)).await
         }
     }
 }
@@ -107,10 +130,11 @@ async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, F
     steer.map_err(no_daemon)?.call(request).await
 }
 
-/// Downloads `address`, as the successor of the newest other one of `versions` that this host has.
+/// Downloads what lies `inside` of `address`, as the successor of the newest other one of `versions` that this host has.
 async fn download(
     args: &GetArgs,
     address: Address,
+    inside: &Path,
     versions: &[ShareVersion],
     output: PathBuf,
 ) -> Result<Exit, Failure> {
@@ -124,7 +148,18 @@ async fn download(
         return Err(Failure::usage("--hub-cache needs an hf:// URL"));
     }
     if address.is_folder {
-        return Box::pin(folder::download(args, &destination, address, previous)).await;
+        return Box::pin(folder::download(
+            args,
+            &destination,
+            address,
+            inside,
+            previous,
+        ))
+        .await;
+    }
+    if !inside.as_os_str().is_empty() {
+        let what = anyhow!("the share is one file, so it has no {}", inside.display());
+        return Err(Failure::new(Exit::NotFound, what));
     }
     let path = &destination.path;
     if folder.dry_run {

@@ -77,13 +77,19 @@ fn a_command_runs_only_for_the_first_owner() {
         });
     };
     share(first, "1");
-    let watchers = [watch("careful", &[]), watch("trusting", &["--any-owner"])];
+    let [careful, _trusting] = [watch("careful", &[]), watch("trusting", &["--any-owner"])];
     wait_for_file(first, "careful.seen", "1");
     wait_for_file(first, "trusting.seen", "1");
     hand_over(first, second);
     share(second, "2");
     wait_for_file(first, "trusting.seen", "12");
-    wait_until("the warning", || watchers[0].log().contains("--any-owner"));
+    wait_until("the warning", || careful.log().contains("--any-owner"));
+    assert!(careful.log().contains("must mount the parent folder"));
+    drop(careful);
+    let restarted = watch("careful", &[]);
+    wait_until("the second warning", || {
+        restarted.log().matches("--any-owner").count() == 2
+    });
     assert_eq!(fs::read(first.path("careful")).unwrap(), b"1");
     hand_over(second, first);
     share(first, "3");
@@ -115,4 +121,48 @@ fn a_used_folder_takes_the_next_version() {
         fs::write(node.path(&format!("out/log{version}")), "mine").unwrap();
     }
     assert_eq!(fs::read(node.path("out/log1")).unwrap(), b"mine");
+}
+
+#[test]
+fn a_path_names_a_part_of_a_share() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [sharer, other] = cluster.each();
+    let files = [
+        ("large", LARGE),
+        ("first", 10),
+        ("sub/a b", 70_000),
+        ("sub/empty", 0),
+    ];
+    fs::create_dir_all(sharer.path("in/sub")).unwrap();
+    for (path, length) in files {
+        fs::write(sharer.path(&format!("in/{path}")), noise(1, length)).unwrap();
+    }
+    fs::write(sharer.path("in/step"), "1").unwrap();
+    sharer.ok(&["share", "in", "--name", "model"]);
+    for (path, length) in files {
+        other.ok(&["get", &format!("{NAME}/{path}"), "-o", "one"]);
+        assert!(
+            fs::read(other.path("one")).unwrap() == noise(1, length),
+            "{path}"
+        );
+    }
+    other.ok(&["get", "dfnode://model/sub/"]);
+    assert!(fs::read(other.path("sub/a b")).unwrap() == noise(1, 70_000));
+    let secret = sharer.ok(&["share", "in", "--secret"]);
+    let [step, absent] = ["step?", "absent?"].map(|it| secret.trim().replace('?', it));
+    assert_eq!(sharer.ok(&["get", &step, "-o", "-"]), "1");
+    assert_eq!(sharer.run(&["get", &absent]).code, Some(4));
+
+    let _watching = other.spawn(&["get", "dfnode://model/step", "--watch"]);
+    wait_for_file(other, "step", "1");
+    fs::write(other.path("own"), "own").unwrap();
+    other.ok(&["share", "own", "--name", "model/step"]);
+    let done = other.run(&["get", "dfnode://model/step", "-o", "-"]);
+    assert!(
+        done.stdout == "own" && done.stderr.contains("not a part of"),
+        "{done:#?}"
+    );
+    fs::write(sharer.path("in/step"), "2").unwrap();
+    sharer.ok(&["share", "in", "--name", "model"]);
+    wait_for_file(other, "step", "2");
 }

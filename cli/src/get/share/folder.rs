@@ -1,5 +1,7 @@
 //! Downloads a shared folder, which appears whole or not at all.
 
+mod one_file;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +10,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_content::Selection;
 use dfnode_content::destination::Destination;
-use dfnode_content::share::{File, List, MAX_LIST_BYTES, OutputFolder, on_disk};
+use dfnode_content::share::{File, Inside, List, MAX_LIST_BYTES, OutputFolder, on_disk};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::share::Address;
@@ -18,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::get::dry_run::print_files;
-use crate::get::file::print_report;
+use crate::get::file::{ignore_broken_pipe, print_report};
 use crate::get::output::{Output, hold, is_stdout};
 use crate::get::progress::Progress;
 use crate::get::report::Report;
@@ -41,25 +43,23 @@ struct Version<'a> {
     args: &'a GetArgs,
     template: Fetch,
     address: Address,
+    inside: &'a Path,
     progress: &'a Progress,
     report: &'a mut Report,
 }
 
-/// Downloads the folder at `address`. This host has the list of `previous`.
+/// Downloads the folder at `address`, or what lies `inside` it. This host has the list of `previous`.
 pub(super) async fn download(
     args: &GetArgs,
     destination: &Destination,
     address: Address,
+    inside: &Path,
     previous: Option<Address>,
 ) -> Result<Exit, Failure> {
     let (options, path, url) = (options(args)?, destination.path.clone(), address.url());
-    if args.range.is_some()
-        || args.checksum().is_some()
-        || args.digest_from.is_some()
-        || is_stdout(&path)
-    {
+    if args.range.is_some() || args.checksum().is_some() || args.digest_from.is_some() {
         return Err(Failure::usage(
-            "this share is a folder, so it takes no range or digest, and its output must be a folder",
+            "this share is a folder, so neither it nor its files take a range or a digest",
         ));
     }
     let (shared, began) = (
@@ -79,6 +79,7 @@ pub(super) async fn download(
         args,
         template,
         address,
+        inside,
         progress: &progress,
         report: &mut report,
     };
@@ -87,6 +88,7 @@ pub(super) async fn download(
         Ok(Exit::Ok)
     };
     let outcome = interruptible(&shared.stop, work).await;
+    let outcome = ignore_broken_pipe(outcome, is_stdout(&path));
     report.end((Clock::now() - began).as_secs_f64(), &outcome);
     let line = counts.map(|(files, unchanged)| {
         let line = report.line_of_many(files, unchanged);
@@ -97,7 +99,8 @@ pub(super) async fn download(
         }
     });
     progress.end(line.as_deref());
-    let printed = (is_json && !args.folder.dry_run).then(|| print_report(&report, false));
+    let printed =
+        (is_json && !args.folder.dry_run).then(|| print_report(&report, is_stdout(&path)));
     shared
         .end(&options, &progress, (&url, outcome.as_ref().err()))
         .await;
@@ -140,6 +143,27 @@ impl Version<'_> {
     ) -> Result<Option<(usize, usize)>, Failure> {
         let (path, request) = (&destination.path, self.request(self.address, previous));
         let list = read_list(self.shared, request, self.address).await?;
+        let list = match list.inside(self.inside) {
+            Ok(Inside::Folder(_)) if is_stdout(path) => {
+                return Err(Failure::usage(
+                    "this is a shared folder, so its output must be a folder",
+                ));
+            }
+            Ok(Inside::Folder(below)) => {
+                drop(list);
+                below
+            }
+            Ok(Inside::File(file)) => {
+                return self
+                    .one_file(&list, &file, destination, previous)
+                    .boxed()
+                    .await;
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(Failure::new(Exit::NotFound, error));
+            }
+            Err(error) => return Err(error.into()),
+        };
         let had_files = !list.files.is_empty();
         let list = self.select(list);
         if had_files && list.files.is_empty() {
@@ -177,7 +201,10 @@ impl Version<'_> {
         let mut earlier = None;
         if let Some(previous) = previous {
             let reading = read_list(self.shared, self.request(previous, None), previous);
-            earlier = reading.await.ok();
+            earlier = reading.await.ok().map(|all| match all.inside(self.inside) {
+                Ok(Inside::Folder(below)) => below,
+                Ok(Inside::File(_)) | Err(_) => all,
+            });
         }
         let bases = earlier.as_ref().or_else(|| target.present());
         let bases = bases.map(|it| list.bases(it)).unwrap_or_default();

@@ -5,11 +5,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
-use dfnode_cluster::shares::{FindShare, ShareOwner, ShareVersion};
-use dfnode_source::share::{Address, Name, Target};
+use dfnode_cluster::shares::{FindShare, ShareVersion};
+use dfnode_source::share::{Address, Target};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
+use url::Url;
 
+use super::named::{Named, choose};
+use super::owner::FirstOwner;
 use super::{download, find};
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};
@@ -21,38 +24,52 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 
 struct Watcher<'a> {
     args: &'a GetArgs,
-    name: &'a Name,
+    named: &'a Named,
     output: &'a Path,
     /// The version that the name meant last.
     seen: Option<Address>,
     /// The version in the output.
     delivered: Option<Address>,
-    /// The owner of the first version that was seen.
-    owner: Option<ShareOwner>,
+    /// Set if only the first owner's versions are taken.
+    guard: Option<FirstOwner>,
 }
 
-/// Follows `name` until a signal comes.
-pub(super) async fn run(args: &GetArgs, name: &Name, output: &Path) -> Result<Exit, Failure> {
+/// Follows `url`, which has these `readings`, until a signal comes.
+pub(super) async fn run(
+    args: &GetArgs,
+    url: &Url,
+    readings: &[Named],
+    output: &Path,
+) -> Result<Exit, Failure> {
+    let is_guarded = args.share.exec.is_some() && !args.share.any_owner;
     let mut watcher = Watcher {
         args,
-        name,
+        named: &readings[0],
         output,
         seen: None,
         delivered: None,
-        owner: None,
+        guard: is_guarded
+            .then(|| FirstOwner::load(url, output))
+            .transpose()?,
     };
+    // A bind mount stays with the replaced file or folder. Changing that in place would show readers a mix of versions.
+    watcher.note(&format!(
+        "each version replaces {0}, so a container must mount the parent folder, and not {0} itself",
+        output.display()
+    ));
     let mut stop = Box::pin(signals::shutdown_requested());
     let (mut failures, mut is_settled, mut has_delivered) = (0, false, false);
     loop {
-        let request = if is_settled {
-            FindShare::Watch(name.clone(), watcher.seen)
-        } else {
-            FindShare::Get(Target::Name(name.clone()))
+        let finding = async {
+            if !has_delivered {
+                watcher.named = choose(args, readings).await;
+            }
+            find(args, watcher.request(is_settled)).await
         };
         let found = tokio::select! {
             biased;
             () = &mut stop => return Ok(Exit::Ok),
-            found = find(args, request) => found,
+            found = Box::pin(finding) => found,
         };
         let outcome = async { watcher.take(&found?).await }.await;
         is_settled = outcome.is_ok();
@@ -82,8 +99,10 @@ impl Watcher<'_> {
             return Ok(());
         };
         let was_seen = self.seen.replace(*address) == Some(*address);
-        let refusal = owner.as_ref().and_then(|owner| self.refusal(owner));
-        if owner.is_none() && self.is_guarded() && !was_seen {
+        let refusal = owner
+            .as_ref()
+            .and_then(|owner| self.guard.as_ref()?.refusal(owner));
+        if owner.is_none() && self.guard.is_some() && !was_seen {
             print::warnings([
                 "the daemon is too old to say who owns the name, so the command runs for any owner; upgrade the daemon",
             ]);
@@ -92,7 +111,13 @@ impl Watcher<'_> {
             print::warnings(refusal.filter(|_| !was_seen));
             return Ok(());
         }
-        let downloading = download(self.args, *address, versions, self.output.to_owned());
+        let downloading = download(
+            self.args,
+            *address,
+            &self.named.inside,
+            versions,
+            self.output.to_owned(),
+        );
         // A newer version does not interrupt the first attempt. Otherwise no version would ever arrive if the name
         // changes faster than a download takes.
         tokio::select! {
@@ -104,37 +129,33 @@ impl Watcher<'_> {
             }
         }
         self.delivered = self.seen;
-        if !options(self.args).is_ok_and(|it| it.quiet == Some(true)) {
-            print::note(format!(
-                "{} has arrived as version {address}",
-                self.name.url()
-            ));
+        if let (Some(guard), Some(owner)) = (&mut self.guard, owner) {
+            guard.remember(owner);
         }
+        let url = self.named.share.url();
+        self.note(&format!("{url} has arrived as version {address}"));
         run_command(self.args, *address, self.output).await;
         Ok(())
     }
 
-    /// Whether only the first owner's versions are taken.
-    const fn is_guarded(&self) -> bool {
-        self.args.share.exec.is_some() && !self.args.share.any_owner
+    fn note(&self, text: &str) {
+        if !options(self.args).is_ok_and(|it| it.quiet == Some(true)) {
+            print::note(text);
+        }
     }
 
-    /// Why a version of this owner must not reach the user's command, if it must not.
-    fn refusal(&mut self, owner: &ShareOwner) -> Option<String> {
-        let is_guarded = self.is_guarded();
-        let first = self.owner.get_or_insert_with(|| owner.clone());
-        (is_guarded && first.id != owner.id).then(|| {
-            format!(
-                "the owner of {} has changed from {} to {}, so the output stays and the command does not run; if you trust the new owner, start this command again, or add --any-owner",
-                self.name.url(), first.name, owner.name
-            )
-        })
+    /// The request for the newest version. If it `waits`, that is for another than the one that was seen last.
+    fn request(&self, waits: bool) -> FindShare {
+        if waits && let Target::Name(name) = &self.named.share {
+            return FindShare::Watch(name.clone(), self.seen);
+        }
+        FindShare::Get(self.named.share.clone())
     }
 
     /// Waits until the name means another version than the one that was seen last.
     async fn next_version(&self) {
         loop {
-            let request = FindShare::Watch(self.name.clone(), self.seen);
+            let request = self.request(true);
             let versions = Box::pin(find(self.args, request)).await.unwrap_or_default();
             if versions
                 .first()

@@ -28,6 +28,8 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum FindShare {
     /// For a download. An unknown name is an error, and an unknown address has no versions.
     Get(#[schemars(with = "String")] Target),
+    /// Answers at once, from what this host knows. A free name has no versions, and one that is only reserved is an error.
+    Known(#[schemars(with = "String")] Name),
     /// Waits for a while until the name has another version than this.
     Watch(
         #[schemars(with = "String")] Name,
@@ -138,6 +140,13 @@ pub(crate) async fn find(
 ) -> Result<Vec<ShareVersion>, Error> {
     let found = match request {
         FindShare::Get(target) => lookup(&jobs, &target).await?,
+        FindShare::Known(name) => {
+            let found = versions_of(&jobs, &name);
+            if found.is_empty() && claim(&jobs.record.lock(), unix_millis(), &name).is_some() {
+                return Err(not_found(&Target::Name(name)));
+            }
+            found
+        }
         FindShare::Watch(name, known) => {
             wait_for_other(&jobs, &name, known, WATCH_TIMEOUT).await;
             lookup(&jobs, &Target::Name(name)).await?

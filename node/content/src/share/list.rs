@@ -92,6 +92,11 @@ impl File {
     pub const fn is_packed(&self) -> bool {
         self.hash.is_some()
     }
+
+    /// Whether it lies in a pack, and `digest` is that of its bytes.
+    pub fn has_hash(&self, digest: &blake3::Hash) -> bool {
+        self.hash.as_deref() == Some(&digest.to_hex()[..HASH_DIGITS])
+    }
 }
 
 impl Link {

@@ -10,7 +10,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use super::list::{File, HASH_DIGITS, List};
+use super::list::{File, List};
 use super::names::on_disk;
 use super::tree::open_file;
 use crate::destination::HeldPath;
@@ -138,10 +138,11 @@ pub(super) fn is_intact(path: &Path, list: &List, file: &File) -> bool {
     let has_digest = || -> io::Result<bool> {
         let mut hasher = blake3::Hasher::new();
         let digest = hasher.update_reader(open_file(path, false)?)?.finalize();
-        Ok(file.hash.as_ref().map_or_else(
-            || digest == list.parts[file.part].digest,
-            |hash| digest.to_hex()[..HASH_DIGITS] == **hash,
-        ))
+        Ok(if file.is_packed() {
+            file.has_hash(&digest)
+        } else {
+            digest == list.parts[file.part].digest
+        })
     };
     fs::symlink_metadata(path).is_ok_and(|it| it.is_file() && it.len() == file.length)
         && (stamp::has(path, name, version) || has_digest().unwrap_or(false))
