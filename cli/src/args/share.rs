@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dfnode_cluster::shares::{KEPT_VERSIONS, MAX_REPLICAS};
 use dfnode_daemon::settings::Span;
-use dfnode_source::share::Name;
+use dfnode_source::share::{Label, Name};
 
 use super::SteerArgs;
 
@@ -23,6 +23,10 @@ pub(crate) struct ShareArgs {
     /// Make `dfnode://NAME` mean this version, such as `team/model`; only you on this host, or an operator, can move it
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<Name>,
+
+    /// Make `dfnode://NAME@LABEL` mean this version, such as `step-1200`, for as long as the name keeps it
+    #[arg(long, value_name = "LABEL", requires = "name")]
+    pub(crate) label: Option<Label>,
 
     /// Keep this many copies on other hosts, so that it outlasts this one [default: as for the name's last version, or 0]
     #[arg(long, value_name = "COUNT", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=MAX_REPLICAS as u64))]

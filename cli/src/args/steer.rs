@@ -18,7 +18,7 @@ pub(crate) enum SteerCommand {
     Share(Box<ShareArgs>),
     /// End a share; the hosts remove their copies
     Unshare {
-        /// A name with all its versions, or one address
+        /// A name with all its versions, or one version as `NAME@LABEL` or by its address
         #[arg(value_name = "NAME|ADDRESS")]
         share: String,
 

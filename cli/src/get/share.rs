@@ -78,7 +78,7 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
 async fn once(args: &GetArgs, named: &Named, output: PathBuf) -> Result<Exit, Failure> {
     let inside = &named.inside;
     match named.share.clone() {
-        name @ ShareTarget::Name(_) => {
+        name @ (ShareTarget::Name(_) | ShareTarget::Labelled(..)) => {
             let versions = Box::pin(look_up(args, &name)).await?;
             let newest = versions
                 .first()

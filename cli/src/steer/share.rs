@@ -80,6 +80,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     let publish = Publish {
         parts,
         name: args.name.clone(),
+        label: args.label.clone(),
         files,
         replicas: args.replicas,
         keep: args.keep,
@@ -142,7 +143,10 @@ async fn report(sharer: &Sharer<'_>, address: Address, id: u32) -> Result<Exit, 
 }
 
 fn describe(share: &ShareView, args: &ShareArgs) -> String {
-    let name = args.name.as_ref().map(|it| format!(" as {}", it.url()));
+    let name = args
+        .name
+        .as_ref()
+        .map(|it| format!(" as {}", it.url_with(args.label.as_ref())));
     let readers = if share.secret {
         "whoever knows the address, and root on any host of the cluster,"
     } else {
@@ -290,9 +294,14 @@ pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Ex
 pub(super) fn table(shares: &[ShareView]) -> String {
     let mut names = BTreeSet::new();
     let rows = shares.iter().map(|share| {
+        let label = share
+            .label
+            .as_ref()
+            .map(|it| format!("@{it}"))
+            .unwrap_or_default();
         let name = match &share.name {
-            Some(name) if names.insert(name) => name.clone(),
-            Some(name) => format!("{name} (earlier)"),
+            Some(name) if names.insert(name) => format!("{name}{label}"),
+            Some(name) => format!("{name}{label} (earlier)"),
             None if share.secret => "(secret)".to_owned(),
             None => "-".to_owned(),
         };

@@ -17,6 +17,7 @@ pub const SCHEME: &str = "dfnode";
 /// The first part of an address. No name may begin with it.
 const ALGORITHM: &str = "blake3";
 const MAX_NAME_BYTES: usize = 128;
+const MAX_LABEL_BYTES: usize = 64;
 
 /// Whether `url` is meant as an address or a name.
 pub fn is_share(url: &Url) -> bool {
@@ -50,6 +51,11 @@ pub struct Address {
 #[serde(try_from = "String", into = "String")]
 pub struct Name(String);
 
+/// What a user calls one version of a name, such as `step-1200`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Label(String);
+
 /// What a `dfnode://` URL means.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -58,6 +64,8 @@ pub enum Target {
     Address(Address),
     /// The newest version.
     Name(Name),
+    /// The newest version with this label, written `NAME@LABEL`.
+    Labelled(Name, Label),
 }
 
 impl Address {
@@ -110,6 +118,15 @@ impl Name {
         let text = format!("{SCHEME}://{}", self.0);
         text.parse().expect("a name has only plain characters")
     }
+
+    /// Returns the URL of the version with this label, or else of the name.
+    pub fn url_with(&self, label: Option<&Label>) -> Url {
+        let Some(label) = label else {
+            return self.url();
+        };
+        let text = format!("{SCHEME}://{self}@{label}");
+        text.parse().expect("a label has only plain characters")
+    }
 }
 
 impl Target {
@@ -118,6 +135,7 @@ impl Target {
         match self {
             Self::Address(address) => address.url(),
             Self::Name(name) => name.url(),
+            Self::Labelled(name, label) => name.url_with(Some(label)),
         }
     }
 }
@@ -125,6 +143,11 @@ impl Target {
 fn without_scheme(text: &str) -> &str {
     let rest = text.strip_prefix(SCHEME);
     rest.and_then(|it| it.strip_prefix("://")).unwrap_or(text)
+}
+
+fn is_plain(part: &str) -> bool {
+    part.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && (part.bytes()).all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
 }
 
 fn bytes_of<const N: usize>(digits: &str) -> Option<[u8; N]> {
@@ -159,10 +182,6 @@ impl FromStr for Name {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let name = without_scheme(text).trim_end_matches('/');
-        let is_plain = |part: &str| {
-            part.starts_with(|first: char| first.is_ascii_alphanumeric())
-                && (part.bytes()).all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
-        };
         if name.len() > MAX_NAME_BYTES || !name.split('/').all(is_plain) {
             return Err(format!(
                 "a name is like team/model-7b: up to {MAX_NAME_BYTES} letters, digits, `.`, `_` and `-`, in parts between `/` that begin with a letter or digit"
@@ -175,12 +194,27 @@ impl FromStr for Name {
     }
 }
 
+impl FromStr for Label {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.len() > MAX_LABEL_BYTES || !is_plain(text) {
+            return Err(format!(
+                "a label is like step-1200: up to {MAX_LABEL_BYTES} letters, digits, `.`, `_` and `-`, beginning with a letter or digit"
+            ));
+        }
+        Ok(Self(text.to_owned()))
+    }
+}
+
 impl FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         if without_scheme(text).split('/').next() == Some(ALGORITHM) {
             text.parse().map(Self::Address)
+        } else if let Some((name, label)) = text.trim_end_matches('/').split_once('@') {
+            Ok(Self::Labelled(name.parse()?, label.parse()?))
         } else {
             text.parse().map(Self::Name)
         }
@@ -197,6 +231,12 @@ impl fmt::Display for Address {
 }
 
 impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl fmt::Display for Label {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -220,7 +260,7 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(Address, Name);
+as_text!(Address, Name, Label);
 
 #[cfg(test)]
 mod tests {
@@ -251,6 +291,20 @@ mod tests {
         assert_ne!(public.task(), secret.task());
         assert_ne!(public.content().version(), secret.content().version());
         assert_eq!(public.task(), address("/").unwrap().task());
+    }
+
+    #[test]
+    fn a_label_survives_its_url() {
+        for text in [
+            "dfnode://team/run@step-1200",
+            "dfnode://Run@V1",
+            "dfnode://run@1200",
+        ] {
+            assert_eq!(text.parse::<Target>().unwrap().url().as_str(), text);
+        }
+        for text in ["a@", "@b", "a@b@c", "a@b c"] {
+            assert!(text.parse::<Target>().is_err(), "{text}");
+        }
     }
 
     #[test]

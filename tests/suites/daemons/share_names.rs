@@ -84,3 +84,26 @@ fn a_dropped_version_does_not_return() {
     let left = other.json(&["shares", NAME]);
     assert_eq!(left.as_array().unwrap().len(), 2, "{left}");
 }
+
+#[test]
+fn a_label_means_its_version() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    for name in ["team/run", "run"] {
+        for (content, label) in [("one", "a"), ("two", "b"), ("two", "c")] {
+            std::fs::write(node.path("file"), content).unwrap();
+            node.ok(&["share", "file", "--copy", "--name", name, "--label", label]);
+        }
+        let [first, second] = ["a", "b"].map(|label| format!("dfnode://{name}@{label}"));
+        assert_eq!(node.get(&first), b"one");
+        assert_eq!(node.get(&second), b"two");
+        assert!(node.has(&first));
+        node.ok(&["preheat", &second, "--wait"]);
+        node.ok(&["unshare", &first]);
+        let listed = node.ok(&["shares", name]);
+        assert!(
+            listed.contains("run@b (earlier)") && !listed.contains("run@a"),
+            "{listed}"
+        );
+    }
+}

@@ -133,7 +133,9 @@ impl Watcher<'_> {
             guard.remember(owner);
         }
         let url = self.named.share.url();
-        self.note(&format!("{url} has arrived as version {address}"));
+        let label = versions[0].label.as_ref();
+        let label = label.map(|it| format!("@{it}")).unwrap_or_default();
+        self.note(&format!("{url}{label} has arrived as version {address}"));
         run_command(self.args, *address, self.output).await;
         Ok(())
     }

@@ -97,7 +97,13 @@ fn keys_of(rule: &str) -> Vec<String> {
 
 /// A URL without login, query and fragment, which may hold secrets.
 pub fn plain(url: &Url) -> String {
-    let rest = &url[Position::BeforeHost..Position::AfterPath];
+    // In `dfnode://run@step-1`, the name stands where other URLs have a login.
+    let start = if dfnode_source::share::is_share(url) && url.password().is_none() {
+        Position::BeforeUsername
+    } else {
+        Position::BeforeHost
+    };
+    let rest = &url[start..Position::AfterPath];
     format!("{}://{rest}", url.scheme())
 }
 

@@ -329,6 +329,7 @@ impl Job {
             owner,
             uid: 0,
             moved_by: None,
+            label: None,
             keep: None,
             replicas: 2,
             files: 1,

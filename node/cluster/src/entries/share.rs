@@ -6,8 +6,9 @@ use std::sync::Arc;
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_record::{Draft, Entry, PublicKey, Record, SHARE_PREFIX, shares_of};
-use dfnode_source::share::{Address, Name};
+use dfnode_source::share::{Address, Label, Name, Target};
 use serde::{Deserialize, Serialize};
+use url::Url;
 
 use super::job::{Selector, Spec};
 use crate::error::printable;
@@ -31,6 +32,8 @@ pub(crate) struct Share {
     pub(crate) address: Address,
     pub(crate) is_secret: bool,
     pub(crate) name: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) label: Option<Label>,
     pub(crate) owner: Owner,
     /// The user who has shared it, on the asking host.
     pub(crate) uid: u32,
@@ -96,6 +99,26 @@ impl Share {
             && (self.name.is_some() || !self.is_secret && what(self) == what(earlier))
     }
 
+    /// Whether it has the content of an `earlier` version, and any label of it.
+    pub(crate) fn repeats(&self, earlier: &Self) -> bool {
+        self.address == earlier.address && (earlier.label.is_none() || self.label == earlier.label)
+    }
+
+    /// Whether `target` may mean it. The key of an address does not count.
+    pub(crate) fn matches(&self, target: &Target) -> bool {
+        match target {
+            Target::Address(address) => self.address.digest == address.digest,
+            Target::Name(name) => self.name.as_ref() == Some(name),
+            Target::Labelled(name, label) => {
+                self.name.as_ref() == Some(name) && self.label.as_ref() == Some(label)
+            }
+        }
+    }
+
+    fn labelled_url(&self) -> Option<Url> {
+        Some(self.name.as_ref()?.url_with(Some(self.label.as_ref()?)))
+    }
+
     /// Keeps a secret share for its owner, who counts only on their own host. `here` is this one.
     pub(crate) fn confidential(self, here: PublicKey) -> Confidential<Self> {
         let audience = match (self.is_secret, self.owner.host == here) {
@@ -110,7 +133,10 @@ impl Share {
     pub(crate) fn spec(self) -> Spec {
         let name = self.name.iter().map(|name| name.url().into());
         Spec {
-            names: name.chain([self.address.to_string()]).collect(),
+            names: name
+                .chain([self.address.to_string()])
+                .chain(self.labelled_url().map(String::from))
+                .collect(),
             is_pin: true,
             hosts: Selector {
                 count: Some(1 + self.replicas.min(MAX_REPLICAS)),
@@ -197,7 +223,7 @@ pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Shar
     all
 }
 
-/// Fails if an operator has blocked the share's name or address, with or without a last `/`.
+/// Fails if an operator has blocked the share's name, label or address, with or without a last `/`.
 pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked> {
     if !policy.has_blocks() {
         return Ok(());
@@ -207,6 +233,7 @@ pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked
         ..share.address
     };
     let urls = share.name.iter().map(Name::url).chain([address.url()]);
+    let urls = urls.chain(share.labelled_url());
     let mut urls = urls.flat_map(|url| format!("{url}/").parse().into_iter().chain([url]));
     urls.try_for_each(|url| policy.check_url(&url))
 }
@@ -220,7 +247,11 @@ pub(crate) fn block_of_named(policy: &Policy, spec: &Spec) -> Option<Blocked> {
     let urls = spec.names.iter().filter_map(|name| name.parse().ok());
     let mut block = None;
     for url in urls.filter(dfnode_source::share::is_share) {
-        block = Some(policy.check_url(&url).err()?);
+        let mut allowed = policy.check_url(&url);
+        if let Ok(Target::Labelled(name, _)) = url.as_str().parse() {
+            allowed = allowed.and_then(|()| policy.check_url(&name.url()));
+        }
+        block = Some(allowed.err()?);
     }
     block
 }

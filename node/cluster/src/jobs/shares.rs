@@ -37,9 +37,10 @@ pub(crate) fn versions_of(jobs: &Jobs, name: &Name) -> Vec<(Arc<Job>, Share)> {
 /// Whether `target` may mean this share. An address without its key means a secret one too.
 pub(crate) fn is_meant(jobs: &Jobs, share: &Share, target: &Target) -> bool {
     match target {
-        Target::Name(name) => share.name.as_ref() == Some(name),
-        Target::Address(address) if address.key.is_none() => share.address.digest == address.digest,
-        Target::Address(address) => jobs.get(share.id).is_some_and(|job| is_at(&job, address)),
+        Target::Address(address) if address.key.is_some() => {
+            jobs.get(share.id).is_some_and(|job| is_at(&job, address))
+        }
+        Target::Address(_) | Target::Name(_) | Target::Labelled(..) => share.matches(target),
     }
 }
 
@@ -69,11 +70,15 @@ pub(crate) async fn wait_for_other(
     known: Option<Address>,
     limit: Duration,
 ) {
-    let mut changes = jobs.subscribe();
     let is_there = || {
         let newest = versions_of(jobs, name).first().map(|it| it.1.address);
         newest.is_some() && newest != known
     };
+    wait_until(jobs, limit, is_there).await;
+}
+
+async fn wait_until(jobs: &Jobs, limit: Duration, is_there: impl Fn() -> bool) {
+    let mut changes = jobs.subscribe();
     let waiting = async { while !is_there() && changes.changed().await.is_ok() {} };
     let _ = timeout(limit, waiting).await;
 }
@@ -105,7 +110,7 @@ pub(crate) async fn lookup(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>
     if let Some((_, share)) = found.first() {
         let blocked = |blocked: Blocked| Error::Source(plain(&target.url()), blocked.into());
         check_blocks(jobs.cx.node.hooks().policy(), share).map_err(blocked)?;
-        if let Target::Name(name) = target
+        if let Target::Name(name) | Target::Labelled(name, _) = target
             && let Some(other) = rival(&jobs.record.lock(), unix_millis(), share)
         {
             let [one, other] =
@@ -120,12 +125,16 @@ pub(crate) async fn lookup(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>
 
 async fn versions_from(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Share)>, Error> {
     match target {
-        Target::Name(name) => {
+        Target::Name(name) | Target::Labelled(name, _) => {
             catch_up(jobs, name).await;
-            wait_for_other(jobs, name, None, SPREAD_TIMEOUT).await;
-            let found = Some(versions_of(jobs, name)).filter(|it| !it.is_empty());
+            let find = || {
+                let mut versions = versions_of(jobs, name);
+                let place = versions.iter().position(|it| it.1.matches(target))?;
+                Some(versions.split_off(place))
+            };
+            wait_until(jobs, SPREAD_TIMEOUT, || find().is_some()).await;
             // The list of jobs needs a role, so this does not tell whether there is such a pin.
-            found.ok_or_else(|| {
+            find().ok_or_else(|| {
                 Error::NotFound(format!(
                     "{} is not shared; `dfnode jobs` lists the shares, and a pin keeps an ended one only under its address",
                     plain(&target.url())

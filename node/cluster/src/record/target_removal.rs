@@ -38,12 +38,8 @@ impl TargetRemoval {
                 let Some(share) = &job.spec.share else {
                     continue;
                 };
-                let is_meant = match &named {
-                    share::Target::Name(name) => share.name.as_ref() == Some(name),
-                    share::Target::Address(address) => share.address.digest == address.digest,
-                };
                 let tasks = job.files.iter().map(|it| it.task);
-                if is_meant {
+                if share.matches(&named) {
                     of_share.extend(tasks);
                 } else {
                     other_shares.push((job.name().map(ToString::to_string), tasks.collect()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_record::{Role, Signer as _};
-use dfnode_source::share::{Address, Name, Target};
+use dfnode_source::share::{Address, Label, Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,10 @@ pub struct ShareVersion {
     /// The owner of its name. Release 2059bc71 does not say.
     #[serde(default)]
     pub owner: Option<ShareOwner>,
+    /// Its label.
+    #[serde(default)]
+    #[schemars(with = "Option<String>")]
+    pub label: Option<Label>,
 }
 
 /// A user on a host.
@@ -81,6 +85,9 @@ pub struct ShareView {
     pub address: String,
     /// The name of which it is a version.
     pub name: Option<String>,
+    /// The label of this version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
     /// Whether a reader must know a key besides.
     pub secret: bool,
     /// The user who may move or end it.
@@ -174,6 +181,7 @@ pub(crate) async fn find(
         is_here: has(share.address.task()),
         is_reusable: (job.asking_host, share.uid) == (jobs.cx.node.peer(), actor.caller().uid)
             && job.files.iter().all(|file| has(file.task)),
+        label: share.label,
     };
     Ok(found.into_iter().map(version).collect())
 }
@@ -208,6 +216,7 @@ pub(crate) async fn list(
     let view = |((_, share), pin): ((Arc<Job>, Share), JobView)| ShareView {
         address: share.address.to_string(),
         name: share.name.map(String::from),
+        label: share.label.map(String::from),
         secret: share.is_secret,
         owner: share.owner.describe(),
         files: share.files,

@@ -9,7 +9,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
 use dfnode_node::hooks::ReplicaName;
 use dfnode_record::{Draft, SHARE_PREFIX, SecretKey, Signer as _, shares_of};
-use dfnode_source::share::{Address, Name};
+use dfnode_source::share::{Address, Label, Name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,10 @@ pub struct Publish {
     /// The name to move.
     #[schemars(skip)]
     pub name: Option<Name>,
+    /// The label of this version. Default: the one that the same content has under the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub label: Option<Label>,
     /// The number of files that a receiver gets.
     pub files: usize,
     /// The copies on other hosts. Default: as many as the share had that this one follows, or none.
@@ -185,12 +189,11 @@ async fn make_way(
         .map(|name| jobs::shares::versions_of(jobs, name))
         .unwrap_or_default();
     let mut spare = versions::spare(shares, &earlier).await;
-    spare.retain(|it| it.share.address != new.address);
+    spare.retain(|it| !new.repeats(&it.share));
     let mut spare = spare.into_iter();
     let mut given_up = GivenUp::default();
     // The name would drop its oldest version, even if that is the only acknowledged one.
-    let is_full =
-        earlier.len() >= KEPT_VERSIONS && earlier.iter().all(|(_, it)| it.address != new.address);
+    let is_full = earlier.len() >= KEPT_VERSIONS && earlier.iter().all(|(_, it)| !new.repeats(it));
     if is_full
         && earlier
             .last()
@@ -242,11 +245,20 @@ fn next_version(
 ) -> Result<Share, Error> {
     let (now, uid) = (unix_millis(), actor.caller().uid);
     let ttl_ms = u64::try_from(request.ttl.as_millis()).unwrap_or(0);
+    let id = new_id(&jobs.record.lock(), IDS);
     let mut share = Share {
-        id: new_id(&jobs.record.lock(), IDS),
+        id,
         address: address.without_key(),
         is_secret: address.key.is_some(),
         name: request.name.clone(),
+        label: request.label.clone().or_else(|| {
+            let versions = jobs::shares::versions_of(jobs, request.name.as_ref()?);
+            versions
+                .into_iter()
+                .find(|it| it.1.address == address)?
+                .1
+                .label
+        }),
         owner: Owner {
             since: if is_witnessed { now } else { now + UNWITNESSED },
             host: jobs.record.identity.public(),

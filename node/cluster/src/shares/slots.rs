@@ -48,8 +48,8 @@ pub(super) fn displaced<'a>(
         let (is_here, has_expired) = (entry.body.key.starts_with(here), old.expires <= passed);
         if new.follows(old) && new.owner.is(&old.owner) {
             // An operator's version ends with that key, so it cannot stand in for the owner's.
-            let is_renewed = old.address == new.address
-                && new.moved_by.is_none_or(|key| old.moved_by == Some(key));
+            let is_renewed =
+                new.repeats(old) && new.moved_by.is_none_or(|key| old.moved_by == Some(key));
             let is_spare = is_here && (is_renewed || has_expired || given_up.contains(&old.id));
             versions += usize::from(!is_spare);
             return is_spare || is_here && versions > KEPT_VERSIONS;

@@ -84,6 +84,7 @@ pub(crate) async fn unshare(
             format!("released the name {name}, whose share had expired")
         }
         (Target::Address(_), Some(name)) => format!("ended the version {url} of {name}"),
+        (Target::Labelled(..), _) => format!("ended the version {url}"),
         _ => format!("ended the share {url}"),
     };
     let too_old = Vec::new();
