@@ -6,6 +6,7 @@ mod format;
 mod has;
 mod jobs;
 mod logins;
+mod owner_key;
 mod progress;
 pub(crate) mod settings;
 mod share;
@@ -14,7 +15,6 @@ use anyhow::anyhow;
 use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, RemoveBlock};
 use dfnode_cluster::commands::host::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
-use dfnode_cluster::shares::Unshare;
 use dfnode_content::Target;
 
 use self::format::{table_or, time};
@@ -30,13 +30,9 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
         SteerCommand::Unshare {
             share,
             name,
+            owner_key,
             common,
-        } => {
-            Steer::of(&common)
-                .await?
-                .write(Unshare { share, name })
-                .await
-        }
+        } => share::end(share, name, owner_key.as_deref(), &common).await,
         SteerCommand::Shares { share, common } => share::list(share, &common).await,
         SteerCommand::Preheat(job) => Box::pin(jobs::start(&job, None)).await,
         SteerCommand::Pin { job, export } => Box::pin(jobs::start(&job, Some(export))).await,

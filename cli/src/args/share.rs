@@ -20,13 +20,17 @@ pub(crate) struct ShareArgs {
     #[arg(value_name = "PATH")]
     pub(crate) path: PathBuf,
 
-    /// Make `dfnode://NAME` mean this version, such as `team/model`; only you on this host, or an operator, can move it
+    /// Make `dfnode://NAME` mean this version, such as `team/model`; only you on this host, its --owner-key or an operator can move it
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<Name>,
 
     /// Make `dfnode://NAME@LABEL` mean this version, such as `step-1200`, for as long as the name keeps it
     #[arg(long, value_name = "LABEL", requires = "name")]
     pub(crate) label: Option<Label>,
+
+    /// A secret file with which you can go on publishing under the name from any host; it is created if it is missing
+    #[arg(long, value_name = "FILE", requires = "name")]
+    pub(crate) owner_key: Option<PathBuf>,
 
     /// Keep this many copies on other hosts, so that it outlasts this one [default: as for the name's last version, or 0]
     #[arg(long, value_name = "COUNT", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(..=MAX_REPLICAS as u64))]

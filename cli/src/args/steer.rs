@@ -26,6 +26,10 @@ pub(crate) enum SteerCommand {
         #[arg(long, value_name = "NAME")]
         name: Option<Name>,
 
+        /// The secret file that was given to `share --owner-key`
+        #[arg(long, value_name = "FILE")]
+        owner_key: Option<PathBuf>,
+
         #[command(flatten)]
         common: SteerArgs,
     },

@@ -1,4 +1,4 @@
-//! `dfnode share` and `shares`.
+//! `dfnode share`, `unshare` and `shares`.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -9,17 +9,19 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use dfnode_base::ambient::{random_bytes, seed};
 use dfnode_base::descriptor::is_on_fuse;
+use dfnode_cluster::SecretKey;
 use dfnode_cluster::jobs::JobState;
 use dfnode_cluster::shares::{
-    Batch, FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareView, SharedPart,
+    Batch, FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareVersion, ShareView,
+    SharedPart, Unshare,
 };
 use dfnode_content::share::{List, Part, Source, Tree, open_file};
 use dfnode_node::control::Client;
-use dfnode_source::share::{Address, Key};
+use dfnode_source::share::{Address, Key, Name};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::format::{table_or, time};
-use super::progress;
+use super::{owner_key, progress};
 use crate::args::{ShareArgs, SteerArgs};
 use crate::client::{Steer, refusal};
 use crate::exit::{Exit, Failure};
@@ -48,10 +50,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         .is_dir();
     let steer = Steer::of(&args.common).await?;
     steer.check_trust()?;
-    let mut previous = None;
-    if let Some(name) = args.name.clone() {
-        previous = steer.call(FindShare::Move(name)).await?.into_iter().next();
-    }
+    let (previous, owner_key) = Box::pin(check_name(&steer, args)).await?;
     let previous = previous.filter(|it| it.address.is_folder == is_folder);
     let sharer = Sharer {
         steer: &steer,
@@ -81,6 +80,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         parts,
         name: args.name.clone(),
         label: args.label.clone(),
+        owner_key,
         files,
         replicas: args.replicas,
         keep: args.keep,
@@ -92,6 +92,40 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         problem.map(|it| format!("the share may be evicted here, because this host {it}")),
     );
     Box::pin(report(&sharer, address, published.id)).await
+}
+
+/// Fails unless the user may move the name. Returns its newest version, and the owner key.
+async fn check_name(
+    steer: &Steer,
+    args: &ShareArgs,
+) -> Result<(Option<ShareVersion>, Option<SecretKey>), Failure> {
+    let Some(name) = args.name.clone() else {
+        return Ok((None, None));
+    };
+    let (versions, key) = if let Some(path) = &args.owner_key {
+        owner_key::check_outside(path, &args.path)?;
+        if matches!(path.try_exists(), Ok(false)) {
+            // Only a user who may set a new key gets a file.
+            let any = SecretKey::from_bytes(random_bytes());
+            let found = steer.call(FindShare::MoveWith(name, any)).await;
+            let versions = found.map_err(|Failure { exit, error }| {
+                Failure::new(
+                    exit,
+                    error.context(format!("{} does not exist", path.display())),
+                )
+            })?;
+            (versions, Some(owner_key::create(path)?))
+        } else {
+            let key = owner_key::read(path)?;
+            (
+                steer.call(FindShare::MoveWith(name, key.clone())).await?,
+                Some(key),
+            )
+        }
+    } else {
+        (steer.call(FindShare::Move(name)).await?, None)
+    };
+    Ok((versions.into_iter().next(), key))
 }
 
 /// Prints the address and who can read it, and waits for the replicas.
@@ -282,6 +316,26 @@ fn temporary(write: impl FnOnce(&File) -> io::Result<()>) -> Result<File, Failur
 
 fn unreadable(error: io::Error) -> Failure {
     Failure::new(Exit::Usage, error)
+}
+
+pub(super) async fn end(
+    share: String,
+    name: Option<Name>,
+    key_file: Option<&Path>,
+    common: &SteerArgs,
+) -> Result<Exit, Failure> {
+    let owner_key = key_file.map(owner_key::read).transpose()?;
+    let steer = Steer::of(common).await?;
+    if owner_key.is_some() {
+        steer.check_trust()?;
+    }
+    steer
+        .write(Unshare {
+            share,
+            name,
+            owner_key,
+        })
+        .await
 }
 
 pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Exit, Failure> {

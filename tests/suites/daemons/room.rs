@@ -110,6 +110,16 @@ fn a_restart_forgets_no_acknowledgement() {
 }
 
 #[test]
+fn an_earlier_hosts_version_makes_room() {
+    let cluster = Cluster::start(&["", "cache-size = '4200K'"]);
+    let [first, second] = cluster.each();
+    let key = format!("--owner-key={}", first.path("owner"));
+    let [_, safe] = [1, 2].map(|step| publish(first, step, &[&key, "--replicas=1", "--wait"]));
+    let newest = publish(second, 3, &[&key]);
+    assert_eq!(versions(second), [safe, newest]);
+}
+
+#[test]
 fn a_refusal_names_a_value_that_works() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

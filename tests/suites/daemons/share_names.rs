@@ -107,3 +107,28 @@ fn a_label_means_its_version() {
         );
     }
 }
+
+#[test]
+fn an_owner_key_publishes_from_another_host() {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [first, second] = cluster.each();
+    // With an admin key, the node's own user is no operator.
+    let admin = first.ok(&["access", "new-key", &first.path("admin")]);
+    for node in &cluster.nodes {
+        node.configure(&format!("admin-key = ['{}']", admin.trim()));
+        std::fs::write(node.path("file"), node.name()).unwrap();
+    }
+    cluster.start_first(2);
+    let key = format!("--owner-key={}", first.path("owner"));
+    let line = ["share", "file", "--name=team/model", &key];
+    second.wait_for_line(&["shares"], &[first.ok(&line).trim()]);
+    std::fs::write(second.path("wrong"), "x".repeat(32)).unwrap();
+    for flag in ["--copy", "--owner-key=wrong", "--owner-key=missing"] {
+        let done = second.run(&["share", "file", "--name=team/model", flag]);
+        assert!(done.stderr.contains("belongs to"), "{done:#?}");
+    }
+    first.wait_for_line(&["shares"], &[second.ok(&line).trim(), first.name()]);
+    assert_eq!(first.get(NAME), second.name().as_bytes());
+    let done = first.run(&["share", ".", "--name=team/model", &key]);
+    assert!(done.stderr.contains("lies in what you share"), "{done:#?}");
+}

@@ -329,6 +329,7 @@ impl Job {
             owner,
             uid: 0,
             moved_by: None,
+            owner_key: None,
             label: None,
             keep: None,
             replicas: 2,

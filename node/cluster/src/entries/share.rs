@@ -35,6 +35,9 @@ pub(crate) struct Share {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) label: Option<Label>,
     pub(crate) owner: Owner,
+    /// Whoever has the secret of this key acts for the owner, on any host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) owner_key: Option<PublicKey>,
     /// The user who has shared it, on the asking host.
     pub(crate) uid: u32,
     /// The key with which an operator has moved another user's name. The host signs the entry, and vouches for this.
@@ -180,8 +183,15 @@ pub(crate) fn claim(record: &Record, unix_ms: u64, name: &Name) -> Option<Share>
         .iter()
         .map(|(entry, it)| (has_lapsed(entry), it.owner.clone()))
         .min()?;
-    let (_, newest) = all.into_iter().find(|(_, it)| it.owner.is(&owner))?;
-    Some(Share { owner, ..newest })
+    all.retain(|(_, it)| it.owner.is(&owner));
+    // Releases up to 0.3.0 do not pass the key on to the next version.
+    let owner_key = all.iter().find_map(|(_, it)| it.owner_key);
+    let (_, newest) = all.into_iter().next()?;
+    Some(Share {
+        owner,
+        owner_key,
+        ..newest
+    })
 }
 
 /// The newest version by another user who has claimed the name of `share`, if only their clocks say who was first.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_record::{Role, Signer as _};
+use dfnode_record::{Role, SecretKey, Signer as _};
 use dfnode_source::share::{Address, Label, Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,11 @@ pub enum FindShare {
     ),
     /// Fails unless the user may move the name.
     Move(#[schemars(with = "String")] Name),
+    /// The same for a user with an owner key.
+    MoveWith(
+        #[schemars(with = "String")] Name,
+        #[schemars(with = "String")] SecretKey,
+    ),
 }
 
 /// One version.
@@ -116,17 +121,32 @@ pub(super) fn is_owner(jobs: &Jobs, actor: &Actor, share: &Share) -> bool {
         && (share.owner.uid == actor.caller().uid || actor.is_root())
 }
 
+/// Whether `key` is the current owner key of the share's name.
+pub(super) fn is_owner_key(jobs: &Jobs, key: Option<&SecretKey>, share: &Share) -> bool {
+    let (Some(key), Some(name)) = (key, &share.name) else {
+        return false;
+    };
+    let newest = claim(&jobs.record.lock(), unix_millis(), name);
+    newest.is_some_and(|it| it.owner.is(&share.owner) && it.owner_key == Some(key.public()))
+}
+
 pub(super) fn check_owner(
     jobs: &Jobs,
     actor: &Actor,
+    owner_key: Option<&SecretKey>,
     share: &Share,
     verb: &str,
 ) -> Result<(), Error> {
-    if is_owner(jobs, actor, share) {
+    if is_owner(jobs, actor, share) || is_owner_key(jobs, owner_key, share) {
         return Ok(());
     }
     let (name, owner) = (share.clone().spec().name(), share.owner.describe());
     let name = share.name.as_ref().map_or(name, Name::to_string);
+    if owner_key.is_some() {
+        return Err(Error::Forbidden(format!(
+            "{name} belongs to {owner}, and this is not its owner key; name the file that its owner last gave to --owner-key"
+        )));
+    }
     let allowed = actor.require(&jobs.record, Role::Operator, &format!("{verb} {name}"));
     let (now, mut owner) = (unix_millis(), owner);
     if (share.expires..share.until()).contains(&now) {
@@ -136,8 +156,26 @@ pub(super) fn check_owner(
             dfnode_view::counted(days, "day")
         );
     }
+    if share.owner_key.is_some() {
+        owner.push_str(", and to whoever has its file for --owner-key");
+    }
     allowed
         .map_err(|why| Error::Forbidden(format!("{name} belongs to {owner}; to {verb} it, {why}")))
+}
+
+/// The versions of a name, if the actor may move it.
+async fn movable(
+    jobs: &Jobs,
+    actor: &Actor,
+    owner_key: Option<&SecretKey>,
+    name: &Name,
+) -> Result<Vec<(Arc<Job>, Share)>, Error> {
+    catch_up(jobs, name).await;
+    let claim = claim(&jobs.record.lock(), unix_millis(), name);
+    if let Some(newest) = claim {
+        check_owner(jobs, actor, owner_key, &newest, "move")?;
+    }
+    Ok(versions_of(jobs, name))
 }
 
 pub(crate) async fn find(
@@ -158,14 +196,8 @@ pub(crate) async fn find(
             wait_for_other(&jobs, &name, known, WATCH_TIMEOUT).await;
             lookup(&jobs, &Target::Name(name)).await?
         }
-        FindShare::Move(name) => {
-            catch_up(&jobs, &name).await;
-            let claim = claim(&jobs.record.lock(), unix_millis(), &name);
-            if let Some(newest) = claim {
-                check_owner(&jobs, &actor, &newest, "move")?;
-            }
-            versions_of(&jobs, &name)
-        }
+        FindShare::Move(name) => movable(&jobs, &actor, None, &name).await?,
+        FindShare::MoveWith(name, key) => movable(&jobs, &actor, Some(&key), &name).await?,
     };
     let store = jobs.cx.node.hooks().store();
     let has = |task| {

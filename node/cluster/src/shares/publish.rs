@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Shares;
-use super::manage::{check_owner, is_owner};
+use super::manage::{check_owner, is_owner, is_owner_key};
 use super::slots::{displaced, slot};
 use super::versions::{self, Spare};
 use crate::actor::Actor;
@@ -47,6 +47,10 @@ pub struct Publish {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub label: Option<Label>,
+    /// The name's owner key. Its owner sets it this way, and anybody else proves to have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub owner_key: Option<SecretKey>,
     /// The number of files that a receiver gets.
     pub files: usize,
     /// The copies on other hosts. Default: as many as the share had that this one follows, or none.
@@ -267,6 +271,7 @@ fn next_version(
         },
         uid,
         moved_by: None,
+        owner_key: request.owner_key.as_ref().map(SecretKey::public),
         replicas: request.replicas.unwrap_or(0),
         keep: request.keep,
         files: request.files,
@@ -288,13 +293,16 @@ fn next_version(
     };
     drop(record);
     if let Some(newest) = newest {
-        check_owner(jobs, actor, &newest, "move")?;
-        if !is_owner(jobs, actor, &newest) || newest.owner.uid != actor.caller().uid {
+        let owner_key = request.owner_key.as_ref();
+        check_owner(jobs, actor, owner_key, &newest, "move")?;
+        let is_own = is_owner(jobs, actor, &newest) && newest.owner.uid == uid;
+        if !is_own && !is_owner_key(jobs, owner_key, &newest) {
             share.moved_by = actor.key().map(SecretKey::public);
         }
         share.replicas = request.replicas.unwrap_or(newest.replicas);
         share.keep = request.keep.or(newest.keep);
         share.owner = newest.owner;
+        share.owner_key = share.owner_key.or(newest.owner_key);
         if is_witnessed && rival(&jobs.record.lock(), now, &share).is_none() {
             share.owner.since %= UNWITNESSED;
         }

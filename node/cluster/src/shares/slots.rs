@@ -50,7 +50,7 @@ pub(super) fn displaced<'a>(
             // An operator's version ends with that key, so it cannot stand in for the owner's.
             let is_renewed =
                 new.repeats(old) && new.moved_by.is_none_or(|key| old.moved_by == Some(key));
-            let is_spare = is_here && (is_renewed || has_expired || given_up.contains(&old.id));
+            let is_spare = is_here && (is_renewed || has_expired) || given_up.contains(&old.id);
             versions += usize::from(!is_spare);
             return is_spare || is_here && versions > KEPT_VERSIONS;
         }

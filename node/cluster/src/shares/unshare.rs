@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
-use dfnode_record::{Entry, Role, Signer as _, shares_of};
+use dfnode_record::{Entry, Role, SecretKey, Signer as _, shares_of};
 use dfnode_source::share::{Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,10 @@ pub struct Unshare {
     #[serde(default)]
     #[schemars(with = "Option<String>")]
     pub name: Option<Name>,
+    /// The name's owner key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub owner_key: Option<SecretKey>,
 }
 
 type Found = (Arc<Entry>, Share);
@@ -42,7 +46,7 @@ pub(crate) async fn unshare(
     let target = crate::jobs::shares::parse(&request.share, advice)?;
     let found = choose(&jobs, &actor, &target, request.name.as_ref())?;
     for (_, share) in &found {
-        check_owner(&jobs, &actor, share, "end")?;
+        check_owner(&jobs, &actor, request.owner_key.as_ref(), share, "end")?;
     }
     let (record, via) = (&jobs.record, actor.via(&jobs.cx));
     let here = shares_of(&record.identity.public());
@@ -54,7 +58,7 @@ pub(crate) async fn unshare(
         let allowed = actor.require(record, Role::Operator, "end a share of another host");
         allowed.map_err(|why| {
             Error::Forbidden(format!(
-                "nothing was ended, because an operator has shared a version on another host; to end that, {why}"
+                "nothing was ended, because a version was shared on another host; to end that, {why}"
             ))
         })?;
     }

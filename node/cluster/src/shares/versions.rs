@@ -150,11 +150,20 @@ pub(super) async fn spare(shares: &Shares, versions: &[Version]) -> Vec<Spare> {
     let views = views(shares, versions).await;
     let mut found = Vec::new();
     let mut has_successor = false;
+    // With an admin key, no member accepts this host's signature for another host's share.
+    let is_open = shares.jobs.record.lock().admins().is_empty();
+    let changes_hosts = is_open && versions.iter().any(|(_, it)| it.owner_key.is_some());
+    let (here, roster) = (shares.jobs.cx.node.peer(), shares.jobs.members.roster());
     for ((job, share), view) in versions.iter().cloned().zip(views) {
         let is_acknowledged = shares.versions.of(share.id).is_acknowledged;
         let may_end = has_successor || is_acknowledged == Some(false);
         has_successor |= is_acknowledged == Some(true) && view.state != JobState::Lost;
-        if may_end && job.asking_host == shares.jobs.cx.node.peer() {
+        // Once its own host is gone, a version is as safe as it was promised to be if all its replicas have it.
+        has_successor |= changes_hosts
+            && view.ready >= share.replicas.max(1)
+            && job.asking_host != here
+            && roster.live().all(|it| it.member.peer != job.asking_host);
+        if may_end && (changes_hosts || job.asking_host == here) {
             found.push(Spare { job, share, view });
         }
     }
@@ -207,8 +216,9 @@ pub(super) async fn make_room(
     let jobs = &shares.jobs;
     let versions = name.map(|name| versions_of(jobs, name)).unwrap_or_default();
     let mut spare = spare(shares, &versions).await;
+    spare.retain(|it| (it.job.asking_host, it.share.uid) == (jobs.cx.node.peer(), uid));
     // The newest version has no successor yet.
-    spare.retain(|it| it.share.uid == uid && it.share.id != versions[0].1.id);
+    spare.retain(|it| it.share.id != versions[0].1.id);
     let ids: Vec<_> = spare.iter().map(|it| it.share.id).collect();
     check_room(jobs, &[], bytes, &ids).await?;
     let Some(old) = spare.first() else {

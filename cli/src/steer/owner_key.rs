@@ -1,0 +1,60 @@
+//! The file of `--owner-key`, with which a job publishes under its name from any host.
+
+use std::io;
+use std::path::Path;
+
+use dfnode_base::ambient::random_bytes;
+use dfnode_base::{private_file, text, trusted_path};
+use dfnode_cluster::SecretKey;
+
+use crate::exit::Failure;
+
+const MIN_BYTES: usize = 16;
+const MAX_BYTES: u64 = 16 * 1024;
+
+/// Reads a secret of any form. White space around it does not count, because editors add some.
+pub(super) fn read(path: &Path) -> Result<SecretKey, Failure> {
+    let bytes = trusted_path::open(path).and_then(|file| text::read_bytes(file, MAX_BYTES));
+    let bytes = bytes.map_err(|error| unusable(path, &error))?;
+    let secret = bytes.trim_ascii();
+    if secret.len() < MIN_BYTES {
+        return Err(Failure::usage(format!(
+            "the owner key {} has under {MIN_BYTES} bytes; `share` creates a good one if the file is missing",
+            path.display()
+        )));
+    }
+    Ok(SecretKey::from_bytes(blake3::derive_key(
+        "dfnode 1 owner key",
+        secret,
+    )))
+}
+
+/// Writes a new secret, unless the file exists, and reads the file.
+pub(super) fn create(path: &Path) -> Result<SecretKey, Failure> {
+    let secret = format!("{}\n", hex::encode(random_bytes::<32>()));
+    private_file::create(path, secret.as_bytes()).map_err(|error| unusable(path, &error))?;
+    read(path)
+}
+
+/// Refuses a key that would become a part of what is `shared`. The key need not exist yet.
+pub(super) fn check_outside(path: &Path, shared: &Path) -> Result<(), Failure> {
+    let (whole, shared) = (std::path::absolute(path)?, shared.canonicalize()?);
+    let mut places = whole
+        .ancestors()
+        .take(2)
+        .filter_map(|it| it.canonicalize().ok());
+    if places.any(|it| it.starts_with(&shared)) {
+        return Err(Failure::usage(format!(
+            "the owner key {} lies in what you share, which every user can read; keep it elsewhere",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+fn unusable(path: &Path, error: &io::Error) -> Failure {
+    Failure::usage(format!(
+        "cannot use the owner key {}: {error}",
+        path.display()
+    ))
+}
