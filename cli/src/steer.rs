@@ -4,6 +4,7 @@ mod access;
 mod apply;
 mod format;
 mod has;
+mod hashing;
 mod jobs;
 mod logins;
 mod owner_key;

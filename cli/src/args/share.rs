@@ -6,6 +6,7 @@ use clap::Args;
 use dfnode_cluster::shares::{KEPT_VERSIONS, MAX_REPLICAS};
 use dfnode_daemon::settings::Span;
 use dfnode_source::share::{Label, Name};
+use glob::Pattern;
 
 use super::SteerArgs;
 
@@ -16,7 +17,7 @@ Prints an address that `get`, `preheat` and `pin` take. Every user on every
 host of the cluster can list and read a share, unless it is --secret.")]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct ShareArgs {
-    /// The file or folder. It is not copied, so replace or delete its files, but do not write into them
+    /// The file or folder. Without --copy, replace or delete its files, but do not write into them
     #[arg(value_name = "PATH")]
     pub(crate) path: PathBuf,
 
@@ -55,6 +56,14 @@ pub(crate) struct ShareArgs {
     /// Copy it into the cache, so that you can write into its files again
     #[arg(long)]
     pub(crate) copy: bool,
+
+    /// Of a folder, share only the paths that match, such as `*.safetensors`; can be repeated
+    #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
+    pub(crate) include: Vec<Pattern>,
+
+    /// Of a folder, leave out the paths that match; can be repeated
+    #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
+    pub(crate) exclude: Vec<Pattern>,
 
     /// For a link that leads out of the folder, share the file that it points to
     #[arg(short = 'L', long)]

@@ -231,10 +231,7 @@ pub(super) async fn follow(
             due = Instant::now() + period;
             match lines {
                 Lines::Json => _ = print::line(serde_json::to_string(&job)?)?,
-                // Without wrapping, the next line replaces all of this one.
-                Lines::Terminal => {
-                    print::to_stderr(&format!("\r\x1b[?7l{}\x1b[K\x1b[?7h", summary(&job)));
-                }
+                Lines::Terminal => redraw(&summary(&job)),
                 Lines::Plain => print::note(summary(&job)),
             }
         }
@@ -245,7 +242,12 @@ pub(super) async fn follow(
     Ok(job)
 }
 
-fn clear(lines: Lines) {
+/// Replaces the terminal's last line. Without wrapping, the next line replaces all of this one.
+pub(super) fn redraw(line: &str) {
+    print::to_stderr(&format!("\r\x1b[?7l{line}\x1b[K\x1b[?7h"));
+}
+
+pub(super) fn clear(lines: Lines) {
     if lines == Lines::Terminal {
         print::to_stderr("\r\x1b[K");
     }

@@ -15,12 +15,14 @@ use dfnode_cluster::shares::{
     Batch, FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareVersion, ShareView,
     SharedPart, Unshare,
 };
+use dfnode_content::Selection;
 use dfnode_content::share::{List, Part, Source, Tree, open_file};
 use dfnode_node::control::Client;
 use dfnode_source::share::{Address, Key, Name};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::format::{table_or, time};
+use super::hashing::Meter;
 use super::{owner_key, progress};
 use crate::args::{ShareArgs, SteerArgs};
 use crate::client::{Steer, refusal};
@@ -37,6 +39,9 @@ struct Sharer<'a> {
     args: &'a ShareArgs,
     key: Option<Key>,
     batch_id: u64,
+    /// The length of all files.
+    all_bytes: u64,
+    meter: Meter,
     /// The length of the folder's large files, if the cache copies them.
     copied_bytes: Cell<u64>,
     /// Whether a restart of the node would lose a file.
@@ -45,28 +50,41 @@ struct Sharer<'a> {
 
 pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     let found = std::fs::metadata(&args.path).with_context(|| args.path.display().to_string());
-    let is_folder = found
-        .map_err(|error| Failure::new(Exit::Usage, error))?
-        .is_dir();
+    let found = found.map_err(|error| Failure::new(Exit::Usage, error))?;
+    let is_folder = found.is_dir();
+    let has_patterns = !args.include.is_empty() || !args.exclude.is_empty();
+    if has_patterns && !is_folder {
+        return Err(Failure::usage("--include and --exclude need a folder"));
+    }
     let steer = Steer::of(&args.common).await?;
     steer.check_trust()?;
     let (previous, owner_key) = Box::pin(check_name(&steer, args)).await?;
     let previous = previous.filter(|it| it.address.is_folder == is_folder);
+    let selection = Selection {
+        include: args.include.clone(),
+        exclude: args.exclude.clone(),
+        ..Selection::default()
+    };
+    let tree = is_folder.then(|| Tree::scan(&args.path, args.follow_links, &selection));
+    let tree = tree.transpose().map_err(unreadable)?;
+    let all_bytes = tree.as_ref().map_or_else(|| found.len(), Tree::bytes);
     let sharer = Sharer {
         steer: &steer,
         args,
         key: args.secret.then(|| Key(random_bytes())),
         batch_id: seed(),
+        all_bytes,
+        meter: Meter::start(all_bytes),
         copied_bytes: Cell::new(0),
         is_fragile: Cell::new(false),
     };
-    let (address, mut parts, files) = if is_folder {
+    let (address, mut parts, files) = if let Some(tree) = tree {
         let mut earlier = None;
         if let Some(previous) = previous.as_ref().filter(|it| it.is_reusable) {
             let data = steer.data_dir.folder();
             earlier = get::share::cached_list(data, previous.address).await;
         }
-        sharer.offer_folder(earlier.as_ref()).await?
+        sharer.offer_folder(tree, earlier.as_ref()).await?
     } else {
         (
             sharer.offer_file(&args.path, true).await?.address,
@@ -87,11 +105,13 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         ttl: args.ttl.0,
     };
     let published = steer.call(publish).await?;
+    let is_fragile = sharer.is_fragile.get();
+    drop(sharer);
     let problem = published.problem.iter();
     print::warnings(
         problem.map(|it| format!("the share may be evicted here, because this host {it}")),
     );
-    Box::pin(report(&sharer, address, published.id)).await
+    Box::pin(report(&steer, args, address, published.id, is_fragile)).await
 }
 
 /// Fails unless the user may move the name. Returns its newest version, and the owner key.
@@ -129,8 +149,13 @@ async fn check_name(
 }
 
 /// Prints the address and who can read it, and waits for the replicas.
-async fn report(sharer: &Sharer<'_>, address: Address, id: u32) -> Result<Exit, Failure> {
-    let (steer, args) = (sharer.steer, sharer.args);
+async fn report(
+    steer: &Steer,
+    args: &ShareArgs,
+    address: Address,
+    id: u32,
+    is_fragile: bool,
+) -> Result<Exit, Failure> {
     let told = Cell::new(0);
     let view = async || {
         let id = Some(id);
@@ -149,9 +174,9 @@ async fn report(sharer: &Sharer<'_>, address: Address, id: u32) -> Result<Exit, 
         print::line(address)?;
         print::note(describe(&share, args));
     }
-    if sharer.is_fragile.get() && share.pin.wanted == 1 {
+    if is_fragile && share.pin.wanted == 1 {
         print::warnings([
-            "the node's user cannot open the files, so a restart of the node loses the share; --copy or --replicas keeps it",
+            "the node's user cannot open the files and the cache could not take a copy, so a restart of the node loses the share; add --replicas, or --copy, which says what room it lacks",
         ]);
     }
     if args.wait {
@@ -198,10 +223,10 @@ impl Sharer<'_> {
     /// Returns the folder's address, its parts and the number of its files.
     async fn offer_folder(
         &self,
+        mut tree: Tree,
         earlier: Option<&List>,
     ) -> Result<(Address, Vec<SharedPart>, usize), Failure> {
         let (root, follows) = (&self.args.path, self.args.follow_links);
-        let mut tree = Tree::scan(root, follows).map_err(unreadable)?;
         let groups = tree.divide(earlier).map_err(unreadable)?;
         let paths = groups.iter().filter_map(|group| match &group.source {
             Source::File(path) => Some(path),
@@ -216,10 +241,15 @@ impl Sharer<'_> {
         let mut large = large.into_iter();
         for group in &groups {
             let part = match group.source {
-                Source::Kept(part) => part,
+                Source::Kept(part) => {
+                    self.meter.finish(tree.bytes_of(group));
+                    part
+                }
                 Source::File(_) => part_of(&large.next().context("a file was not offered")?),
                 Source::Pack => {
-                    let pack = temporary(|pack| tree.pack(group, pack))?;
+                    let pack =
+                        temporary(|pack| tree.pack(group, &self.meter.follow(pack.try_clone()?)))?;
+                    self.meter.finish(tree.bytes_of(group));
                     part_of(&self.offer(&pack, true, root).await?)
                 }
             };
@@ -247,13 +277,18 @@ impl Sharer<'_> {
     }
 
     async fn offer_file(&self, path: &Path, follows_link: bool) -> Result<OfferedFile, Failure> {
-        let mut file = open_file(path, follows_link).map_err(unreadable)?;
+        let file = open_file(path, follows_link).map_err(unreadable)?;
+        let file = self.meter.follow(file);
         // The node reads no file whose server a user may stall.
-        if is_on_fuse(&file)? {
-            let copy = temporary(|mut copy| io::copy(&mut file, &mut copy).map(drop))?;
-            return self.offer(&copy, true, path).await;
-        }
-        self.offer(&file, self.args.copy, path).await
+        let offered = if is_on_fuse(&file)? {
+            let copy = temporary(|mut copy| io::copy(&mut &*file, &mut copy).map(drop))?;
+            self.offer(&copy, true, path).await?
+        } else {
+            self.offer(&file, self.args.copy, path).await?
+        };
+        drop(file);
+        self.meter.finish(offered.length);
+        Ok(offered)
     }
 
     async fn offer(&self, file: &File, copy: bool, path: &Path) -> Result<OfferedFile, Failure> {
@@ -264,6 +299,7 @@ impl Sharer<'_> {
                 id: self.batch_id,
                 name: self.args.name.clone(),
                 bytes: self.copied_bytes.get(),
+                all_bytes: self.all_bytes,
             }),
             file: None,
         };
@@ -278,10 +314,9 @@ impl Sharer<'_> {
             client = Client::connect(&self.steer.data_dir.socket()).await?;
             offered = client.call_with(&request, Some(file)).await?;
         }
-        offered
-            .iter()
-            .flat_map(|it| &it.notes)
-            .for_each(print::note);
+        for note in offered.iter().flat_map(|it| &it.notes) {
+            self.meter.note(note);
+        }
         self.is_fragile
             .update(|it| it || offered.as_ref().is_ok_and(|it| !it.is_lasting));
         offered.map_err(|error| {

@@ -387,3 +387,21 @@ fn a_shared_folder_is_counted_in_files() {
     let done = node.run(&["share", "folder", "--wait"]);
     assert!(done.stderr.contains("(5 files on host-0)"), "{done:#?}");
 }
+
+#[test]
+fn patterns_select_what_is_shared() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    for (folder, name) in [("a/b", "model.pt"), ("a", "optimizer.pt"), ("logs", "out")] {
+        fs::create_dir_all(node.path(&format!("in/{folder}"))).unwrap();
+        fs::write(node.path(&format!("in/{folder}/{name}")), name).unwrap();
+    }
+    let address = node.ok(&["share", "in", "--include=*.pt", "--exclude=*/optimizer.pt"]);
+    node.ok(&["get", address.trim(), "-o", "got"]);
+    let found = ["got/a/b/model.pt", "got/a/optimizer.pt", "got/logs"]
+        .map(|it| fs::exists(node.path(it)).unwrap());
+    assert_eq!(found, [true, false, false]);
+    for path in ["in", "in/logs/out"] {
+        assert_eq!(node.run(&["share", path, "--include=none"]).code, Some(2));
+    }
+}

@@ -37,7 +37,7 @@ const STAT_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct OfferFile {
     /// The secret of its address.
     pub key: Option<Key>,
-    /// Whether the cache takes a copy.
+    /// Whether the cache must take a copy. If it has room, it also copies a file that a restart would lose.
     pub copy: bool,
     /// The share of which it is a part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,6 +56,9 @@ pub struct Batch {
     pub name: Option<Name>,
     /// The length of its copies, as far as that is known. Only a refusal uses it.
     pub bytes: u64,
+    /// The length of all its files.
+    #[serde(default)]
+    pub all_bytes: u64,
 }
 
 /// The reply to [`OfferFile`].
@@ -216,12 +219,14 @@ pub(crate) async fn offer_file(
     let store = hooks.store().ok_or_else(OpError::stopping)?;
     let room = store.space().await.share_bytes();
     let task = address.task();
+    let is_copied =
+        request.copy || !is_lasting && Box::pin(has_room(&shares, &batch, length)).await;
     let refusal = offers.of_user(uid, |waiting| {
         let refusal = waiting.refusal_of(batch.id);
         let offer = Offer {
             batch: batch.id,
             at: Instant::now(),
-            copied_bytes: if request.copy { length } else { 0 },
+            copied_bytes: if is_copied { length } else { 0 },
             pin: Some(pin),
             refusal: Arc::clone(&refusal),
         };
@@ -230,8 +235,13 @@ pub(crate) async fn offer_file(
     });
     offers.changed.notify_one();
     let mut notes = Vec::new();
+    let copied = if is_copied {
+        Box::pin(copy(&shares, &store, uid, &batch, task, &mut notes)).await
+    } else {
+        Ok(())
+    };
     if request.copy
-        && let Err(error) = Box::pin(copy(&shares, &store, uid, &batch, task, &mut notes)).await
+        && let Err(error) = &copied
     {
         notes.insert(0, refusal.get_or_init(|| error.to_string()).clone());
         let mut tasks = Vec::new();
@@ -249,9 +259,24 @@ pub(crate) async fn offer_file(
     Ok(OfferedFile {
         address,
         length,
-        is_lasting: is_lasting || request.copy,
+        is_lasting: is_lasting || is_copied && copied.is_ok(),
         notes,
     })
+}
+
+/// Whether copies of a whole batch fit beside the versions that must stay. A copy that nobody has asked for must not get
+/// the share refused.
+async fn has_room(shares: &Shares, batch: &Batch, length: u64) -> bool {
+    let (jobs, bytes) = (&shares.jobs, batch.all_bytes.max(length));
+    if check_room(jobs, &[], bytes, &[]).await.is_ok() {
+        return true;
+    }
+    let Some(name) = &batch.name else {
+        return false;
+    };
+    let spare = versions::spare(shares, &versions_of(jobs, name)).await;
+    let ids: Vec<_> = spare.iter().map(|it| it.share.id).collect();
+    check_room(jobs, &[], bytes, &ids).await.is_ok()
 }
 
 /// Has the cache copy an offered file, and adds a note for each version that makes room for it.

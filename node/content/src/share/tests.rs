@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::*;
+use crate::Selection;
 
 /// A folder to share, the parts that it has given, and a place to receive it.
 struct Scene {
@@ -34,7 +35,7 @@ impl Scene {
     }
 
     fn share(&mut self, previous: Option<&List>) -> io::Result<List> {
-        let mut tree = Tree::scan(&self.path("in"), false)?;
+        let mut tree = Tree::scan(&self.path("in"), false, &Selection::default())?;
         for group in tree.divide(previous)? {
             let part = if let Source::Kept(part) = group.source {
                 part
@@ -387,7 +388,7 @@ fn a_link_out_is_followed_only_on_request() {
             .to_string()
             .contains("--follow-links")
     );
-    let mut tree = Tree::scan(&scene.path("in"), true).unwrap();
+    let mut tree = Tree::scan(&scene.path("in"), true, &Selection::default()).unwrap();
     let (groups, pack) = (tree.divide(None).unwrap(), scene.path("pack"));
     tree.pack(&groups[0], &fs::File::create(&pack).unwrap())
         .unwrap();

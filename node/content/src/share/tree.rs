@@ -1,17 +1,19 @@
 //! The sharer's side: reads a folder with the user's own rights, and divides its files into parts.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, BufWriter, Read as _, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
+use url::Url;
 
 use super::list::{FORMAT, HASH_DIGITS, MAX_ENTRIES, MODE_BITS};
 use super::names::{in_list, on_disk};
 use super::{File, Folder, Link, List, MAX_LIST_BYTES, Part, at, invalid};
+use crate::Selection;
 
 /// A file of at least this length becomes a part of its own, if it is among the `MAX_OWN_PARTS` largest.
 const OWN_PART_BYTES: u64 = 8 * 1024 * 1024;
@@ -66,11 +68,13 @@ pub fn open_file(path: &Path, follows_link: bool) -> io::Result<fs::File> {
 }
 
 impl Tree {
-    /// Lists the folder at `root`. If it `follows_links`, one that leads out to a file counts as that file.
+    /// Lists what `selection` takes of the folder at `root`. If it `follows_links`, one that leads out to a file counts as that file.
     ///
     /// # Errors
     /// If anything in it cannot be listed, or cannot be shared.
-    pub fn scan(root: &Path, follows_links: bool) -> io::Result<Self> {
+    pub fn scan(root: &Path, follows_links: bool, selection: &Selection) -> io::Result<Self> {
+        // Patterns look only at paths.
+        let url = Url::parse("file:///").map_err(io::Error::other)?;
         let list = List {
             format: FORMAT,
             parts: Vec::new(),
@@ -83,6 +87,7 @@ impl Tree {
             follows_links,
             list,
         };
+        let mut needed = BTreeSet::new();
         let (mut prefixes, mut entries) = (vec![String::new()], 0);
         while let Some(prefix) = prefixes.pop() {
             let folder = root.join(on_disk(&prefix));
@@ -97,10 +102,52 @@ impl Tree {
             names.sort_unstable();
             for name in names {
                 let path = format!("{prefix}{}", in_list(&name));
+                let plain = on_disk(&path).to_string_lossy().into_owned();
+                let is_folder = folder
+                    .join(&name)
+                    .symlink_metadata()
+                    .is_ok_and(|it| it.is_dir());
+                if is_folder && !selection.enters(&format!("{plain}/"), &url) {
+                    continue;
+                }
+                if selection.takes(&plain, &url) {
+                    let inner = if is_folder { &path } else { &prefix };
+                    needed.extend(Path::new(inner).ancestors().map(Path::to_owned));
+                } else if !is_folder {
+                    continue;
+                }
                 prefixes.extend(tree.add(path)?);
             }
         }
+        tree.list
+            .folders
+            .retain(|it| needed.contains(Path::new(&it.path)));
+        let has_patterns = !selection.include.is_empty() || !selection.exclude.is_empty();
+        if has_patterns && tree.list.files.is_empty() {
+            return Err(invalid(
+                root,
+                "has no file that --include and --exclude select",
+            ));
+        }
         Ok(tree)
+    }
+
+    /// The length of all files.
+    pub fn bytes(&self) -> u64 {
+        self.list
+            .files
+            .iter()
+            .map(|it| it.length)
+            .fold(0, u64::saturating_add)
+    }
+
+    /// The length of a group's files.
+    pub fn bytes_of(&self, group: &Group) -> u64 {
+        group
+            .files
+            .iter()
+            .map(|it| self.list.files[*it].length)
+            .sum()
     }
 
     /// Adds an entry. For a folder, returns the prefix of its entries.

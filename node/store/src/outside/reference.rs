@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -78,7 +78,8 @@ impl HashedFile {
         Self::by(Algorithm::Sha256, file, limit).await
     }
 
-    /// Like [`Self::of`], for another kind of digest.
+    /// Like [`Self::of`], for another kind of digest. The file's offset follows the work, so that the process which has
+    /// passed the descriptor can show the progress.
     ///
     /// # Errors
     /// The same.
@@ -103,6 +104,7 @@ impl HashedFile {
                     whole.update(&bytes);
                     blocks.push(BlockDigest::of(&bytes));
                 }
+                (&file).seek(SeekFrom::Start(bytes.end))?;
                 Ok::<_, io::Error>((file, whole, blocks))
             };
             (file, whole, blocks) = spawn_blocking(slice).await??;
