@@ -120,6 +120,14 @@ fn an_earlier_hosts_version_makes_room() {
 }
 
 #[test]
+fn one_kept_version_needs_share_space_once() {
+    let cluster = Cluster::start(&["cache-size = '2500K'"]);
+    let [node] = cluster.each();
+    let [.., newest] = [1, 2, 3].map(|step| publish(node, step, &["--keep=1", "--wait"]));
+    assert_eq!(versions(node), [newest]);
+}
+
+#[test]
 fn a_refusal_names_a_value_that_works() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

@@ -206,9 +206,17 @@ async fn make_way(
         given_up.all.extend(spare.next().map(|it| it.share.id));
     }
     let bytes = files.iter().map(|it| it.length).sum();
+    // Without replicas the new version is acknowledged at once, and `--keep 1` then ends this host's others.
+    let is_alone = new.replicas == 0 && new.keep == Some(1);
+    let replaced: Vec<_> = earlier
+        .iter()
+        .filter(|(job, _)| is_alone && job.asking_host == jobs.cx.node.peer())
+        .map(|(job, _)| job.id)
+        .collect();
     loop {
-        let (ended, _) = ends(jobs, new, &given_up.all);
+        let (mut ended, _) = ends(jobs, new, &given_up.all);
         let allowed = check_limits(shares, (new, files), ttl, &ended);
+        ended.extend(&replaced);
         let fits = jobs::keeping::check_room(jobs, files, bytes, &Vec::from_iter(ended)).await;
         let Err(refusal) = allowed.and(fits) else {
             return Ok(given_up);
