@@ -199,9 +199,12 @@ async fn make_way(
     // The name would drop its oldest version, even if that is the only acknowledged one.
     let is_full = earlier.len() >= KEPT_VERSIONS && earlier.iter().all(|(_, it)| !new.repeats(it));
     if is_full
-        && earlier
-            .last()
-            .is_some_and(|(job, _)| job.asking_host == jobs.cx.node.peer())
+        && let Some(((oldest, _), later)) = earlier.split_last()
+        && (oldest.asking_host == jobs.cx.node.peer()
+            || new.owner_key.is_some()
+                && !later
+                    .iter()
+                    .any(|(job, _)| shares.versions.is_acknowledged(job.id)))
     {
         given_up.all.extend(spare.next().map(|it| it.share.id));
     }

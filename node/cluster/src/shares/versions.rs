@@ -74,6 +74,10 @@ impl Versions {
         self.known.lock().get(&id).cloned().unwrap_or_default()
     }
 
+    pub(super) fn is_acknowledged(&self, id: u32) -> bool {
+        self.of(id).is_acknowledged == Some(true)
+    }
+
     /// Notes a `new` share. If it has the content of one that it has `ended`, it stands in for that one's promise.
     pub(super) fn add(&self, new: &Share, ended: &[Version], notes: Vec<String>) {
         let is_promised = ended.iter().any(|(_, old)| {
@@ -335,8 +339,7 @@ pub(super) async fn follow(shares: Arc<Shares>) {
         for mut versions in names.into_values() {
             let (job, newest) = versions.remove(0);
             let has_surplus = versions.len() >= newest.keep.unwrap_or(KEPT_VERSIONS);
-            let is_open =
-                newest.replicas > 0 && shares.versions.of(job.id).is_acknowledged != Some(true);
+            let is_open = newest.replicas > 0 && !shares.versions.is_acknowledged(job.id);
             let has_earlier = versions.iter().any(|(job, _)| is_own(job));
             if has_earlier && is_own(&job) {
                 Box::pin(make_room_for_deleted(&shares, &job, &newest)).await;
