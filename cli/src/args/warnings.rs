@@ -38,6 +38,7 @@ pub(crate) fn of_get(args: &GetArgs) -> Vec<String> {
         cluster_key: args.node.cluster_key.clone(),
         cacert: args.options.cacert.clone(),
         total_limit: variable("total-limit").and_then(|text| text.parse().ok()),
+        cache_size: variable("cache-size").and_then(|text| text.parse().ok()),
         local_limit: args.options.local_limit.clone(),
         ..NodeArgs::default()
     };

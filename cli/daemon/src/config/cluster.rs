@@ -8,7 +8,7 @@ use dfnode_node::store::Portion;
 use toml::{Table, Value};
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{Origin, Settings, overlay, table_of};
+use super::{Origin, Settings, overlay, table_of, warnings};
 use crate::log;
 use crate::settings::{NodeArgs, Scope, keys, keys_with};
 
@@ -67,6 +67,9 @@ fn risk(values: NodeArgs) -> Option<String> {
             "a host empties its cache once other files take {}% of its disk",
             100 - percent
         ));
+    }
+    if let Some(portion) = values.keep_free.or(values.share_space) {
+        return warnings::portion(portion).err();
     }
     let ttl = values.cache_ttl.filter(|it| it.0 < SHORT_TTL)?;
     Some(format!(

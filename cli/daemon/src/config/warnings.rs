@@ -3,7 +3,13 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use dfnode_node::store::Portion;
+
 use crate::settings::{NodeArgs, Rate, variable_of};
+
+/// A size or a rate below these numbers of bytes has probably lost its unit.
+const TINY_SIZE: u64 = 100_000;
+const TINY_RATE: u64 = 1000;
 
 /// A setting's key, and the warning about its value if the value is set.
 type Checked = (&'static str, Option<Result<(), String>>);
@@ -29,7 +35,7 @@ pub fn of_node(typed: &NodeArgs, file: Option<&(PathBuf, NodeArgs)>) -> Vec<Stri
     warnings
 }
 
-fn check(values: &NodeArgs) -> [Checked; 7] {
+fn check(values: &NodeArgs) -> [Checked; 12] {
     [
         ("data", values.data.as_deref().map(path)),
         ("extra-socket", values.extra_socket.as_deref().map(path)),
@@ -38,6 +44,11 @@ fn check(values: &NodeArgs) -> [Checked; 7] {
         ("cacert", values.cacert.as_deref().map(path)),
         ("total-limit", values.total_limit.as_ref().map(rate)),
         ("local-limit", values.local_limit.as_ref().map(rate)),
+        ("child-limit", values.child_limit.as_ref().map(rate)),
+        ("cache-size", values.cache_size.map(|it| size(it.0))),
+        ("keep-free", values.keep_free.map(portion)),
+        ("keep-free-in-use", values.keep_free_in_use.map(portion)),
+        ("share-space", values.share_space.map(portion)),
     ]
 }
 
@@ -58,7 +69,26 @@ pub fn with_origins(checked: &[Checked]) -> Vec<String> {
 }
 
 fn rate(rate: &Rate) -> Result<(), String> {
-    rate.warning.clone().map_or(Ok(()), Err)
+    match rate.bytes.get() {
+        bytes @ ..TINY_RATE => Err(format!(
+            "`{bytes}` is read as bytes per second; 100 MB a second is written 100M"
+        )),
+        _ => rate.warning.clone().map_or(Ok(()), Err),
+    }
+}
+
+fn size(bytes: u64) -> Result<(), String> {
+    if (1..TINY_SIZE).contains(&bytes) {
+        return Err(format!("`{bytes}` is read as bytes; 50 GB is written 50G"));
+    }
+    Ok(())
+}
+
+pub(super) fn portion(portion: Portion) -> Result<(), String> {
+    match portion {
+        Portion::Size(bytes) => size(bytes.0).map_err(|what| what + ", and a fifth is written 20%"),
+        Portion::Percent(_) => Ok(()),
+    }
 }
 
 /// Warns about a path with a part that only a shell expands.
@@ -78,6 +108,17 @@ pub fn path(path: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_forgotten_unit_is_reported() {
+        for (text, count) in [
+            ("cache-size = 500\nkeep-free = '20'\ntotal-limit = 100", 3),
+            ("cache-size = 5000000\nkeep-free = 0\nshare-space = '5%'", 0),
+        ] {
+            let values: NodeArgs = toml::from_str(text).unwrap();
+            assert_eq!(of_node(&values, None).len(), count, "{text}");
+        }
+    }
 
     #[test]
     fn only_parts_that_shells_expand_are_reported() {
