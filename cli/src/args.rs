@@ -90,7 +90,7 @@ pub(crate) enum Command {
     Setup(SetupArgs),
     /// Check the node, its cluster and this host's container engines, and say how to fix each problem
     Doctor(DoctorArgs),
-    /// Check or print the configuration, or change the cluster's settings
+    /// Check, print or change the settings of this host or the cluster
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Run the driver that gives Kubernetes pods models, folders and shares as volumes
@@ -194,6 +194,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("config check", "check this host's configuration"),
     ("config check --config new.toml", "check a file before installing it"),
     ("config print", "show each setting and its origin"),
+    ("config set join=host-a", "change this host's file"),
     ("config set --cluster cache-ttl=7d", "change all hosts"),
     ("config unset --cluster cache-ttl", "take that back"),
     ("config list", "list the cluster's settings"),
@@ -309,9 +310,9 @@ pub(crate) enum ConfigCommand {
     Check(Box<NodeArgs>),
     /// Print each setting that `dfnode run` would use, and where it comes from
     Print(Box<NodeArgs>),
-    /// Set a live setting for the whole cluster or a zone
+    /// Change settings in this host's file, or with --cluster for all hosts
     Set(SettingArgs),
-    /// Take back a setting of the cluster
+    /// Take back settings of this host, or with --cluster of the cluster
     Unset(SettingArgs),
     /// List the cluster's settings
     List(SteerArgs),

@@ -1,5 +1,6 @@
 //! `dfnode config check` and `dfnode config print`.
 
+pub(crate) mod edit;
 mod render;
 
 use std::time::Duration;

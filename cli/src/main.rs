@@ -143,6 +143,12 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             run_on(runtime, config_command::print(settings))
         }
+        Command::Config(ConfigCommand::Set(args)) if !args.cluster => {
+            config_command::edit::set(&args)
+        }
+        Command::Config(ConfigCommand::Unset(args)) if !args.cluster => {
+            config_command::edit::unset(&args)
+        }
         Command::Config(ConfigCommand::Set(args)) => {
             run_on(one_thread(&cli.log)?, steer::settings::set(args))
         }

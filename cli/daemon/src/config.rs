@@ -4,6 +4,7 @@
 
 mod certificates;
 pub(crate) mod cluster;
+pub mod edit;
 mod file;
 mod folders;
 mod parse;

@@ -313,16 +313,20 @@ pub(crate) enum GrantedRole {
 /// Arguments of `dfnode config set` and `unset`.
 #[derive(Debug, Args)]
 pub(crate) struct SettingArgs {
-    /// For `set`, KEY=VALUE with a live setting, such as `total-limit=100M`; for `unset`, the key
-    #[arg(value_name = "SETTING")]
-    pub(crate) setting: String,
+    /// For `set`, KEY=VALUE, such as `total-limit=100M` or `join=peer-a,peer-b`; for `unset`, the key
+    #[arg(value_name = "SETTING", required = true)]
+    pub(crate) settings: Vec<String>,
 
-    /// For every host that does not set the key itself; this command changes no host's own file
-    #[arg(long, required = true)]
+    /// The configuration file [default: /etc/dfnode/dfnode.toml]
+    #[arg(long, value_name = "FILE", env = "DFNODE_CONFIG")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// Change one live setting for every host that does not set the key itself, instead of this host's file
+    #[arg(long)]
     pub(crate) cluster: bool,
 
     /// Only for the hosts in this zone
-    #[arg(long, value_name = "ZONE")]
+    #[arg(long, value_name = "ZONE", requires = "cluster")]
     pub(crate) zone: Option<String>,
 
     #[command(flatten)]

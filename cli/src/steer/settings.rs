@@ -14,7 +14,7 @@ use crate::exit::{Exit, Failure};
 use crate::print;
 
 pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
-    let Some((key, value)) = args.setting.split_once('=') else {
+    let Some((key, value)) = only_setting(&args)?.split_once('=') else {
         return Err(Failure::usage("write KEY=VALUE, such as total-limit=100M"));
     };
     let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
@@ -36,10 +36,17 @@ pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
 
 pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, Failure> {
     let request = UnsetSetting {
-        key: args.setting,
+        key: only_setting(&args)?.to_owned(),
         zone: args.zone,
     };
     Steer::of(&args.common).await?.write(request).await
+}
+
+fn only_setting(args: &SettingArgs) -> Result<&str, Failure> {
+    match args.settings.as_slice() {
+        [setting] => Ok(setting),
+        _ => Err(Failure::usage("--cluster takes one setting at a time")),
+    }
 }
 
 pub(crate) async fn list(args: SteerArgs) -> Result<Exit, Failure> {

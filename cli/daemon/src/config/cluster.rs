@@ -22,6 +22,12 @@ const SHORT_TTL: Duration = Duration::from_mins(10);
 /// Checks a setting for the cluster, and fails with a message for the user. Returns the warning about its value.
 pub(crate) fn check(key: &str, text: &str) -> Result<Option<String>, String> {
     let value = value_of(key, text)?;
+    check_level(key, &value)?;
+    Ok(only(key, &value).ok().and_then(risk))
+}
+
+/// Refuses a misspelt level for `log-level`.
+pub(super) fn check_level(key: &str, value: &Value) -> Result<(), String> {
     // The log filter would take any other word for a module's name, which would silence the log of every host.
     if key == "log-level"
         && let Some(word) = value.as_str()
@@ -33,7 +39,7 @@ pub(crate) fn check(key: &str, text: &str) -> Result<Option<String>, String> {
             "`{word}` is not a log level; write error, warn, info, debug or trace, or MODULE=LEVEL"
         ));
     }
-    Ok(only(key, &value).ok().and_then(risk))
+    Ok(())
 }
 
 /// Says how the one value that is set would stall or empty a cluster.
@@ -106,9 +112,13 @@ pub(crate) fn check_key(key: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads a value that is written as its flag takes it, or in TOML.
 fn value_of(key: &str, text: &str) -> Result<Value, String> {
     check_key(key)?;
+    read_value(key, text)
+}
+
+/// Reads a value that is written as its flag takes it, or in TOML.
+pub(super) fn read_value(key: &str, text: &str) -> Result<Value, String> {
     let parse = |value: &Value| only(key, value);
     let takes_list = parse(&Value::Array(Vec::new())).is_ok();
     let typed = text

@@ -1,0 +1,98 @@
+//! `dfnode config set` and `unset` for this host's file.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::Path;
+
+use anyhow::anyhow;
+use dfnode_node::{folder, trusted_path};
+use tempfile::NamedTempFile;
+
+use crate::args::SettingArgs;
+use crate::config::edit::edit;
+use crate::config::{DEFAULT_PATH, absolute};
+use crate::exit::{Exit, Failure};
+use crate::{print, text_file};
+
+pub(crate) fn set(args: &SettingArgs) -> Result<Exit, Failure> {
+    let mut changes = Vec::new();
+    for setting in &args.settings {
+        let Some((key, value)) = setting.split_once('=') else {
+            return Err(Failure::usage("write KEY=VALUE, such as join=peer-a"));
+        };
+        changes.push((key.trim(), Some(value.trim())));
+    }
+    change(args, &changes)
+}
+
+pub(crate) fn unset(args: &SettingArgs) -> Result<Exit, Failure> {
+    let changes: Vec<_> = args.settings.iter().map(|key| (key.trim(), None)).collect();
+    change(args, &changes)
+}
+
+fn change(args: &SettingArgs, changes: &[(&str, Option<&str>)]) -> Result<Exit, Failure> {
+    if args.common.data_dir.data.is_some() && args.config.is_none() {
+        return Err(Failure::usage(
+            "add --cluster to change that node's cluster, or name its file with --config",
+        ));
+    }
+    let named = args.config.clone().unwrap_or_else(|| DEFAULT_PATH.into());
+    let name = named.display();
+    let failed = |error: io::Error| {
+        let advice = if error.kind() == io::ErrorKind::PermissionDenied {
+            "; run this as root, or name another file with --config"
+        } else {
+            ""
+        };
+        anyhow!("cannot change {name}: {error}{advice}")
+    };
+    let path = if named.exists() {
+        trusted_path::check(&named).map_err(failed)?;
+        named.canonicalize().map_err(failed)?
+    } else {
+        absolute(&named)
+    };
+    let Some(parent) = path.parent().filter(|_| path.is_file() || !path.exists()) else {
+        return Err(Failure::usage(format!("{name} is not a regular file")));
+    };
+    if !parent.exists() {
+        folder::make_trusted(parent, 0o755).map_err(failed)?;
+    }
+    // Two commands at once must not lose a change. Some file systems cannot lock a folder.
+    let _turn = File::open(parent).and_then(|it| it.lock().map(|()| it));
+    let text = path.exists().then(|| text_file::read(&path)).transpose()?;
+    let text = text.unwrap_or_default();
+    let edited = edit(&named, &text, changes).map_err(Failure::usage)?;
+    let is_changed = edited.text != text;
+    if is_changed {
+        replace(parent, &path, &edited.text).map_err(failed)?;
+    }
+    print::warnings(&edited.warnings);
+    if args.common.json {
+        print::json(&serde_json::json!({"file": name.to_string(), "changed": is_changed}))
+    } else if is_changed {
+        print::line(format!(
+            "changed {name}; reload or restart the node to apply it"
+        ))
+    } else {
+        print::line(format!("nothing has to change in {name}"))
+    }
+}
+
+/// Replaces the file in one step, and keeps its owner and mode.
+fn replace(parent: &Path, path: &Path, text: &str) -> io::Result<()> {
+    let mut draft = NamedTempFile::new_in(parent)?;
+    draft.write_all(text.as_bytes())?;
+    let mode = match fs::metadata(path) {
+        Ok(old) => {
+            fchown(draft.as_file(), Some(old.uid()), Some(old.gid()))?;
+            old.permissions()
+        }
+        Err(_) => Permissions::from_mode(0o644),
+    };
+    draft.as_file().set_permissions(mode)?;
+    draft.as_file().sync_all()?;
+    draft.persist(path)?;
+    Ok(())
+}
