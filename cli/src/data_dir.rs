@@ -9,7 +9,7 @@ use dfnode_node::trusted_path;
 
 use crate::config::{DEFAULT_PATH, SYSTEM_DATA, data_in_file, user_folders};
 use crate::exit::Failure;
-use crate::print;
+use crate::{print, starting};
 
 /// A possible data folder of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +77,14 @@ impl Search {
     ///
     /// A default folder is used only if it passes [`trusted_path::check`]. A configured one need not.
     pub(crate) async fn find(&self) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
+        if let Ok(found) = self.find_now().await {
+            return Ok(found);
+        }
+        starting::wait().await;
+        self.find_now().await
+    }
+
+    async fn find_now(&self) -> Result<(DataDir, Client), Vec<(DataDir, ClientError)>> {
         static WARNED: Once = Once::new();
         let (configured, usual) = match self {
             Self::Named(named) => (Some(named), Vec::new()),

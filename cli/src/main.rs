@@ -21,6 +21,7 @@ mod problems;
 mod reload;
 mod runtime;
 mod setup;
+mod starting;
 mod steer;
 mod value_parsers;
 mod view;

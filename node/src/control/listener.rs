@@ -66,6 +66,7 @@ impl ControlListener {
             path: path.to_owned(),
             source,
         };
+        // Commands look for this name in `/proc/net/unix`, to see whether a daemon has started.
         let draft = path.with_extension(format!("sock.{}", std::process::id()));
         // A crashed process with the same process id may have left this file.
         let _ = fs::remove_file(&draft);
