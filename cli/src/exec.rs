@@ -3,19 +3,23 @@
 mod bundle;
 mod child;
 pub(crate) mod env;
+mod own_node;
 pub(crate) mod summary;
 pub(crate) mod variables;
 
+use std::path::Path;
 use std::time::Duration;
 
+use dfnode_node::get::Role;
 use dfnode_proxy::{ShowTools, ShowUsage, ToolsView, Usage};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use self::own_node::OwnNode;
 use self::variables::Plan;
 use crate::args::{DataDirArgs, ExecArgs};
 use crate::exit::{Exit, Failure};
-use crate::{client, print};
+use crate::{client, print, starting};
 
 /// How long a node may take to answer before the program runs without it.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,21 +27,50 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs the program, and ends this process as that one ended.
 pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
     bundle::hide_copied_secrets();
-    let plan = ask_node(&args.data_dir).await;
-    let plan = match plan.and_then(|view| Plan::for_this_process(&view)) {
-        Ok(plan) => plan,
+    starting::wait().await;
+    let mut data_dir = DataDirArgs {
+        data: args.node.data.clone(),
+    };
+    let config = args.node.config.as_deref();
+    let mut view = ask_node(&data_dir, config).await;
+    let mut own = None;
+    if view.is_err() && !has_daemon(&data_dir, config).await {
+        match Box::pin(OwnNode::start(&args.node)).await {
+            Ok(Some(node)) => {
+                data_dir.data = Some(node.folder().to_owned());
+                view = ask_node(&data_dir, config).await;
+                own = Some(node);
+            }
+            Ok(None) => {}
+            Err(failure) => view = Err(format!("no node could start: {:#}", failure.error)),
+        }
+    }
+    let (proxy, mut plan) = match view.and_then(|it| Ok((it.proxy, Plan::for_this_process(&it)?))) {
+        Ok(planned) => planned,
         Err(why) => {
             print::note(format!("dfnode: nothing is shared, because {why}"));
+            if let Some(node) = own {
+                Box::pin(node.stop()).await;
+            }
             child::replace_this_process(&args.command)
         }
     };
     for limit in &plan.limits {
         print::note(format!("dfnode: {limit}"));
     }
-    let before = usage(&args.data_dir).await;
-    let ending = child::run(&args.command, &plan.variables).await;
+    let before = usage(&data_dir, config).await;
+    let ending = if let Some(node) = &mut own {
+        let folder = node.folder().display().to_string();
+        plan.variables.push(("DFNODE_DATA", folder));
+        tokio::select! {
+            ending = child::run(&args.command, &plan.variables) => ending,
+            never = Box::pin(node.keep_running(proxy)) => match never {},
+        }
+    } else {
+        child::run(&args.command, &plan.variables).await
+    };
     if !args.quiet {
-        let lines = match before.zip(usage(&args.data_dir).await) {
+        let lines = match before.zip(usage(&data_dir, config).await) {
             Some((before, after)) => summary::lines(&after.since(&before)),
             None => vec!["the node has stopped answering; see `dfnode doctor`".to_owned()],
         };
@@ -45,13 +78,27 @@ pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
             print::note(format!("dfnode: {line}"));
         }
     }
+    if let Some(node) = own {
+        Box::pin(node.serve_others(ending.is_success(), args.quiet)).await;
+        Box::pin(node.stop()).await;
+    }
     ending.repeat()
 }
 
-/// Returns what the node's proxy offers, or why it cannot be used.
-async fn ask_node(data_dir: &DataDirArgs) -> Result<ToolsView, String> {
+/// Whether a daemon runs here, even one that does not answer.
+async fn has_daemon(data_dir: &DataDirArgs, config: Option<&Path>) -> bool {
     let asking = async {
-        let node = client::node(data_dir).await;
+        let (_, mut client) = client::node_of(data_dir, config).await.ok()?;
+        Some(client.status().await.ok()?.role)
+    };
+    let role = timeout(NODE_TIMEOUT, asking).await;
+    matches!(role, Ok(Some(Role::Daemon)) | Err(_))
+}
+
+/// Returns what the node's proxy offers, or why it cannot be used.
+async fn ask_node(data_dir: &DataDirArgs, config: Option<&Path>) -> Result<ToolsView, String> {
+    let asking = async {
+        let node = client::node_of(data_dir, config).await;
         let (_, mut client) = node.map_err(|failure| format!("{:#}", failure.error))?;
         let mut request = ShowTools::default();
         request.wants_authority = true;
@@ -70,9 +117,9 @@ async fn ask_node(data_dir: &DataDirArgs) -> Result<ToolsView, String> {
     timeout(NODE_TIMEOUT, asking).await.unwrap_or_else(silent)
 }
 
-async fn usage(data_dir: &DataDirArgs) -> Option<Usage> {
+async fn usage(data_dir: &DataDirArgs, config: Option<&Path>) -> Option<Usage> {
     let asking = async {
-        let (_, mut client) = client::node(data_dir).await.ok()?;
+        let (_, mut client) = client::node_of(data_dir, config).await.ok()?;
         client.call(&ShowUsage::default()).await.ok()?.ok()
     };
     timeout(NODE_TIMEOUT, asking).await.ok()?

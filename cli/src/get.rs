@@ -3,13 +3,14 @@
 
 pub(crate) mod batch;
 mod dry_run;
-mod embedded;
+pub(crate) mod embedded;
 mod file;
 mod hub_tree;
 mod idle;
 mod keep;
 mod listed;
 mod listing;
+mod meeting;
 mod name;
 mod netrc;
 mod node;

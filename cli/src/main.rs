@@ -32,7 +32,6 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use dfnode_daemon::{config, exit, log, signals, text_file, threads};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Builder;
 
 use args::{
@@ -40,7 +39,7 @@ use args::{
 };
 use config::{Flags, Settings};
 use exit::{Exit, Failure};
-use runtime::{one_thread, run_on};
+use runtime::{one_thread, raise_file_limit, run_on};
 
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
@@ -74,17 +73,6 @@ fn dfnode(words: &[OsString]) -> Result<Exit, Failure> {
         raise_file_limit();
     }
     dispatch(cli, leaf(&matches))
-}
-
-/// Raises the open file limit to the hard limit, because every caller and peer needs descriptors.
-fn raise_file_limit() {
-    let most = getrlimit(Resource::Nofile).maximum;
-    let limit = Rlimit {
-        current: most,
-        maximum: most,
-    };
-    // On failure the current limit stays.
-    let _ = setrlimit(Resource::Nofile, limit);
 }
 
 fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {

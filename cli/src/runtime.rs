@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dfnode_daemon::log;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::args::LogArgs;
@@ -28,6 +29,17 @@ pub(crate) fn run_on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T
 pub(crate) fn one_thread(log: &LogArgs) -> Result<Runtime, Failure> {
     log::start(log.log_format, log.log_level.as_deref(), log::QUIET_LEVEL)?;
     Ok(Builder::new_current_thread().enable_all().build()?)
+}
+
+/// Raises the open file limit to the hard limit, because every caller and peer needs descriptors.
+pub(crate) fn raise_file_limit() {
+    let most = getrlimit(Resource::Nofile).maximum;
+    let limit = Rlimit {
+        current: most,
+        maximum: most,
+    };
+    // On failure the current limit stays.
+    let _ = setrlimit(Resource::Nofile, limit);
 }
 
 #[cfg(test)]

@@ -80,6 +80,9 @@ pub struct StartOptions {
     /// Whether the node joins only once it has its card. Members take a node without one for an older release.
     #[doc(hidden)]
     pub awaits_card: bool,
+    /// How long downloads wait for a silent join address, if its node may be starting too.
+    #[doc(hidden)]
+    pub join_patience: Duration,
 }
 
 impl StartOptions {
@@ -95,6 +98,7 @@ impl StartOptions {
             policy: None,
             answers_later: false,
             awaits_card: false,
+            join_patience: Duration::ZERO,
         }
     }
 }
@@ -231,7 +235,7 @@ impl Node {
             store: Arc::downgrade(&store),
         };
         let (gossip, tracker) = resources.machines(&config, now);
-        let joining = Joining::new(now, &config, options.awaits_card);
+        let joining = Joining::new(now, &config, options.awaits_card, options.join_patience);
         let discovery = start_discovery(&config, &joining, &resources.transport);
         let transport = resources.transport;
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());

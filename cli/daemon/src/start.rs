@@ -17,8 +17,8 @@ use dfnode_node::identity::IdentityError;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::parent::ParentConfig;
 use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
-use dfnode_node::{Config, StartError, StartOptions};
-use dfnode_proxy::Config as ProxyConfig;
+use dfnode_node::{Config, Handle, StartError, StartOptions};
+use dfnode_proxy::{Config as ProxyConfig, Proxy};
 use rustix::io::Errno;
 
 use crate::config::{FOLDER_MODE, Origin, Settings, absolute, certificates, routes};
@@ -190,6 +190,17 @@ pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, F
         config.cacert.push(pem);
     }
     Ok(Some(config))
+}
+
+/// Starts a proxy at `listen` for a node that is no daemon.
+pub async fn start_proxy_at(
+    listen: SocketAddr,
+    settings: &Settings,
+    node: Handle,
+) -> Result<Proxy, Failure> {
+    let mut config = proxy_config(settings)?.context("the setting `proxy` is off")?;
+    config.listen = listen;
+    Ok(Proxy::start_with(config, settings.values.tools(), node).await?)
 }
 
 /// Whether the start failed because another process has locked the data folder.

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Args, ValueEnum};
 
-use super::DataDirArgs;
+use super::{DataDirArgs, EmbeddedArgs};
 
 /// Arguments of `dfnode exec`.
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub(crate) struct ExecArgs {
     pub(crate) quiet: bool,
 
     #[command(flatten)]
-    pub(crate) data_dir: DataDirArgs,
+    pub(crate) node: EmbeddedArgs,
 }
 
 /// Arguments of `dfnode env`.

@@ -205,7 +205,7 @@ pub(crate) struct NetrcArgs {
     pub(crate) netrc_optional: bool,
 }
 
-/// Selects the node to use, and configures the embedded node that `get` starts if none is running.
+/// Selects the node to use, and configures the embedded node that `get` or `exec` starts if none is running.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Node")]
 pub(crate) struct EmbeddedArgs {
@@ -213,7 +213,7 @@ pub(crate) struct EmbeddedArgs {
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
 
-    /// If no node runs on this host: join the cluster through this member
+    /// If no node runs on this host: join the cluster through this member [default: under `srun`, its first host]
     #[arg(long, value_name = "HOST[:PORT]", action = ArgAction::Append)]
     pub(crate) join: Vec<Endpoint>,
 

@@ -13,6 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::variables::Variable;
 use crate::print;
+use crate::runtime::raise_file_limit;
 
 /// The exit codes of shells.
 const CANNOT_RUN: i32 = 126;
@@ -26,6 +27,10 @@ const FROM_OTHERS: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::USR1, Signa
 pub(super) struct Ending(ExitStatus);
 
 impl Ending {
+    pub(super) fn is_success(&self) -> bool {
+        self.0.success()
+    }
+
     pub(super) fn repeat(self) -> ! {
         let killed = self.0.signal().map(|signal| KILLED + signal);
         std::process::exit(self.0.code().or(killed).unwrap_or(CANNOT_RUN))
@@ -55,6 +60,8 @@ pub(super) async fn run(words: &[OsString], variables: &[Variable]) -> Ending {
     let mut command = tokio::process::Command::from(command_of(words));
     command.envs(variables.iter().map(|(name, value)| (name, value)));
     let mut child = command.spawn().unwrap_or_else(|error| fail(words, &error));
+    // A node in this process needs descriptors, but the program must not inherit that limit.
+    raise_file_limit();
     let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     // The handlers come after the program has started, so that it still ignores what this process ignored.
     let listen = |kind: Signal| {

@@ -33,7 +33,7 @@ pub(crate) async fn command(args: &EnvArgs) -> Result<Exit, Failure> {
         ));
     }
     let node = async || {
-        let view = ask_node(&args.data_dir).await;
+        let view = ask_node(&args.data_dir, None).await;
         view.map_err(|why| Failure::new(Exit::Other, anyhow!(why)))
     };
     let plan = match (args.format, address) {
@@ -44,7 +44,7 @@ pub(crate) async fn command(args: &EnvArgs) -> Result<Exit, Failure> {
             return print::text(&bundle::joined(&bundle::system_roots(), &authority));
         }
         (EnvFormat::Shell, _) => {
-            let view = ask_node(&args.data_dir).await;
+            let view = ask_node(&args.data_dir, None).await;
             // A login script must go on, and programs then work without the node.
             view.and_then(|view| Plan::for_this_process(&view))
                 .unwrap_or_else(|why| Plan {

@@ -1,7 +1,8 @@
-//! The node that `dfnode get` runs in-process when no node is running on this host.
+//! The node that `dfnode get` or `exec` runs in-process when no node is running on this host.
 
 use std::ffi::OsString;
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -9,16 +10,17 @@ use std::time::Duration;
 use dfnode_daemon::identity;
 use dfnode_daemon::key::{self, Membership};
 use dfnode_daemon::start::{
-    is_folder_in_use, is_folder_unusable, make_folder, node_config, start_options,
+    is_folder_in_use, is_folder_unusable, make_folder, node_config, start_options, start_proxy_at,
 };
 use dfnode_daemon::threads::Threads;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
 use dfnode_node::{Handle, Node, WarningKind};
+use dfnode_proxy::Proxy;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::progress::Progress;
+use super::meeting::{self, START_SPREAD};
 use crate::args::EmbeddedArgs;
 use crate::config::{Origin, Settings, fallback_folders};
 use crate::exit::{Exit, Failure};
@@ -47,7 +49,7 @@ const ALONE_IN_POD: &str = "downloading without peers: this pod does not see its
 
 /// An in-process node. It has its own runtime, because `get` is otherwise single-threaded.
 #[derive(Debug)]
-pub(super) struct Embedded {
+pub(crate) struct Embedded {
     threads: Threads,
     handle: Handle,
     /// Yields whether the node has stopped in order to start again with a new identity.
@@ -56,11 +58,13 @@ pub(super) struct Embedded {
     /// not expect a cache there.
     fallback: Option<PathBuf>,
     plan: Box<Plan>,
+    /// When the node started, if it is the one that other hosts' commands join.
+    first_since: Option<Instant>,
 }
 
 /// Why the embedded node did not start.
 #[derive(Debug)]
-pub(super) enum EmbeddedError {
+pub(crate) enum EmbeddedError {
     /// Another process has locked the folder. Its control socket should appear shortly.
     Busy,
     /// The folder's file system is full or lacks locks, links or sockets, or a node on another host uses the folder.
@@ -78,9 +82,9 @@ impl From<Failure> for EmbeddedError {
 
 /// The settings and membership of the node. They are read once, because the key may come from a pipe.
 #[derive(Debug, Clone)]
-struct Plan {
-    settings: Settings,
-    membership: Membership,
+pub(crate) struct Plan {
+    pub(crate) settings: Settings,
+    pub(crate) membership: Membership,
     /// Why the node runs outside the configured cluster.
     excluded: Option<String>,
     /// Whether an earlier node of this download has replaced its identity.
@@ -89,7 +93,7 @@ struct Plan {
 
 impl Plan {
     /// A user who may not read the host's key downloads alone, unless the command line asks for the cluster.
-    fn new(args: &EmbeddedArgs) -> Result<Self, Failure> {
+    pub(crate) fn new(args: &EmbeddedArgs) -> Result<Self, Failure> {
         let mut settings = settings(args)?;
         let (membership, excluded) = match key::membership(&settings) {
             Err(failure) if is_denied(&failure) && cluster_flags(args).is_none() => {
@@ -100,6 +104,13 @@ impl Plan {
             }
             found => (found?, None),
         };
+        let values = &mut settings.values;
+        if values.join.is_empty()
+            && values.join_file.is_none()
+            && !matches!(membership, Membership::Alone)
+        {
+            values.join.extend(meeting::first_slurm_host());
+        }
         Ok(Self {
             settings,
             membership,
@@ -115,7 +126,7 @@ impl Plan {
     }
 
     /// Whether the user chose the data folder, and so should hear that it cannot be used.
-    fn has_chosen_folder(&self) -> bool {
+    pub(crate) fn has_chosen_folder(&self) -> bool {
         matches!(
             self.settings.origin("data"),
             Origin::Flag(_) | Origin::Variable(_)
@@ -131,12 +142,24 @@ impl Embedded {
     }
 
     async fn start_as(plan: &Plan) -> Result<Self, EmbeddedError> {
-        match Self::start_in(plan.settings.data.clone(), plan).await {
-            Err(EmbeddedError::Unusable(failure)) => {
-                Ok(Self::start_in_fallback(plan, failure).await?)
+        let settings = &plan.settings;
+        let why = if settings.values.data.is_none()
+            && !settings.values.join.is_empty()
+            && meeting::is_on_network(&settings.data)
+        {
+            let folder = settings.data.display();
+            anyhow::anyhow!("{folder} is on a network file system; name a local folder with --data")
+                .into()
+        } else {
+            match Box::pin(Self::start_in(settings.data.clone(), plan)).await {
+                Err(EmbeddedError::Unusable(failure)) => failure,
+                outcome => return outcome,
             }
-            outcome => outcome,
-        }
+        };
+        // With `--data`, a command looks for no node in another folder.
+        let may_share = !matches!(settings.origin("data"), Origin::Flag(_));
+        let started = Self::start_in_fallback(plan, &why, may_share).await;
+        started.unwrap_or(Err(EmbeddedError::Failed(why)))
     }
 
     /// Starts the node in a fallback folder. Returns `why` if none works.
@@ -144,22 +167,33 @@ impl Embedded {
         args: &EmbeddedArgs,
         why: Failure,
     ) -> Result<Self, Failure> {
-        Self::start_in_fallback(&Plan::new(args)?, why).await
+        let started = Self::start_in_fallback(&Plan::new(args)?, &why, false).await;
+        started.and_then(Result::ok).ok_or(why)
     }
 
-    async fn start_in_fallback(plan: &Plan, why: Failure) -> Result<Self, Failure> {
+    /// Returns `None` if no folder works. With `may_share`, it stops at one in which another command runs a node.
+    async fn start_in_fallback(
+        plan: &Plan,
+        why: &Failure,
+        may_share: bool,
+    ) -> Option<Result<Self, EmbeddedError>> {
         for folder in fallback_folders() {
-            if let Ok(mut started) = Self::start_in(folder.clone(), plan).await {
-                started.fallback = Some(folder.clone());
-                let why = format!("{:#}", why.error);
-                tracing::warn!(folder = %folder.display(), why, "cannot use the data folder; using a temporary one for this download");
-                return Ok(started);
+            match Box::pin(Self::start_in(folder.clone(), plan)).await {
+                Ok(mut started) => {
+                    started.fallback = Some(folder.clone());
+                    let why = format!("{:#}", why.error);
+                    tracing::warn!(folder = %folder.display(), why, "cannot use the data folder; using a temporary one for this download");
+                    return Some(Ok(started));
+                }
+                Err(EmbeddedError::Busy) if may_share => return Some(Err(EmbeddedError::Busy)),
+                Err(_) => {}
             }
         }
-        Err(why)
+        None
     }
 
-    async fn start_in(data: PathBuf, plan: &Plan) -> Result<Self, EmbeddedError> {
+    /// Starts the node in exactly this folder.
+    pub(crate) async fn start_in(data: PathBuf, plan: &Plan) -> Result<Self, EmbeddedError> {
         let mut settings = plan.settings.clone();
         settings.data = data;
         make_folder(&settings.data).map_err(|failure| {
@@ -169,9 +203,17 @@ impl Embedded {
                 EmbeddedError::Failed(failure)
             }
         })?;
-        let config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
+        let places = meeting::places(&settings).await;
+        let own_port = meeting::own_port(&places);
+        let mut config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
+        if let Some(port) = own_port.filter(|_| settings.values.listen.is_none()) {
+            config.listen.set_port(port);
+        }
         let live = settings.values.live(&config);
-        let options = start_options(&settings, Role::Embedded)?;
+        let mut options = start_options(&settings, Role::Embedded)?;
+        if !places.is_empty() {
+            options.join_patience = START_SPREAD;
+        }
         let threads = Threads::of_node().map_err(Failure::from)?;
         refuse_folder_of_service(&settings)?;
         let started = threads
@@ -183,6 +225,7 @@ impl Embedded {
                 let handle = node.handle();
                 handle.update(|settings| *settings = live).await;
                 dfnode_proxy::answer_without_proxy(&handle);
+                let is_first = own_port == Some(node.listen_addr().port());
                 let stopped = threads.spawn(run(node, settings.data));
                 Ok(Self {
                     threads,
@@ -190,6 +233,7 @@ impl Embedded {
                     stopped,
                     fallback: None,
                     plan: Box::new(plan.clone()),
+                    first_since: is_first.then(Instant::now),
                 })
             }
             Err(error) if is_folder_in_use(&error) => Err(EmbeddedError::Busy),
@@ -205,13 +249,20 @@ impl Embedded {
         }
     }
 
+    /// Starts a proxy on the node's threads.
+    pub(crate) async fn start_proxy(&self, listen: SocketAddr) -> Result<Proxy, Failure> {
+        let (plan, node) = (self.plan.clone(), self.handle.clone());
+        let start = async move { Box::pin(start_proxy_at(listen, &plan.settings, node)).await };
+        self.threads.spawn(start).await?
+    }
+
     /// Returns the node's handle.
     pub(super) const fn handle(&self) -> &Handle {
         &self.handle
     }
 
     /// Explains why the node has not joined its cluster, or had to start again to do so.
-    pub(super) async fn join_problems(&self) -> Vec<String> {
+    pub(crate) async fn join_problems(&self) -> Vec<String> {
         let warnings = timeout(STATUS_TIMEOUT, self.handle.warnings()).await;
         let warnings = warnings.into_iter().flatten();
         let joins = warnings.filter(|warning| warning.kind == WarningKind::Join);
@@ -223,20 +274,23 @@ impl Embedded {
             .collect()
     }
 
-    /// Keeps uploading until the node has been idle for the given time. By default, only a node with peers waits.
-    pub(super) async fn linger(&self, idle_time: Option<Duration>, progress: &Progress) {
+    /// Keeps uploading until the node has been idle for the given time. By default, only a node with peers waits,
+    /// and one that other hosts may still want to join.
+    pub(crate) async fn linger(&self, idle_time: Option<Duration>, note: impl FnOnce(&str)) {
+        let first_since = self.first_since.filter(|_| idle_time.is_none());
+        let expects_peers = || first_since.is_some_and(|since| since.elapsed() < START_SPREAD);
         let enough = match idle_time {
             Some(idle_time) => idle_time,
-            None if self.has_peers().await => DEFAULT_LINGER,
+            None if expects_peers() || self.has_peers().await => DEFAULT_LINGER,
             None => return,
         };
         if enough.is_zero() {
             return;
         }
         let is_idle = || self.handle.idle_for().is_some_and(|idle| idle >= enough);
-        progress.note("uploading to peers until they are done; press Ctrl-C to stop");
+        note("uploading to peers until they are done; press Ctrl-C to stop");
         let left = async {
-            while !is_idle() && !self.stopped.is_finished() {
+            while (expects_peers() || !is_idle()) && !self.stopped.is_finished() {
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -247,7 +301,7 @@ impl Embedded {
     }
 
     /// Shuts down gracefully: notifies peers and flushes verified data. A cache in a fallback folder is removed.
-    pub(super) async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.end().await;
     }
 

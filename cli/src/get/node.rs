@@ -288,11 +288,14 @@ impl NodeFinder {
         }
         let notes = match (&self.embedded, &self.running, cluster_flags(&self.args)) {
             (Some(embedded), ..) => embedded.join_problems().await,
-            (None, Some(running), Some(flags)) => vec![format!(
-                "ignoring {flags}: the running node in {} decides which cluster is used; \
+            // The tasks of one job all have the same flags, and one of them runs the node.
+            (None, Some(running), Some(flags)) if role_of(running).await == Some(Role::Daemon) => {
+                vec![format!(
+                    "ignoring {flags}: the running node in {} decides which cluster is used; \
                  to use another cluster, name another folder with --data",
-                running.folder().display()
-            )],
+                    running.folder().display()
+                )]
+            }
             (None, ..) => Vec::new(),
         };
         self.has_noted = !notes.is_empty();

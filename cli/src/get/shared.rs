@@ -80,7 +80,9 @@ impl Shared {
         if let Some(embedded) = embedded {
             if failure.is_none() {
                 embedded
-                    .linger(options.linger.map(|span| span.0), progress)
+                    .linger(options.linger.map(|span| span.0), |note| {
+                        progress.note(note)
+                    })
                     .await;
             }
             embedded.stop().await;

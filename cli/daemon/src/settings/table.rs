@@ -74,7 +74,7 @@ settings! {
     extra_socket: Option<PathBuf>, Restart;
 
     /// The UDP and TCP address for peers [default: port 65000 on all addresses; a free port for a node started by
-    /// `get`]
+    /// `get` or `exec`, unless --join names its own host]
     #[arg(long, value_name = "ADDR", env = "DFNODE_LISTEN")]
     listen: Option<SocketAddr>, Restart;
 

@@ -45,11 +45,13 @@ pub(crate) struct Joining {
     pub(super) awaits_card: bool,
     /// The deadline for pending name lookups.
     names_until: Now,
+    /// Replaces a longer wait once a join address has answered without giving a link.
+    give_up_early_at: Option<Now>,
 }
 
 impl Joining {
     /// Combines the configured members with those that the data folder remembers.
-    pub(crate) fn new(now: Now, config: &Config, awaits_card: bool) -> Self {
+    pub(crate) fn new(now: Now, config: &Config, awaits_card: bool, patience: Duration) -> Self {
         let remembered = Remembered::load(&config.data, &config.keys);
         let is_configured = !config.join.is_empty() || config.join_file.is_some();
         let targets = if is_configured || config.role == Role::Embedded {
@@ -58,7 +60,7 @@ impl Joining {
             remembered.targets().to_vec()
         };
         let give_up_at = if is_configured || !targets.is_empty() {
-            Some(now + JOIN_TIMEOUT)
+            Some(now + JOIN_TIMEOUT.max(patience))
         } else {
             (!remembered.addrs().is_empty()).then(|| now + REJOIN_TIMEOUT)
         };
@@ -72,6 +74,7 @@ impl Joining {
             ready: false,
             awaits_card,
             names_until: give_up_at.unwrap_or(now) + LOOKUP_TIMEOUT,
+            give_up_early_at: (patience > JOIN_TIMEOUT).then(|| now + JOIN_TIMEOUT),
         }
     }
 
@@ -160,7 +163,15 @@ impl Mesh {
                 self.sync_over(link);
                 discovery.tried(candidate, Tried::Member);
             }
-            Err(error) => discovery.failed(candidate, &error),
+            Err(error) => {
+                if candidate.found_by != FoundBy::Mdns
+                    && !matches!(error, ConnectError::Unreachable(_))
+                    && let Some(early) = self.joining.give_up_early_at.take()
+                {
+                    self.joining.give_up_at = self.joining.give_up_at.map(|at| at.min(early));
+                }
+                discovery.failed(candidate, &error);
+            }
         }
     }
 

@@ -159,3 +159,30 @@ fn get_joins_or_says_why_not() {
     assert!(!done.stderr.contains("join"), "{done:#?}");
     assert!(!stores(&guest, &fs::read_to_string(key).unwrap()));
 }
+
+#[test]
+fn gets_share_although_the_first_host_starts_last() {
+    let Some(_turn) = share_turn(&["nginx"]) else {
+        return;
+    };
+    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let origin = Origin::start(lab.source());
+    let content = noise(352, 1_000_000);
+    origin.publish("file", &content);
+    let key = key_file(&lab, "cluster.key");
+    let nodes = [0, 1].map(|index| Node::new(&lab.hosts()[index], Options::default()));
+    let args = ["--join", "peer-a", "--cluster-key", &key, "--linger", "2s"];
+    let [late, early] = nodes
+        .each_ref()
+        .map(|node| node.get_with(&origin.url("file"), &output(node), &args));
+    let early = std::thread::spawn(move || early.run());
+    // This is longer than a daemon waits for its cluster.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let done = [late.run(), early.join().unwrap()];
+    let mut from_peers = 0;
+    for (node, done) in nodes.iter().zip(&done) {
+        expect_right(node, done, &sha256(&content));
+        from_peers += summary(done)["from_peers"].as_u64().unwrap();
+    }
+    assert_eq!(from_peers, 1_000_000, "{done:#?}");
+}

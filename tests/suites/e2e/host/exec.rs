@@ -1,6 +1,7 @@
 //! `dfnode exec` and `dfnode env`, with a real daemon on loopback.
 
 use std::fs;
+use std::net::TcpStream;
 use std::process::Command;
 
 use dfnode_tests::lab::{Finished, Job, Process};
@@ -89,4 +90,52 @@ fn signals_and_exit_codes_are_the_programs() {
     process.signal(Signal::TERM);
     assert_eq!(process.wait().code(), Some(5));
     assert!(process.log().contains("dfnode: nothing was shared"));
+}
+
+#[test]
+fn a_daemon_that_is_starting_is_used() {
+    let folder = TempDir::new().unwrap();
+    let words = "run --open --no-mdns --listen=127.0.0.1:0 --advertise=127.0.0.1 --proxy=127.0.0.1:0 --status=off";
+    let _daemon = Process::start(&mut dfnode(&folder, words), &folder.path().join("log"));
+    let ran = run(exec(&folder, "echo $HF_ENDPOINT"), &[]);
+    assert!(ran.stdout.ends_with("/hf\n"), "{}", ran.stderr);
+}
+
+#[test]
+fn tasks_keep_one_node_until_the_last_ends() {
+    let folder = TempDir::new().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let task = |name: &str| {
+        let script = format!(
+            "echo proxy=$HF_ENDPOINT; until [ -e {name}.end ] || [ ! -e {name} ]; do /bin/sleep 0.1; done"
+        );
+        let mut command = exec(&folder, &script);
+        command.envs([
+            ("DFNODE_OPEN", "true"),
+            ("DFNODE_NO_MDNS", "true"),
+            ("DFNODE_LISTEN", "127.0.0.1:0"),
+            ("DFNODE_ADVERTISE", "127.0.0.1"),
+        ]);
+        let process = Process::start(&mut command, &path(name));
+        wait_until("the program's start", || process.log().contains("/hf\n"));
+        process
+    };
+    let (mut first, mut second) = (task("first"), task("second"));
+    let log = first.log();
+    let (_, rest) = log.split_once("proxy=http://").unwrap();
+    let (proxy, _) = rest.split_once('/').unwrap();
+    assert!(second.log().contains(proxy), "{}", second.log());
+
+    fs::write(path("first.end"), "").unwrap();
+    wait_until("the wait", || first.log().contains("keeping the node"));
+    TcpStream::connect(proxy).unwrap();
+    first.signal(Signal::KILL);
+    first.wait();
+    wait_until("the takeover", || TcpStream::connect(proxy).is_ok());
+    let mut third = task("third");
+    for end in ["second.end", "third.end"] {
+        fs::write(path(end), "").unwrap();
+    }
+    assert!(second.wait().success() && third.wait().success());
+    assert_eq!(fs::read_dir(path("data")).unwrap().count(), 0);
 }

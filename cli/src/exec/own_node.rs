@@ -1,0 +1,251 @@
+//! The node that `exec` runs where there is a cluster key but no daemon.
+//!
+//! The tasks of one job on one host share a node, in a temporary folder that no daemon or `get` takes over. Each task
+//! holds a shared lock there. Any one of them runs the node, and the last one removes the folder.
+
+use std::convert::Infallible;
+use std::env;
+use std::fs::{self, File, TryLockError};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use dfnode_base::private_file;
+use dfnode_daemon::key::Membership;
+use dfnode_daemon::start::make_folder;
+use dfnode_node::Node;
+use dfnode_node::control::{Client, SOCKET_NAME};
+use dfnode_proxy::{Proxy, ShowTools};
+use tokio::time::{sleep, timeout};
+
+use crate::args::EmbeddedArgs;
+use crate::config::{absolute, fallback_folders};
+use crate::exit::Failure;
+use crate::get::embedded::{Embedded, EmbeddedError, Plan};
+use crate::{print, signals};
+
+const LOCK_FILE: &str = "tasks";
+/// The interval between looks at the node or the lock, while a task waits for them.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a task checks that another one still runs the node.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the node may take to start and to look for its cluster.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a failed task keeps the node for the others. The scheduler must learn of the failure soon.
+const FAILURE_GRACE: Duration = Duration::from_secs(5);
+
+/// A task's use of its job's node.
+pub(super) struct OwnNode {
+    plan: Box<Plan>,
+    lock: File,
+    /// The node, if this task runs it.
+    running: Option<Box<(Embedded, Proxy)>>,
+}
+
+impl OwnNode {
+    /// Returns when the node is ready for downloads, or with `None` if there is no cluster to join.
+    pub(super) async fn start(args: &EmbeddedArgs) -> Result<Option<Self>, Failure> {
+        let mut plan = Box::new(Plan::new(args)?);
+        if matches!(plan.membership, Membership::Alone) {
+            return Ok(None);
+        }
+        plan.settings.data = choose_folder(&plan)?;
+        let values = &mut plan.settings.values;
+        for (hub, variable) in [
+            (&mut values.hub_upstream, "HF_ENDPOINT"),
+            (&mut values.modelscope_upstream, "MODELSCOPE_ENDPOINT"),
+        ] {
+            if hub.is_none() {
+                *hub = env::var(variable).ok().and_then(|url| url.parse().ok());
+            }
+        }
+        let entered = timeout(START_TIMEOUT, Box::pin(Self::enter(plan))).await;
+        entered.context("it was not ready in time")?.map(Some)
+    }
+
+    async fn enter(plan: Box<Plan>) -> Result<Self, Failure> {
+        let lock = share_lock(&plan.settings.data).await?;
+        let mut node = Self {
+            plan,
+            lock,
+            running: None,
+        };
+        while node.is_ready().await != Some(true) {
+            if let Err(failure) = node.run_if_absent((Ipv4Addr::LOCALHOST, 0).into()).await {
+                node.stop().await;
+                return Err(failure);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        if let Some((embedded, _)) = node.running.as_deref() {
+            print::warnings(embedded.join_problems().await);
+        }
+        Ok(node)
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        &self.plan.settings.data
+    }
+
+    /// Takes over, at the address that the program knows, if the task that runs the node fails or is killed.
+    pub(super) async fn keep_running(&mut self, proxy: SocketAddr) -> Infallible {
+        while self.running.is_none() {
+            sleep(WATCH_INTERVAL).await;
+            if let Err(failure) = self.run_if_absent(proxy).await {
+                print::warnings([format!(
+                    "the node has ended, and cannot start again: {:#}",
+                    failure.error
+                )]);
+                sleep(START_TIMEOUT).await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// If this task runs the node, waits for the host's other tasks and for the peers.
+    pub(super) async fn serve_others(&self, is_success: bool, is_quiet: bool) {
+        let Some((embedded, _)) = self.running.as_deref() else {
+            return;
+        };
+        let note = |what: &str| {
+            if !is_quiet {
+                print::note(format!("dfnode: {what}"));
+            }
+        };
+        let serving = async {
+            if !self.is_last() {
+                note("keeping the node for the other tasks on this host; press Ctrl-C to stop");
+            }
+            if is_success {
+                self.until_last().await;
+                // A late task may still use the node meanwhile.
+                let _ = self.lock.unlock();
+                embedded.linger(None, note).await;
+                self.until_last().await;
+            } else {
+                let _ = timeout(FAILURE_GRACE, self.until_last()).await;
+            }
+        };
+        tokio::select! {
+            () = serving => {}
+            () = signals::shutdown_requested() => {}
+        }
+    }
+
+    pub(super) async fn stop(mut self) {
+        if let Some(running) = self.running.take() {
+            let (embedded, proxy) = *running;
+            proxy.stop().await;
+            Box::pin(embedded.stop()).await;
+        }
+        // The task that runs the node holds no lock while it waits for the others.
+        if self.is_last() && Node::remove_cache(self.folder()).is_ok() {
+            // A late task makes a new folder, which must not be removed with this one.
+            let old = self.folder().with_extension("old");
+            let _ = fs::rename(self.folder(), &old).and_then(|()| fs::remove_dir_all(&old));
+        }
+    }
+
+    /// Gives up the shared lock, and takes the exclusive one if no other task has any.
+    fn is_last(&self) -> bool {
+        let _ = self.lock.unlock();
+        self.lock.try_lock().is_ok()
+    }
+
+    async fn until_last(&self) {
+        while !self.is_last() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn connect(&self) -> Option<Client> {
+        Client::connect(&self.folder().join(SOCKET_NAME)).await.ok()
+    }
+
+    /// Returns `None` until the node has its proxy.
+    async fn is_ready(&self) -> Option<bool> {
+        self.connect()
+            .await?
+            .call(&ShowTools::default())
+            .await
+            .ok()?
+            .ok()?;
+        Some(self.connect().await?.status().await.ok()?.ready)
+    }
+
+    async fn run_if_absent(&mut self, listen: SocketAddr) -> Result<(), Failure> {
+        if self.running.is_some() || self.connect().await.is_some() {
+            return Ok(());
+        }
+        let embedded =
+            match Box::pin(Embedded::start_in(self.folder().to_owned(), &self.plan)).await {
+                Ok(embedded) => embedded,
+                Err(EmbeddedError::Busy) => return Ok(()),
+                Err(EmbeddedError::Unusable(failure) | EmbeddedError::Failed(failure)) => {
+                    return Err(failure);
+                }
+            };
+        match embedded.start_proxy(listen).await {
+            Ok(proxy) => {
+                self.running = Some(Box::new((embedded, proxy)));
+                Ok(())
+            }
+            Err(failure) => {
+                Box::pin(embedded.stop()).await;
+                Err(failure)
+            }
+        }
+    }
+}
+
+/// Makes the folder and takes its shared lock, after an earlier node has finished removing it.
+async fn share_lock(folder: &Path) -> Result<File, Failure> {
+    loop {
+        make_folder(folder)?;
+        let failed = || format!("cannot lock {}", folder.display());
+        let lock = private_file::open(&folder.join(LOCK_FILE)).with_context(failed)?;
+        match lock.try_lock_shared() {
+            Ok(()) if lock.metadata()?.nlink() > 0 => return Ok(lock),
+            Ok(()) | Err(TryLockError::WouldBlock) => sleep(POLL_INTERVAL).await,
+            Err(TryLockError::Error(error)) => {
+                return Err(anyhow::Error::new(error).context(failed()).into());
+            }
+        }
+    }
+}
+
+/// Names the folder of this host, job and cluster, and frees the caches that killed jobs have left beside it.
+fn choose_folder(plan: &Plan) -> Result<PathBuf, Failure> {
+    let parent = if plan.has_chosen_folder() {
+        make_folder(&plan.settings.data)?;
+        absolute(&plan.settings.data)
+    } else {
+        let found = fallback_folders().next();
+        found.context("there is no temporary folder; name a folder with --data")?
+    };
+    let mut job = match (env::var("SLURM_JOB_ID"), env::var("SLURM_STEP_ID")) {
+        (Ok(job), Ok(step)) => format!("{job}.{step}").into_bytes(),
+        _ => std::os::unix::process::parent_id().to_be_bytes().to_vec(),
+    };
+    // Containers with networks of their own cannot reach each other's proxy.
+    job.extend(
+        fs::metadata("/proc/self/ns/net")
+            .map_or(0, |it| it.ino())
+            .to_be_bytes(),
+    );
+    if let Membership::Keyed(keys, _) = &plan.membership {
+        job.extend(keys.current().derive("dfnode 1 exec folder"));
+    }
+    let host = blake3::hash(rustix::system::uname().nodename().to_bytes());
+    let prefix = format!("exec-{:.12}-", host.to_hex());
+    let folder = parent.join(format!("{prefix}{:.12}", blake3::hash(&job).to_hex()));
+    for other in fs::read_dir(&parent).into_iter().flatten().flatten() {
+        if other.file_name().to_string_lossy().starts_with(&prefix) && other.path() != folder {
+            // This fails while a node runs there.
+            let _ = Node::remove_cache(&other.path());
+        }
+    }
+    Ok(folder)
+}
