@@ -135,13 +135,14 @@ impl OwnNode {
     }
 
     pub(super) async fn stop(mut self) {
+        let has_run = self.running.is_some();
         if let Some(running) = self.running.take() {
             let (embedded, proxy) = *running;
             proxy.stop().await;
             Box::pin(embedded.stop()).await;
         }
-        // The task that runs the node holds no lock while it waits for the others.
-        if self.is_last() && Node::remove_cache(self.folder()).is_ok() {
+        // A task that waits for the others holds only its node's lock, which makes `remove_cache` fail.
+        if self.is_last() && (has_run || Node::remove_cache(self.folder()).is_ok()) {
             // A late task makes a new folder, which must not be removed with this one.
             let old = self.folder().with_extension("old");
             let _ = fs::rename(self.folder(), &old).and_then(|()| fs::remove_dir_all(&old));

@@ -7,7 +7,7 @@ use dfnode_cluster::commands::settings::{
 
 use super::format::table_or;
 use crate::args::{SettingArgs, SteerArgs};
-use crate::client::{Steer, warn_of_old_hosts};
+use crate::client::{Steer, node_of, warn_of_old_hosts};
 use crate::config::Settings;
 use crate::data_dir::{DataDir, connect_if_trusted};
 use crate::exit::{Exit, Failure};
@@ -18,7 +18,7 @@ pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
         return Err(Failure::usage("write KEY=VALUE, such as total-limit=100M"));
     };
     let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
-    let (steer, zone) = (Steer::of(&args.common).await?, args.zone);
+    let (steer, zone) = (steer_of(&args).await?, args.zone);
     let change = steer.call(SetSetting { key, value, zone }).await?;
     let shown = if steer.is_json {
         print::json(&change)
@@ -37,9 +37,19 @@ pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
 pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, Failure> {
     let request = UnsetSetting {
         key: only_setting(&args)?.to_owned(),
-        zone: args.zone,
+        zone: args.zone.clone(),
     };
-    Steer::of(&args.common).await?.write(request).await
+    steer_of(&args).await?.write(request).await
+}
+
+/// Finds the daemon, whose folder `--config` may name.
+async fn steer_of(args: &SettingArgs) -> Result<Steer, Failure> {
+    let mut common = args.common.clone();
+    if let Some(config) = args.config.as_deref() {
+        let (found, _) = node_of(&common.data_dir, Some(config)).await?;
+        common.data_dir.data = Some(found.folder().to_owned());
+    }
+    Steer::of(&common).await
 }
 
 fn only_setting(args: &SettingArgs) -> Result<&str, Failure> {
