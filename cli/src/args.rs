@@ -2,6 +2,7 @@
 //!
 //! These types hold the arguments as given; [`crate::config`] and the commands resolve them.
 
+mod chart;
 mod csi;
 mod data_dir;
 mod doctor;
@@ -22,6 +23,7 @@ use clap::{ArgMatches, Args, Parser, Subcommand};
 use dfnode_daemon::settings::{self, Filter, StatusAddr};
 use dfnode_engines::engine::{Engine, Mode};
 
+pub(crate) use chart::{ChartCommand, UntaintArgs};
 pub(crate) use csi::CsiArgs;
 pub(crate) use data_dir::DataDirArgs;
 pub(crate) use dfnode_daemon::settings::{GetOptions, LogArgs, NodeArgs, ignore_empty_variables};
@@ -95,6 +97,9 @@ pub(crate) enum Command {
     Config(ConfigCommand),
     /// Run the driver that gives Kubernetes pods models, folders and shares as volumes
     Csi(CsiArgs),
+    /// Do the work of the Helm chart's own pods
+    #[command(subcommand, hide = true)]
+    Chart(ChartCommand),
     /// Print a shell's completion script
     Completions {
         /// The shell that loads the script
@@ -256,6 +261,7 @@ pub(crate) struct CaArgs {
 
 /// Arguments of `dfnode setup`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct SetupArgs {
     /// The container engine to configure
     #[arg(value_name = "ENGINE")]
@@ -301,6 +307,10 @@ pub(crate) struct SetupArgs {
     /// With --watch, also undo the changes while this name does not resolve
     #[arg(long, value_name = "NAME", requires = "watch")]
     pub(crate) watch_dns: Option<String>,
+
+    /// Without --write, fail if a change is missing. The chart's probe uses the variable, which older images ignore
+    #[arg(long, hide = true, env = "DFNODE_SETUP_PROBE")]
+    pub(crate) probe: bool,
 }
 
 /// Subcommands of `dfnode config`.

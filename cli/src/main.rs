@@ -2,6 +2,7 @@
 
 mod args;
 mod ca;
+mod chart;
 mod checksum;
 mod client;
 mod config_command;
@@ -39,7 +40,7 @@ use args::{
 };
 use config::{Flags, Settings};
 use exit::{Exit, Failure};
-use runtime::{one_thread, raise_file_limit, run_on};
+use runtime::{of_service, one_thread, raise_file_limit, run_on};
 
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
@@ -114,12 +115,8 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
         Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
         Command::Steer(command) => run_on(one_thread(&cli.log)?, steer::command(command)),
         Command::Reload(args) => run_on(one_thread(&cli.log)?, reload::command(&args)),
-        Command::Csi(args) => {
-            let level = cli.log.log_level.as_deref();
-            log::start(cli.log.log_format, level, log::DEFAULT_LEVEL)?;
-            let runtime = Builder::new_current_thread().enable_all().build()?;
-            run_on(runtime, csi::command(args))
-        }
+        Command::Csi(args) => run_on(of_service(&cli.log)?, csi::command(args)),
+        Command::Chart(command) => run_on(of_service(&cli.log)?, chart::command(command)),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
         Command::Doctor(args) => run_on(one_thread(&cli.log)?, doctor::command(&args)),

@@ -42,6 +42,12 @@ pub(crate) fn raise_file_limit() {
     let _ = setrlimit(Resource::Nofile, limit);
 }
 
+/// Like [`one_thread`], for a command that logs its work as a daemon does.
+pub(crate) fn of_service(log: &LogArgs) -> Result<Runtime, Failure> {
+    log::start(log.log_format, log.log_level.as_deref(), log::DEFAULT_LEVEL)?;
+    Ok(Builder::new_current_thread().enable_all().build()?)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;

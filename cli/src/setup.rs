@@ -12,6 +12,7 @@ use dfnode_engines::inspect::Survey;
 use dfnode_engines::{Host, Plan, apply, probe, report};
 use dfnode_proxy::{Ca, is_own_certificate};
 
+pub(crate) use self::watch::resolves;
 use crate::args::SetupArgs;
 use crate::config::{node_folder, read_default_file};
 use crate::exit::{Exit, Failure};
@@ -44,6 +45,10 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
         return write(args, &survey, &data);
     }
     let mut plans = survey.plans(args.engine, args.mode)?;
+    if args.probe && plans.iter().any(Plan::has_work) {
+        print::note("The mirror is not written yet; the log of the container `mirror` says why.");
+        return Ok(Exit::Other);
+    }
     for plan in &mut plans {
         if let Err(silent) = &answer {
             plan.block(silent);

@@ -16,6 +16,7 @@ pub mod config;
 pub mod exit;
 pub mod identity;
 pub mod key;
+pub mod kubernetes;
 pub mod log;
 mod node_labels;
 mod process;

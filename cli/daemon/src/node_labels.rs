@@ -5,20 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
-use std::{env, fs};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
 use dfnode_base::private_file;
 use dfnode_gossip::{MAX_ZONE_BYTES, Zone};
 use dfnode_node::Handle;
-use dfnode_node::outbound::{DialConfig, Dialer, HttpClient, TlsTrust};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::Request;
-use hyper::header::{ACCEPT, AUTHORIZATION};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -26,9 +20,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::Settings;
+use crate::kubernetes::{Api, variable};
 
-/// Where Kubernetes mounts a pod's token and the API's certificate authority.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Asks for the object without its status, which lists the host's images.
 const METADATA_ONLY: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 /// The size limit of a response. Kubernetes stores no larger object.
@@ -160,33 +153,10 @@ struct Metadata {
 }
 
 async fn host_labels() -> anyhow::Result<Labels> {
-    let variable = |name: &str| env::var(name).with_context(|| format!("{name} is not set"));
-    let file = |name: &str| {
-        let path = Path::new(ACCOUNT).join(name);
-        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
-    };
-    let server = match variable("KUBERNETES_SERVICE_HOST")? {
-        ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
-        other => other,
-    };
-    let (port, host) = (variable("KUBERNETES_SERVICE_PORT")?, variable("NODE_NAME")?);
+    let api = Api::of_pod()?;
     // With version 0 the API answers from its cache.
-    let url = format!("https://{server}:{port}/api/v1/nodes/{host}?resourceVersion=0");
-    let request = Request::get(url)
-        .header(AUTHORIZATION, format!("Bearer {}", file("token")?.trim()))
-        .header(ACCEPT, METADATA_ONLY)
-        .body(Empty::new().map_err(|never| match never {}).boxed_unsync())?;
-    let trust = TlsTrust::new([file("ca.crt")?.as_bytes()])?;
-    let client = HttpClient::new(Arc::new(Dialer::new(DialConfig::default())), trust);
-    let response = client.send(request).await?;
-    let status = response.status();
-    ensure!(
-        status.is_success(),
-        "the Kubernetes API answers `get` of the node {host} with {status}"
-    );
-    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES);
-    let body = body.collect().await.map_err(anyhow::Error::from_boxed)?;
-    let host: Host = serde_json::from_slice(&body.to_bytes())?;
+    let path = format!("nodes/{}?resourceVersion=0", variable("NODE_NAME")?);
+    let host: Host = api.get(&path, METADATA_ONLY, MAX_RESPONSE_BYTES).await?;
     Ok(host.metadata.labels)
 }
 
