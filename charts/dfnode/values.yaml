@@ -1,4 +1,4 @@
-# docs/guides/kubernetes.md is the manual of this chart.
+# docs/guides/kubernetes.md is the manual of this chart. The folder platforms/ has the values that some platforms need.
 
 image:
   # Where you pushed the image. The default is never pulled; it is for an image that you imported on every host.
@@ -33,7 +33,8 @@ cluster:
   # One pod applies all this. It runs even if the lists are empty, in order to remove their last entries.
   enabled: true
   # That pod also takes those of the nodes' `tolerations` that have a key. Tolerating all would keep it on a dead host.
-  # With a `nodeSelector` or an `affinity`, it takes them all while the lists are empty.
+  # If a `nodeSelector` or an `affinity` names a pool, it takes them all while the lists are empty.
+  # The pod of `startupTaint` and the check before an uninstallation have these tolerations and resources too.
   tolerations:
     - {key: CriticalAddonsOnly, operator: Exists}
     - {key: node-role.kubernetes.io/control-plane, operator: Exists}
@@ -131,11 +132,22 @@ resources:
     cpu: 50m
     memory: 128Mi
 
+# Adds a Deployment that removes this taint from each new host once its dfnode is ready, so that the first pulls are
+# shared. Your autoscaler or node pool must give new hosts the taint. That pod has the right to change Kubernetes nodes.
+startupTaint:
+  enabled: false
+  key: startup-taint.cluster-autoscaler.kubernetes.io/dfnode
+  # After this time the taint is removed even if dfnode is not ready.
+  deadline: 3m
+
 priorityClassName: system-node-critical
+# Adds the ResourceQuota without which GKE refuses that class outside kube-system.
+priorityQuota: false
 nodeSelector:
   kubernetes.io/os: linux
 tolerations:
   - operator: Exists
+# The chart adds that the pods stay off virtual hosts, such as Fargate's.
 affinity: {}
 
 updateStrategy:
@@ -202,7 +214,6 @@ extraVolumes: []
 # Models, folders and shares as read-only volumes of pods: docs/guides/volumes.md.
 volumes:
   # Adds the CSI driver to each pod, as the privileged container `volumes`. The other containers get no further right.
-  # Delete all pods with such a volume before you turn it off, rename the driver or uninstall the chart.
   enabled: false
   # The only servers from which pods may mount, and those to which they redirect, such as [.huggingface.co, .hf.co].
   upstreams: []

@@ -8,7 +8,8 @@ rollbacks and plain `kubectl apply`, and goes on after an outage. Downloads do n
 {{- $selector := merge (dict "app.kubernetes.io/name" (print (include "dfnode.name" . | trunc 57) "-apply")) $nodes }}
 {{- $tolerations := $cluster.tolerations | default list }}
 {{- /* A pool may have a taint of its own, which must not fail the upgrade of somebody who lists nothing. */}}
-{{- $idleInPool := and (or .Values.nodeSelector .Values.affinity) (not (or $cluster.pins $cluster.blocks $cluster.settings)) }}
+{{- $pool := omit (.Values.nodeSelector | default dict) "kubernetes.io/os" "kubernetes.io/arch" }}
+{{- $idleInPool := and (or $pool .Values.affinity) (not (or $cluster.pins $cluster.blocks $cluster.settings)) }}
 {{- range .Values.tolerations }}
 {{- if or .key $idleInPool }}
 {{- $tolerations = append $tolerations . }}
@@ -61,10 +62,8 @@ spec:
       tolerations:
         {{- toYaml $tolerations | nindent 8 }}
       affinity:
-        {{- with (.Values.affinity | default dict).nodeAffinity }}
         nodeAffinity:
-          {{- toYaml . | nindent 10 }}
-        {{- end }}
+          {{- include "dfnode.avoidingGpus" ((.Values.affinity | default dict).nodeAffinity | default dict) | nindent 10 }}
         podAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname

@@ -35,7 +35,8 @@ spec:
       automountServiceAccountToken: false
       serviceAccountName: {{ include "dfnode.serviceAccountName" . | quote }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      {{- range $field := list "priorityClassName" "nodeSelector" "tolerations" "affinity" "imagePullSecrets" "dnsConfig" "hostAliases" }}
+      {{- include "dfnode.placement" . | nindent 6 }}
+      {{- range $field := list "priorityClassName" "nodeSelector" "imagePullSecrets" "dnsConfig" "hostAliases" }}
       {{- with get $.Values $field }}
       {{- dict $field . | toYaml | nindent 6 }}
       {{- end }}
@@ -124,15 +125,20 @@ spec:
         # A container of its own takes hosts.toml back even if the node hangs or cannot start.
         - name: mirror
           {{- include "dfnode.container" . | nindent 10 }}
+          {{- $setup := list "setup" "containerd" (print "--proxy=127.0.0.1:" .Values.ports.proxy) "--root=/host" (print "--hosts-dir=" (clean $containerd.hostsDir)) }}
           args:
-            - setup
-            - containerd
-            - --write
-            - --watch
-            - --watch-dns=kubernetes.default
-            - --proxy=127.0.0.1:{{ .Values.ports.proxy }}
-            - --root=/host
-            - {{ print "--hosts-dir=" (clean $containerd.hostsDir) | quote }}
+            {{- concat $setup (list "--write" "--watch" "--watch-dns=kubernetes.default") | toYaml | nindent 12 }}
+          # The pod is ready only once the mirror is written. An image of 0.3.0 or older ignores the variable, and passes.
+          env:
+            - name: DFNODE_SETUP_PROBE
+              value: "true"
+          startupProbe:
+            exec:
+              command:
+                {{- prepend $setup "/usr/bin/dfnode" | toYaml | nindent 16 }}
+            periodSeconds: 2
+            timeoutSeconds: 30
+            failureThreshold: 1000000
           resources:
             {{- $containerd.resources | default dict | toYaml | nindent 12 }}
           volumeMounts:

@@ -17,7 +17,7 @@ The check takes its arguments, variables and volumes from the new DaemonSet, so 
 {{- end }}
 {{- end }}
 {{- if $ready }}
-{{- $beside := index $ready (randInt 0 (len $ready)) }}
+{{- $beside := first $ready }}
 {{- /* The ConfigMap with new certificates comes only after this Job, and a node starts without its join-file. */}}
 {{- $values := omit .Values "caCertificates" }}
 {{- $config := omit (.Values.config | default dict) "join-file" }}
@@ -61,7 +61,16 @@ spec:
     spec:
       restartPolicy: Never
       # It runs beside a ready pod, because with these tolerations the scheduler might choose a dead host.
-      {{- pick $beside "nodeName" "serviceAccountName" "tolerations" | toYaml | nindent 6 }}
+      # The scheduler takes one of these hosts that has room.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              {{- range chunk 100 $ready | first }}
+              - matchFields:
+                  - {key: metadata.name, operator: In, values: [{{ quote .nodeName }}]}
+              {{- end }}
+      {{- pick $beside "priorityClassName" "serviceAccountName" "tolerations" | toYaml | nindent 6 }}
       {{- pick $pod.spec "hostNetwork" "dnsPolicy" "dnsConfig" "hostAliases" "enableServiceLinks" "automountServiceAccountToken" "imagePullSecrets" "securityContext" | toYaml | nindent 6 }}
       containers:
         - name: check

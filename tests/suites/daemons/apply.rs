@@ -33,6 +33,19 @@ fn record(node: &Node) -> [Vec<Value>; 3] {
 }
 
 #[test]
+fn a_wrong_token_is_not_called_missing() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit("team/model", &[("weights", b"content")]);
+    hub.make_private("team/model", "right");
+    let wishes = file(node, "team", json!({"pins": [{"name": "hf://team/model"}]}));
+    let mut apply = node.command(&["apply", &wishes]);
+    let done = apply.env("HF_TOKEN", "wrong").output().unwrap();
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(said.contains("check the credential"), "{said}");
+}
+
+#[test]
 fn only_the_owners_unlisted_entries_are_removed() {
     let cluster = Cluster::start(&[""; 2]);
     let ([one, other], url) = (cluster.each(), cluster.source.publish("a", b"content"));

@@ -8,7 +8,7 @@ use dfnode_tests::binary::tools_folder;
 use dfnode_tests::lab::Job;
 use serde_json::Value;
 
-const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+pub(super) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The tools that `.ci/chart-tools` installs.
 pub(super) struct Helm {

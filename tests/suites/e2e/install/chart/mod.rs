@@ -7,5 +7,6 @@ macro_rules! named {
 
 mod cluster;
 mod helm;
+mod platforms;
 mod rendering;
 mod volumes;

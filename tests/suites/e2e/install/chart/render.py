@@ -1,4 +1,4 @@
-"""render.py HELM CHART VALUES_JSON [--check | HELM_FLAG...]: prints the chart's objects as a JSON list.
+"""render.py HELM CHART VALUES_JSON [--check] [HELM_FLAG...]: prints the chart's objects as a JSON list.
 
 With --check it also lints the chart and validates the objects. `.ci/chart-tools` installs the tools.
 """
@@ -31,10 +31,11 @@ def validate(chart: str, text: str) -> None:
 
 
 def main(helm: str, chart: str, values: str, *flags: str) -> None:
-    is_checked = flags == ("--check",)
-    text = run(helm, "template", "dfnode", chart, "-n", "p2p", "-f", "-", *(() if is_checked else flags), stdin=values)
+    is_checked = flags[:1] == ("--check",)
+    flags = flags[1:] if is_checked else flags
+    text = run(helm, "template", "dfnode", chart, "-n", "p2p", "-f", "-", *flags, stdin=values)
     if is_checked:
-        run(helm, "lint", "--strict", chart, "-f", "-", stdin=values)
+        run(helm, "lint", "--strict", chart, "-f", "-", *flags, stdin=values)
         validate(chart, text)
     json.dump(list(yaml.safe_load_all(text)), sys.stdout)
 

@@ -3,6 +3,7 @@
 mod faults;
 mod full_disks;
 mod models;
+mod new_hosts;
 mod releases;
 mod site;
 mod uses;

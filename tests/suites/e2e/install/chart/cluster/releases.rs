@@ -23,7 +23,7 @@ mkdir /etc/containerd/certs.d/token.test
 echo 'server = "https://token.test"' >/etc/containerd/certs.d/token.test/hosts.toml
 "#;
 /// The data folder as the package's service leaves it.
-const PACKAGES_FOLDER: &str = "
+pub(super) const PACKAGES_FOLDER: &str = "
 umask 077
 mkdir -p /var/lib/dfnode/cache
 touch /var/lib/dfnode/cache/lock
@@ -68,6 +68,14 @@ pub(super) fn a_packages_folder_gets_a_remedy(site: &mut Site<'_>) {
     let remedy = "chown -R 0 /var/lib/dfnode";
     wait_for("the remedy", || {
         site.pods()[2].last_error().contains(remedy)
+    });
+    // Without a node there is no mirror, and the probe says so.
+    wait_for("the mirror's failed probe", || {
+        let events = site.cluster.run(&format!(
+            "kubectl events --for pod/{}",
+            site.pods()[2].name()
+        ));
+        events.contains("The mirror is not written yet")
     });
     site.cluster.on(&site.hosts[2], remedy);
     // This saves the wait for the next restart.

@@ -224,11 +224,11 @@ pub(super) fn a_rollback_brings_them_back(site: &mut Site<'_>) {
 
 /// Leaves the hosts as new, for a fresh installation.
 pub(super) fn remove_the_installation(site: &mut Site<'_>) {
-    site.cluster.run("helm uninstall dfnode");
+    site.cluster
+        .run("helm uninstall dfnode --cascade foreground --wait");
     site.cluster.run("kubectl delete secret dfnode-key");
-    wait_for("the end of the pods", || {
-        site.cluster.list("pods").is_empty()
-    });
+    let left = site.cluster.list("pods -l app.kubernetes.io/name");
+    assert!(left.is_empty(), "{left:?}");
     for host in site.hosts {
         site.cluster.on(host, "rm -r /var/lib/dfnode");
     }

@@ -32,6 +32,7 @@ fn pods_mount_models_in_a_real_kubernetes() {
         mounting::root_cannot_change_a_volume,
         surviving::readers_outlive_a_kill_and_an_upgrade,
         surviving::a_pod_returns_after_a_reboot,
+        surviving::the_driver_stays_while_a_pod_needs_it,
         surviving::the_last_pod_leaves_nothing,
     ] {
         eprintln!("{:>4} s: {name}", started.elapsed().as_secs());

@@ -56,6 +56,20 @@ pub(super) fn a_pod_returns_after_a_reboot(site: &mut Site<'_>) {
     assert!(read.contains(&sha256(&later_weights())), "{read}");
 }
 
+pub(super) fn the_driver_stays_while_a_pod_needs_it(site: &mut Site<'_>) {
+    for line in [
+        "helm upgrade dfnode ./chart --reuse-values --set volumes.enabled=false",
+        "helm uninstall dfnode",
+    ] {
+        let done = site.cluster.try_run(line);
+        assert_eq!(done.code, Some(1), "{done:#?}");
+        assert!(
+            done.stderr.contains("pods: kube-system/later;"),
+            "{done:#?}"
+        );
+    }
+}
+
 pub(super) fn the_last_pod_leaves_nothing(site: &mut Site<'_>) {
     site.cluster.run("kubectl delete pod later");
     for host in site.hosts {

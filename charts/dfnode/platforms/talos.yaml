@@ -1,0 +1,5 @@
+# Talos, whose /etc is read-only.
+containerd:
+  configDir: /etc/cri
+  hostsDir: /etc/cri/conf.d/hosts
+  dockerCerts: false
