@@ -39,8 +39,23 @@ pub struct Request {
     /// The caller's rate limit.
     pub local_limit: Option<u64>,
     is_range: bool,
+    /// Whether it is a job's copy from peers. The job reports its failures and stalls.
+    is_copy: bool,
     /// Whether a job asked.
     pub is_background: bool,
+}
+
+impl Request {
+    fn of(caller: Caller, request: &Fetch, audience: Audience) -> Self {
+        Self {
+            url: Confidential::new(shorten(&Redacted(&request.url)), audience),
+            caller,
+            local_limit: request.local_limit,
+            is_range: request.range.is_some(),
+            is_copy: false,
+            is_background: request.is_background(),
+        }
+    }
 }
 
 /// A download, or a series of ranges of one file.
@@ -93,6 +108,19 @@ impl Record {
         };
         let times = self.waits.errors.iter().map(|(unix_ms, _)| *unix_ms);
         times.map(|unix_ms| (unix_ms, kind.clone())).collect()
+    }
+
+    /// Whether it has fetched the file of `copy` at the same time, and so counts the same bytes.
+    fn covers(&self, copy: &Self) -> bool {
+        let lasts_until = |it: &Self, unix_ms: u64| {
+            it.end
+                .as_ref()
+                .is_none_or(|(end, outcome)| *outcome == Outcome::Done && *end >= unix_ms)
+        };
+        self.task == copy.task
+            && !self.is_range()
+            && lasts_until(self, copy.began_unix_ms)
+            && lasts_until(copy, self.began_unix_ms)
     }
 
     /// Adds an earlier range of the same file.
@@ -167,16 +195,28 @@ impl Journal {
             // The request may yet get credentials.
             Audience::Users(vec![caller.uid])
         };
+        self.insert(Request::of(caller, request, audience), download)
+    }
+
+    /// Like [`Self::begin`], for a job's copy. Its name is private until it is [published](Self::publish).
+    pub(crate) fn begin_copy(&self, request: &Fetch, download: &Download) -> Ticket {
+        let mut request = Request::of(Caller::REMOTE, request, Audience::OPERATORS);
+        request.is_copy = true;
+        self.insert(request, download)
+    }
+
+    /// Shows the name of a running download to everybody.
+    pub(crate) fn publish(&self, ticket: Ticket) {
+        if let Some(running) = self.0.lock().running.get(&ticket.0) {
+            running.request.lock().url.set_audience(Audience::Everybody);
+        }
+    }
+
+    fn insert(&self, request: Request, download: &Download) -> Ticket {
         let running = Running {
             watch: download.watch(),
             began_unix_ms: unix_millis(),
-            request: Mutex::new(Request {
-                url: Confidential::new(shorten(&Redacted(&request.url)), audience),
-                caller,
-                local_limit: request.local_limit,
-                is_range: request.range.is_some(),
-                is_background: request.is_background(),
-            }),
+            request: Mutex::new(request),
             readings: Mutex::new([(Clock::now(), [0; 3]); 2]),
             gained: Mutex::new((Clock::now(), [0; 3])),
         };
@@ -204,7 +244,8 @@ impl Journal {
         state.delivered = state.delivered.saturating_add(delivered(&record));
         // A job that finds its file here must not hide the download that brought it.
         let is_cached = ending.outcome == Outcome::Done && record.bytes[..2] == [0, 0];
-        if record.request.is_background && is_cached {
+        let has_copied = ending.outcome == Outcome::Done && record.bytes[0] > 0;
+        if record.request.is_background && is_cached || record.request.is_copy && !has_copied {
             return;
         }
         record.end = Some((now, ending.outcome.clone()));
@@ -250,6 +291,10 @@ impl Journal {
         let state = self.0.lock();
         let mut all: Vec<_> = state.ended.iter().chain(&state.failed).cloned().collect();
         all.extend(running_records(state));
+        let (mut copies, mut all): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| it.request.is_copy);
+        copies.retain(|copy| !all.iter().any(|it| it.covers(copy)));
+        all.extend(copies);
         all
     }
 
@@ -340,7 +385,7 @@ impl Running {
         if record.length == Some(bytes) {
             limit += Duration::from_secs(bytes / SLOW_HASH_BYTES_PER_SEC);
         }
-        (idle >= limit).then_some(idle)
+        (idle >= limit && !record.request.is_copy).then_some(idle)
     }
 }
 

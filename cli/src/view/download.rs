@@ -131,7 +131,7 @@ pub(super) fn explanation(explained: &Explained) -> String {
     text + &missing_text(&explained.asked)
 }
 
-/// Counts the hosts that have the file without a download of their own, as after a preheat.
+/// Counts the hosts that have the file and no part in this download.
 fn other_holders(explained: &Explained) -> Option<String> {
     let runs = &explained.hosts;
     let count = runs.iter().filter(|it| it.state == State::Holds).count();

@@ -67,7 +67,7 @@ fn four_questions_take_one_command_each() {
     b.wait_for_line(&["ls", "--all"], &["source.test/slow.iso", "partly"]);
     assert!(!a.ok(&["ls"]).contains(name_b));
     a.ok(&["preheat", &url("small.bin"), "--hosts", "1", "--wait"]);
-    let bytes = &a.json(&["why", "small.bin"])["hosts"][0]["bytes"];
+    let bytes = &a.json(&["why", "small.bin", "--host", name_a])["hosts"][0]["bytes"];
     assert_eq!(bytes["from_source"], 10 * 1024, "{bytes}");
     // What did it save?
     b.wait_for_line(&status, &["saved", "today", "in all"]);
@@ -148,4 +148,13 @@ fn private_names_need_a_right() {
     }
     let (_, wrong) = a.api("/api/v1/cluster/hosts?limit=many", &[]);
     assert!(wrong.contains("whole numbers"), "{wrong}");
+}
+
+#[test]
+fn why_counts_a_pins_receivers() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [asking, _] = cluster.each();
+    let file = cluster.source.publish("weights", &noise(1, 300_000));
+    asking.ok(&["pin", &file, "--hosts", "all", "--wait"]);
+    asking.wait_for_line(&["why", &file], &["292.97 KiB from peers"]);
 }

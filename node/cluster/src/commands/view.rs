@@ -14,7 +14,7 @@ use dfnode_view::problems::{Problem, Severity};
 use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Other, Overview};
 use dfnode_view::traffic::Span;
 use dfnode_view::tree::TIME_LIMIT;
-use dfnode_view::{Question, Text};
+use dfnode_view::{Question, Text, waves};
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -93,7 +93,7 @@ pub struct FindDownloads {
 pub struct ExplainDownload {
     /// Its id, or a part of its name.
     pub name: String,
-    /// The host that comes first, if it has a part in it. The default is this one.
+    /// The host whose download is meant, if it remembers one. The default is the latest download, with this host first.
     #[serde(default)]
     pub host: Option<String>,
 }
@@ -171,8 +171,10 @@ pub(crate) async fn overview(
     })
 }
 
-/// Explains each download that has a name. A row has no name if the reply that named it did not fit into the list.
-fn explained(downloads: Vec<Download>) -> Vec<Download> {
+/// Explains the latest wave of each file that has a name. A row has no name if the reply that named it did not fit into
+/// the list.
+fn explained(mut downloads: Vec<Download>) -> Vec<Download> {
+    waves::cut(&mut downloads, usize::MAX, 1);
     let named = downloads
         .into_iter()
         .filter(|it| !it.subject.name.is_empty());
@@ -327,6 +329,7 @@ pub(crate) async fn explain(
         view.cx.node.peer(),
         request.host.map(|name| peers_named(&view, &name)),
     );
+    let is_chosen = chosen.is_some();
     let first = chosen.transpose()?.unwrap_or_else(|| vec![me]);
     let (asker, name) = (Asker::new(view, actor)?, searchable(&request.name));
     let unknown = || {
@@ -362,6 +365,16 @@ pub(crate) async fn explain(
         Box::pin(asker.ask(question, Some(first), time))
     );
     let (spread, mut hosts) = (gathered.summary.spread, own.summary.spread.runs);
+    let mut all = gathered.summary.downloads;
+    let is_running = all.iter().any(|it| it.state == State::Running);
+    // A later success on another host does not explain why this host has failed.
+    if let Some(run) = hosts.first()
+        && (is_chosen || run.state == State::Failed && !is_running)
+    {
+        all.extend(own.summary.downloads);
+        all.sort_by_key(|it| !waves::includes(it, run));
+    }
+    let download = explained(all).pop().ok_or_else(unknown)?;
     let (copies, firsts) = (
         spread.copies(),
         hosts.iter().map(|run| run.name.clone()).collect::<Vec<_>>(),
@@ -372,6 +385,11 @@ pub(crate) async fn explain(
             .into_iter()
             .filter(|run| !firsts.contains(&run.name)),
     );
+    let unlisted = spread.count.saturating_sub(hosts.len() as u64);
+    let hosts: Vec<_> = hosts
+        .into_iter()
+        .filter_map(|run| waves::row_in(&download, run))
+        .collect();
     let others = matches
         .into_iter()
         .take(MAX_MATCHES)
@@ -384,12 +402,10 @@ pub(crate) async fn explain(
         });
     Ok(Explained {
         asked: gathered.asked,
-        download: explained(gathered.summary.downloads)
-            .pop()
-            .ok_or_else(unknown)?,
+        download,
         cells: CELLS,
         copies,
-        host_count: spread.count,
+        host_count: unlisted.saturating_add(hosts.len() as u64),
         hosts,
         others: others.collect(),
     })

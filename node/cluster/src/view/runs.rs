@@ -20,7 +20,7 @@ use dfnode_view::downloads::{
 };
 use dfnode_view::problems::{Finding, ProblemKind};
 use dfnode_view::traffic::Origins;
-use dfnode_view::{Names, Summary, Text};
+use dfnode_view::{Names, Summary, Text, waves};
 
 use super::names::{Address, Index, is_public_image};
 use super::{View, members};
@@ -200,7 +200,7 @@ impl Runs {
         let all = self
             .shown()
             .map(|(subject, run)| Download::of(subject.clone(), &run));
-        downloads::merge(&mut summary.downloads, all.filter(wanted).collect());
+        waves::merge(&mut summary.downloads, all.filter(wanted).collect());
     }
 
     /// Adds one file and its map to a summary. The map tells no more than any member learns by asking for the blocks.

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::content::Kind;
-use crate::text::{Text, add, merge_rows};
+use crate::text::{Text, add};
 use crate::traffic::{Origins, earliest};
 
 /// The limit on the rows of a list.
@@ -18,7 +18,7 @@ pub const CELLS: usize = 96;
 /// The limit on the hosts that a map shows.
 pub(crate) const MAX_RUNS: usize = 48;
 /// The digit of a slice that a host has completely.
-const FULL: u8 = 9;
+pub(crate) const FULL: u8 = 9;
 
 /// What a download waits for.
 #[derive(
@@ -64,17 +64,17 @@ impl Wait {
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
-    /// A caller waits for it.
+    /// A caller or a job waits for it.
     Running,
     /// It has failed.
     Failed,
-    /// The host has a part of the file and no caller, as during a preheat.
+    /// The host has a part of the file, and no part in this download.
     Copying,
     /// The caller has everything.
     Done,
     /// The caller has left.
     Abandoned,
-    /// The host has the file, and remembers no download of it.
+    /// The host has the file, and no part in this download.
     #[serde(other)]
     Holds,
 }
@@ -234,7 +234,7 @@ impl Subject {
     }
 }
 
-/// The downloads of one file on all hosts.
+/// The downloads of one file that hosts have made together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Download {
     /// The file.
@@ -278,13 +278,8 @@ impl Download {
         }
     }
 
-    fn merge(&mut self, other: Self) {
-        let length = self.subject.length.or(other.subject.length);
-        // A host may withhold the name, or not know the image's tag.
-        if other.subject.name.len() > self.subject.name.len() {
-            self.subject = other.subject;
-        }
-        self.subject.length = length;
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.subject.length = self.subject.length.or(other.subject.length);
         self.state = self.state.min(other.state);
         add(&mut self.hosts.running, other.hosts.running);
         add(&mut self.hosts.done, other.hosts.done);
@@ -293,18 +288,6 @@ impl Download {
         add_all(&mut self.waiting_for, &other.waiting_for);
         self.error = self.error.take().or(other.error);
     }
-}
-
-/// Adds `more` to `downloads`. Those that have run longest come first, then those that ended last.
-pub fn merge(downloads: &mut Vec<Download>, more: Vec<Download>) {
-    let order = |a: &Download, b: &Download| a.subject.id.cmp(&b.subject.id);
-    merge_rows(downloads, more, order, Download::merge);
-    downloads.sort_by_key(|it| {
-        (
-            it.progress.ended_unix_ms.map(Reverse),
-            it.progress.began_unix_ms,
-        )
-    });
 }
 
 /// The map of the byte ranges `held` in a file of this `length`.

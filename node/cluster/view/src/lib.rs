@@ -18,6 +18,7 @@ mod summary;
 mod text;
 pub mod traffic;
 pub mod tree;
+pub mod waves;
 
 pub use explanation::sort_for_why;
 pub use summary::{MAX_OVERVIEW_BYTES, OVERVIEW_DOWNLOADS, Question, Summary};

@@ -9,6 +9,7 @@ use crate::hosts::{Cache, Host, Load};
 use crate::problems::{self, Finding, MAX_PROBLEMS};
 use crate::text::{Names, Text, add, merge_rows};
 use crate::traffic::{Rates, Savings, Span, Traffic};
+use crate::waves;
 
 /// The limit on one reply for the overview. The asking node gets at most [`FAN_OUT`](crate::tree::FAN_OUT) of them.
 pub const MAX_OVERVIEW_BYTES: usize = 56_000;
@@ -16,6 +17,8 @@ pub const MAX_OVERVIEW_BYTES: usize = 56_000;
 const MAX_REPLY_BYTES: usize = 200_000;
 /// The downloads that the overview shows.
 pub const OVERVIEW_DOWNLOADS: usize = 8;
+/// The limit on the waves of one file in a list.
+const MAX_LISTED_WAVES: usize = 4;
 /// The limit on the hosts that members report as down.
 const MAX_DOWN: usize = 16;
 
@@ -125,7 +128,7 @@ impl Summary {
         self.content.merge(other.content);
         add(&mut self.running, other.running);
         add(&mut self.private, other.private);
-        downloads::merge(&mut self.downloads, other.downloads);
+        waves::merge(&mut self.downloads, other.downloads);
         self.has_more |= other.has_more;
         self.spread.merge(other.spread);
         self.cut_for(question);
@@ -156,15 +159,14 @@ impl Summary {
     }
 
     fn cut(&mut self, question: &Question, rows: usize) {
-        let downloads = match question {
-            Question::Downloads { .. } => rows,
-            Question::Overview { .. }
-            | Question::Loads
-            | Question::Content(_)
-            | Question::Download { .. } => rows.min(OVERVIEW_DOWNLOADS),
+        let (files, each) = match question {
+            Question::Downloads { .. } => (rows, MAX_LISTED_WAVES),
+            Question::Download { .. } => (1, rows),
+            Question::Overview { .. } | Question::Loads | Question::Content(_) => {
+                (rows.min(OVERVIEW_DOWNLOADS), MAX_LISTED_WAVES)
+            }
         };
-        self.has_more |= self.downloads.len() > downloads;
-        self.downloads.truncate(downloads);
+        self.has_more |= waves::cut(&mut self.downloads, files, each);
         self.down
             .sort_by_key(|host| std::cmp::Reverse(host.down_since_unix_ms));
         self.down.truncate(rows.min(MAX_DOWN));

@@ -15,6 +15,7 @@ mod peer_pace;
 mod referenced;
 mod register;
 mod replica;
+mod replica_record;
 mod report;
 mod reported;
 mod route;

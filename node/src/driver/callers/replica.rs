@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
 use super::Callers;
+use super::replica_record::ReplicaRecord;
 use super::report::Report;
 use crate::driver::context::Machines;
 use crate::driver::tasks::{TaskState, Tasks};
@@ -49,7 +50,10 @@ impl Callers {
             number: self.last_number,
         };
         machines.access.hide(caller.task);
-        let mut state = tasks.enter_replica(now, machines, caller, Arc::new(request));
+        let request = Arc::new(request);
+        let mut state = tasks.enter_replica(now, machines, caller, Arc::clone(&request));
+        let record = ReplicaRecord::begin(self.context.clone(), &replica, &request, state.clone());
+        let limiter = tasks.limiter(&caller.task);
         let before = state.borrow_and_update().clone();
         register(now, &mut machines.tracker, &replica);
         tasks.report_limit(now, &mut machines.tracker, &caller.task);
@@ -59,7 +63,12 @@ impl Callers {
             let outcome = tokio::select! {
                 () = reply.closed() => None,
                 outcome = end(&context.store, caller.task, state, before) => Some(outcome),
+                never = record.follow(&limiter) => match never {},
             };
+            if outcome == Some(Ok(())) {
+                record.succeed();
+            }
+            drop(record);
             context.report(Report::Left(caller)).await;
             drop(outcome.map(|outcome| reply.send(outcome)));
         });

@@ -113,10 +113,6 @@ fn has(row: &Row<'_>) {
 }
 
 fn why(row: &Row<'_>) {
-    if (row.kind, row.route) == (Kind::Share, Route::Job) {
-        // No host has read a source or served a caller, so there is no download to explain.
-        return expect_referral(row.operator, row, "why", "ls");
-    }
     let args = ["why", row.name(), "--host", row.holder.name()];
     eventually(
         || row.operator.run(&args),

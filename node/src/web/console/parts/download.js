@@ -61,7 +61,7 @@ export function downloadWithMap({ download, copies, host_count, hosts }, maxHost
     const fills = Array.from(host.map, (digit) => Number(digit) / FULL);
     return row(
       host.name,
-      host.state === "failed" ? "bad" : tone,
+      host.state === "failed" ? "bad" : total(host.bytes) > 0 ? tone : "plain",
       fills,
       host.state === "failed" ? "failed" : progressOf(host),
     );
