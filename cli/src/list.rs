@@ -9,7 +9,7 @@ use dfnode_cluster::commands::removal::{NEEDS_FILE, url_of_task};
 use dfnode_content::Target;
 use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
-use dfnode_node::ops::ListTasksAfter;
+use dfnode_node::ops::{ListTasksAfter, ShowParentBytes};
 use dfnode_tracker::TaskId;
 use dfnode_view::problems::Severity;
 
@@ -26,15 +26,25 @@ pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Fai
     let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
     let warnings = client.warnings().await?;
+    // An older node does not know this question.
+    let from_parent = client
+        .call(&ShowParentBytes)
+        .await
+        .map_or(0, Result::unwrap_or_default);
     let problems = problems::of_host(&data_dir, &status, &warnings).await;
     let health = Severity::of(&problems);
     let printed = if args.json {
         let mut object = json::status(&status, &warnings, data_dir.folder());
+        if from_parent > 0 {
+            object["from_parent"] = serde_json::json!(from_parent);
+        }
         object["health"] = serde_json::json!(health);
         object["problems"] = serde_json::json!(problems);
         print::json(&object)
     } else {
-        print::text(&(view::status_text(&status, &data_dir) + &problems::text(&problems)))
+        print::text(
+            &(view::status_text(&status, from_parent, &data_dir) + &problems::text(&problems)),
+        )
     };
     problems::exit(printed, is_check && health == Severity::Error)
 }

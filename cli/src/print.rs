@@ -59,6 +59,14 @@ pub(crate) fn is_broken_pipe(failure: &Failure) -> bool {
         .any(|error| error.0.kind() == io::ErrorKind::BrokenPipe)
 }
 
+/// A parent cluster's entry in a list of origins, with its comma. It is empty if the parent has supplied nothing.
+pub(crate) fn parent_text(amount: u64, show: fn(u64) -> String) -> String {
+    if amount == 0 {
+        return String::new();
+    }
+    format!("{} from the parent cluster, ", show(amount))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -149,6 +149,7 @@ impl Begun {
                     bytes = summary.bytes,
                     from_peers = summary.from_peers,
                     from_source = summary.from_source,
+                    from_parent = (ending.from_parent > 0).then_some(ending.from_parent),
                     from_cache = summary.from_cache,
                     task = ending.task.map(|task| tracing::field::display(task.short())),
                     $message

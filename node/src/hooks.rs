@@ -59,6 +59,11 @@ impl<'a> Hooks<'a> {
         self.0.ops.stats.from_source.add(bytes);
     }
 
+    /// Of the bytes that the node has read from sources, those that a parent cluster has supplied.
+    pub fn parent_bytes(self) -> u64 {
+        self.0.ops.news.from_parent.get()
+    }
+
     /// What has lately gone wrong with upstreams.
     pub fn incidents(self) -> &'a Incidents {
         &self.0.ops.news.incidents

@@ -75,6 +75,8 @@ pub struct Record {
     pub bytes: [u64; 3],
     /// The same in bytes per second: the recent rate of a running download, or the average of one that has ended.
     pub rates: [u64; 3],
+    /// Of the bytes from the source, those that a parent cluster has supplied.
+    pub from_parent: u64,
     /// The peers that it exchanges blocks with.
     pub peers: u32,
     /// What it waits for.
@@ -131,6 +133,7 @@ impl Record {
             .zip(earlier.length)
             .map(|(a, b)| a.saturating_add(b));
         self.bytes = std::array::from_fn(|at| self.bytes[at].saturating_add(earlier.bytes[at]));
+        self.from_parent = self.from_parent.saturating_add(earlier.from_parent);
         for (reason, time) in earlier.waits.times {
             self.waits.add(reason, time);
         }
@@ -338,6 +341,7 @@ impl Running {
             length: ending.length,
             bytes: [summary.from_peers, summary.from_source, summary.from_cache],
             rates: [0; 3],
+            from_parent: ending.from_parent.min(summary.from_source),
             peers: summary.peers,
             waiting_for: None,
             stalled_for: None,

@@ -7,6 +7,7 @@ use dfnode_gossip::PeerId;
 use dfnode_http::Incidents;
 use tokio::sync::{Mutex, Notify, mpsc};
 
+use crate::counters::Counter;
 use crate::holders::Holders;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
@@ -24,6 +25,8 @@ pub(crate) struct News {
     pub(crate) holders: OnceLock<Box<dyn Holders>>,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
+    /// The bytes of the blocks that a parent cluster has supplied.
+    pub(crate) from_parent: Counter,
     pub(crate) incidents: Arc<Incidents>,
     pub(crate) bursts: Bursts,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
@@ -39,6 +42,7 @@ impl News {
             holders: OnceLock::new(),
             names: Names::default(),
             journal: Journal::default(),
+            from_parent: Counter::default(),
             incidents,
             bursts: Bursts::default(),
             hints,

@@ -42,6 +42,8 @@ pub struct Usage {
     pub from_peers: u64,
     /// The same for the source.
     pub from_source: u64,
+    /// The part of `from_source` that a parent cluster has supplied.
+    pub from_parent: u64,
     /// What went past the cluster.
     pub passed: Vec<Passed>,
 }
@@ -74,6 +76,7 @@ impl Usage {
         self.shared = with(self.shared, other.shared);
         self.from_peers = with(self.from_peers, other.from_peers);
         self.from_source = with(self.from_source, other.from_source);
+        self.from_parent = with(self.from_parent, other.from_parent);
         for theirs in &other.passed {
             let (mut rows, key) = (
                 self.passed.iter_mut(),
@@ -100,6 +103,7 @@ impl Usage {
 pub(crate) struct Origins {
     from_peers: AtomicU64,
     from_source: AtomicU64,
+    from_parent: AtomicU64,
     /// What the upstream sent during failover.
     direct: AtomicU64,
     /// Whether the bytes go past the cluster for now, because the cache has no room.
@@ -107,7 +111,9 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    pub(crate) fn note(&self, progress: &GetProgress) {
+    pub(crate) fn note(&self, progress: &GetProgress, from_parent: u64) {
+        self.from_parent
+            .fetch_max(from_parent.min(progress.from_source), Relaxed);
         self.from_peers.fetch_max(progress.from_peers, Relaxed);
         self.from_source.fetch_max(progress.from_source, Relaxed);
     }
@@ -134,6 +140,7 @@ struct Totals {
     shared: AtomicU64,
     from_peers: AtomicU64,
     from_source: AtomicU64,
+    from_parent: AtomicU64,
     passed: Mutex<BTreeMap<(Authority, Bypass), Arc<Row>>>,
 }
 
@@ -208,7 +215,7 @@ impl Account {
 
     /// Returns a function that adds what is new in `origins`.
     pub(crate) fn tally(&self, origins: Arc<Origins>) -> impl FnMut() + Send + use<> {
-        let (totals, mut peers, mut source) = (Arc::clone(&self.0), 0, 0);
+        let (totals, mut peers, mut source, mut parent) = (Arc::clone(&self.0), 0, 0, 0);
         move || {
             let now = origins.from_peers.load(Relaxed);
             let before = std::mem::replace(&mut peers, now);
@@ -216,6 +223,9 @@ impl Account {
             let now = origins.from_source.load(Relaxed) + origins.direct.load(Relaxed);
             let before = std::mem::replace(&mut source, now);
             totals.from_source.fetch_add(now - before, Relaxed);
+            let now = origins.from_parent.load(Relaxed);
+            let before = std::mem::replace(&mut parent, now);
+            totals.from_parent.fetch_add(now - before, Relaxed);
         }
     }
 
@@ -266,6 +276,7 @@ impl Account {
             shared: self.0.shared.load(Relaxed),
             from_peers: self.0.from_peers.load(Relaxed),
             from_source: self.0.from_source.load(Relaxed),
+            from_parent: self.0.from_parent.load(Relaxed),
             passed: passed.collect(),
         }
     }

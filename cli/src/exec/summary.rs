@@ -3,7 +3,10 @@
 use std::cmp::Reverse;
 
 use dfnode_proxy::{Passed, Usage};
+use dfnode_view::size;
 use indicatif::HumanBytes;
+
+use crate::print::parent_text;
 
 /// Indexes, logins and other traffic that nobody could share are mentioned only from this length on.
 const NOTABLE_BYTES: u64 = 1024 * 1024;
@@ -48,12 +51,13 @@ fn shared(usage: &Usage) -> String {
     let [all, peers, source, cache] = [
         usage.shared,
         share(usage.from_peers),
-        share(usage.from_source),
+        share(usage.from_source.saturating_sub(usage.from_parent)),
         usage.shared.saturating_sub(fetched),
     ]
     .map(HumanBytes);
+    let parent = parent_text(share(usage.from_parent), size);
     format!(
-        "{all} through the node: {peers} from peers, {source} from the source, {cache} from its cache"
+        "{all} through the node: {peers} from peers, {parent}{source} from the source, {cache} from its cache"
     )
 }
 

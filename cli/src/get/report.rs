@@ -21,6 +21,9 @@ pub(super) struct Report {
     /// What `from_peers` took on the link, after compression and deltas, if that is known.
     from_peers_on_wire: Option<u64>,
     from_source: u64,
+    /// The part of `from_source` that a parent cluster has supplied, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) from_parent: Option<u64>,
     from_cache: u64,
     peers: u32,
     digest: Option<String>,
@@ -51,6 +54,7 @@ impl Report {
             from_peers: 0,
             from_peers_on_wire: Some(0),
             from_source: 0,
+            from_parent: None,
             from_cache: 0,
             peers: 0,
             digest: None,
@@ -102,6 +106,9 @@ impl Report {
         let both = self.from_peers_on_wire.zip(other.from_peers_on_wire);
         self.from_peers_on_wire = both.map(|(own, other)| own + other);
         self.from_source += other.from_source;
+        if let Some(bytes) = other.from_parent {
+            *self.from_parent.get_or_insert(0) += bytes;
+        }
         self.from_cache += other.from_cache;
         self.peers = self.peers.max(other.peers);
         self.has_parent |= other.has_parent;
@@ -206,7 +213,9 @@ impl Report {
             Some(bytes) if bytes < self.from_peers => format!(" ({} on the wire)", size(bytes)),
             _ => String::new(),
         };
-        let or_parent = if self.has_parent {
+        let from_parent = self.from_parent.unwrap_or(0);
+        let from_source = self.from_source.saturating_sub(from_parent);
+        let or_parent = if self.has_parent && self.from_parent.is_none() {
             " or the parent cluster"
         } else {
             ""
@@ -221,8 +230,12 @@ impl Report {
                 ),
             ),
             (
-                self.from_source,
-                format!("{} from the source{or_parent}", size(self.from_source)),
+                from_parent,
+                format!("{} from the parent cluster", size(from_parent)),
+            ),
+            (
+                from_source,
+                format!("{} from the source{or_parent}", size(from_source)),
             ),
             (
                 self.from_cache,

@@ -271,7 +271,10 @@ impl<'a> Session<'a> {
                         .map_err(Attempt::Failed)?;
                     let output = self.done(summary).await?;
                     self.report.set_saved(download.saved());
-                    self.report.has_parent = download.remote().is_some_and(|it| it.has_parent());
+                    if let Some(remote) = download.remote() {
+                        self.report.has_parent = remote.has_parent();
+                        self.report.from_parent = remote.parent_bytes();
+                    }
                     self.report.confirmed_seconds_ago = download.confirmed_seconds_ago();
                     self.report.add_note(doubt);
                     if let (Some(keep), Some(version), Some(written)) =

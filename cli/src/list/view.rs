@@ -12,13 +12,14 @@ use indicatif::HumanDuration;
 
 use super::table::table;
 use crate::data_dir::DataDir;
+use crate::print::parent_text;
 use crate::view::{cache_text, state_text};
 
 /// How many characters of a peer id are shown.
 const SHORT_NAME: usize = 16;
 
 /// Formats the node's status as text.
-pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
+pub(super) fn status_text(status: &Status, from_parent: u64, data_dir: &DataDir) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<10} {value}");
@@ -75,12 +76,14 @@ pub(super) fn status_text(status: &Status, data_dir: &DataDir) -> String {
         ),
     );
     let bytes = &status.bytes;
-    let received = [bytes.from_peers, bytes.from_source, bytes.from_cache].map(size);
+    let parent = parent_text(from_parent, size);
+    let from_source = bytes.from_source.saturating_sub(from_parent);
+    let received = [bytes.from_peers, from_source, bytes.from_cache].map(size);
     let [peers, source, cache] = received;
     line(
         "traffic",
         format!(
-            "{peers} from peers, {source} from sources, {cache} from the cache, {} to peers",
+            "{peers} from peers, {parent}{source} from sources, {cache} from the cache, {} to peers",
             size(bytes.to_peers)
         ),
     );

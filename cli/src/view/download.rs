@@ -10,6 +10,7 @@ use indicatif::HumanDuration;
 
 use super::{ago, line, missing_text, rate, since};
 use crate::list::table::table;
+use crate::print::parent_text;
 
 /// The digits of an id that are shown.
 const SHORT_ID: usize = 10;
@@ -75,17 +76,20 @@ pub(super) fn explanation(explained: &Explained) -> String {
     );
     line(&mut text, "why", &download.explanation);
     let bytes = progress.bytes;
-    let [peers, source, cache] = [bytes.from_peers, bytes.from_source, bytes.from_cache].map(size);
+    let [peers, source, cache] =
+        [bytes.from_peers, bytes.source_alone(), bytes.from_cache].map(size);
+    let parent = parent_text(bytes.from_parent, size);
     line(
         &mut text,
         "bytes",
-        format!("{peers} from peers, {source} from the source, {cache} from caches"),
+        format!("{peers} from peers, {parent}{source} from the source, {cache} from caches"),
     );
-    let [peers, source] = [progress.rates.from_peers, progress.rates.from_source].map(rate);
+    let [peers, source] = [progress.rates.from_peers, progress.rates.source_alone()].map(rate);
+    let parent = parent_text(progress.rates.from_parent, rate);
     line(
         &mut text,
         "rates",
-        format!("{peers} from peers, {source} from the source"),
+        format!("{peers} from peers, {parent}{source} from the source"),
     );
     if let Some(first) = explained.hosts.first() {
         let waits = first.progress.waited_seconds.iter();
@@ -149,7 +153,7 @@ pub(super) fn map(explained: &Explained) -> String {
             state(run),
             percent(&run.progress),
             rate(run.progress.rates.total()),
-            size(run.progress.bytes.from_source),
+            size(run.progress.bytes.source_alone()),
             blocks(&run.map),
         ]
     });

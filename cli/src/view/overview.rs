@@ -9,6 +9,7 @@ use dfnode_view::{counted, size};
 
 use super::{line, rate, since};
 use crate::list::table::table;
+use crate::print::parent_text;
 use crate::problems;
 
 /// How many hosts `status --all` lists as text.
@@ -35,11 +36,16 @@ pub(super) fn summary(cluster: &Overview) -> String {
         "saved",
         format!("{today} today, {week} this week, {all} in all"),
     );
-    let [delivered, read] = [total.delivered, total.from_source].map(size);
+    let [delivered, read] = [
+        total.delivered,
+        total.from_source.saturating_sub(total.from_parent),
+    ]
+    .map(size);
+    let parent = parent_text(total.from_parent, size);
     line(
         &mut text,
         "",
-        format!("{delivered} delivered to clients, {read} downloaded from sources"),
+        format!("{delivered} delivered to clients, {parent}{read} downloaded from sources"),
     );
     if let missing @ 1.. = hosts.down + hosts.silent + hosts.too_old {
         let missing = counted(missing, "host");
@@ -50,11 +56,12 @@ pub(super) fn summary(cluster: &Overview) -> String {
         );
     }
     let now = cluster.rates.origins;
-    let [peers, source, cache] = [now.from_peers, now.from_source, now.from_cache].map(rate);
+    let [peers, source, cache] = [now.from_peers, now.source_alone(), now.from_cache].map(rate);
+    let parent = parent_text(now.from_parent, rate);
     line(
         &mut text,
         "traffic",
-        format!("{peers} from peers, {source} from sources, {cache} from caches"),
+        format!("{peers} from peers, {parent}{source} from sources, {cache} from caches"),
     );
     let hidden = (cluster.private > 0).then(|| format!(", of which {} private", cluster.private));
     line(

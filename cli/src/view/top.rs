@@ -105,14 +105,20 @@ async fn page(steer: &Steer) -> Result<(Vec<Part>, Duration), Failure> {
 /// Draws the last minutes of each origin, on one scale.
 fn history(traffic: &Traffic) -> String {
     let mut text = String::new();
+    let mut sources = traffic.from_source.clone();
+    for (all, parent) in sources.iter_mut().zip(&traffic.from_parent) {
+        *all = all.saturating_sub(*parent);
+    }
     let origins = [
         ("peers", &traffic.from_peers),
-        ("sources", &traffic.from_source),
+        ("sources", &sources),
+        ("parent", &traffic.from_parent),
     ];
     let origins = origins.map(|(name, steps)| (name, &steps[steps.len().saturating_sub(STEPS)..]));
     let peak = |steps: &[u64]| steps.iter().copied().max().unwrap_or(0);
-    let scale = u128::from(peak(origins[0].1).max(peak(origins[1].1)));
-    for (name, steps) in origins.into_iter().filter(|_| scale > 0) {
+    let peaks = origins.map(|(_, steps)| peak(steps));
+    let (scale, rows) = (u128::from(peak(&peaks)), 2 + usize::from(peaks[2] > 0));
+    for (name, steps) in origins.into_iter().take(rows).filter(|_| scale > 0) {
         let bar = |bytes: &u64| {
             BARS[usize::try_from((u128::from(*bytes) * 8).div_ceil(scale)).unwrap_or(0)]
         };

@@ -14,6 +14,7 @@ mod validate;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -94,6 +95,7 @@ impl HttpReader {
             context,
             sink,
             parents: request.parents.as_deref(),
+            from_parent: request.from_parent.as_deref(),
         };
         read.run().await
     }
@@ -374,6 +376,7 @@ struct Read<'a> {
     context: RequestContext<'a>,
     sink: &'a Sink,
     parents: Option<&'a Parents>,
+    from_parent: Option<&'a AtomicU64>,
 }
 
 impl Read<'_> {

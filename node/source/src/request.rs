@@ -51,6 +51,7 @@ pub struct ReadRequest {
     pub(crate) supply: Option<Supply>,
     pub(crate) read_ahead_limit: Option<Arc<AtomicU64>>,
     pub(crate) parents: Option<Arc<Parents>>,
+    pub(crate) from_parent: Option<Arc<AtomicU64>>,
     pub(crate) expected: Option<Arc<Expected>>,
     pub(crate) is_authorized: bool,
 }
@@ -66,6 +67,7 @@ impl ReadRequest {
             supply: None,
             read_ahead_limit: None,
             parents: None,
+            from_parent: None,
             expected: None,
             is_authorized: false,
         }
@@ -116,6 +118,14 @@ impl ReadRequest {
     #[must_use]
     pub fn with_read_ahead_limit(mut self, limit: Arc<AtomicU64>) -> Self {
         self.read_ahead_limit = Some(limit);
+        self
+    }
+
+    /// Adds the bytes that a parent supplies to `count`, before they are delivered.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_parent_count(mut self, count: Arc<AtomicU64>) -> Self {
+        self.from_parent = Some(count);
         self
     }
 

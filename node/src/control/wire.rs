@@ -126,6 +126,9 @@ pub(super) enum DownloadEvent {
         /// Whether the bytes from the source may have come from a parent cluster.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_parent: bool,
+        /// How many of them have. Releases up to 0.3.0 do not say.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        from_parent: Option<u64>,
         /// How long ago the source confirmed the version, if that was before the caller came.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         confirmed_seconds_ago: Option<u64>,

@@ -25,6 +25,18 @@ pub(super) async fn status(
     node.ask_driver(Command::Status).await
 }
 
+/// Asks how many of the status's bytes from sources a parent cluster has supplied.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ShowParentBytes;
+
+pub(super) async fn parent_bytes(
+    node: Arc<Operations>,
+    _: Principal,
+    _: ShowParentBytes,
+) -> Result<u64, OpError> {
+    Ok(node.news.from_parent.get())
+}
+
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ListWarnings;
 

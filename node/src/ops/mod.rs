@@ -36,6 +36,8 @@ pub use self::folders::{Inspect, Recall};
 pub use self::layers::ShowLayers;
 pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
+#[doc(hidden)]
+pub use self::local::ShowParentBytes;
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 #[doc(hidden)]
 pub use self::notes::Sought;
@@ -67,6 +69,7 @@ crate::operations! {
 
     with_node {
         "status":            ShowStatus       => Status,                              View,   local::status;
+        "parent-bytes":      ShowParentBytes  => u64,                                 View,   local::parent_bytes;
         "warnings":          ListWarnings     => Vec<Warning>,                        View,   local::warnings;
         "peers":             ListPeers        => Vec<PeerView>,                       View,   local::peers;
         "tasks":             ListTasks        => Vec<TaskView>,                       View,   local::tasks;
@@ -145,7 +148,14 @@ mod tests {
 
     #[test]
     fn untrusted_principals_get_only_these_operations() {
-        let views = ["status", "warnings", "peers", "tasks", "tasks-after"];
+        let views = [
+            "status",
+            "parent-bytes",
+            "warnings",
+            "peers",
+            "tasks",
+            "tasks-after",
+        ];
         assert_eq!(allowed(Principal::Viewer), views);
         let user = allowed(Principal::User(Caller { uid: 1000 }));
         assert_eq!(

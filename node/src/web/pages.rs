@@ -97,6 +97,9 @@ async fn has_failed_to_join(node: &Operations) -> bool {
 pub(crate) async fn status(node: Arc<Operations>, _: Uri) -> Answer {
     let status = node.view(Viewer, ShowStatus).await;
     let mut object = json::status(&status, &node.view(Viewer, ListWarnings).await, &node.data);
+    if let bytes @ 1.. = node.news.from_parent.get() {
+        object["from_parent"] = json!(bytes);
+    }
     object["uptime"] = json!(status.uptime);
     object["idle"] = json!(status.idle);
     object["bytes"] = json!(status.bytes);

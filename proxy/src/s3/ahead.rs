@@ -42,7 +42,7 @@ pub(super) fn follow(
                 GetEvent::Started(started) if started.version != version => break,
                 GetEvent::Started(started) => task = Some(started.task),
                 GetEvent::Progress(progress) => {
-                    origins.note(&progress);
+                    origins.note(&progress, download.parent_bytes());
                     if let Some(task) = task {
                         own.advancing.insert(task, ());
                     }

@@ -68,6 +68,8 @@ struct Shared {
     saved: AtomicU64,
     /// See [`Download::has_parent`].
     has_parent: AtomicBool,
+    /// See [`Download::parent_bytes`].
+    parent_bytes: AtomicU64,
     /// See [`Download::confirmation_age`].
     confirmation_age: OnceLock<Duration>,
     /// The pause because of which only peers are asked.
@@ -155,6 +157,12 @@ impl Download {
         self.shared.has_parent.load(Relaxed)
     }
 
+    /// How many of the bytes from the source a parent cluster has supplied so far.
+    #[doc(hidden)]
+    pub fn parent_bytes(&self) -> u64 {
+        self.shared.parent_bytes.load(Relaxed)
+    }
+
     /// After `Done`, how long ago the source confirmed the version, if it may have had another when the caller came.
     #[doc(hidden)]
     pub fn confirmation_age(&self) -> Option<Duration> {
@@ -218,6 +226,9 @@ impl DownloadSender {
         if self.is_gone() {
             return Err(Gone);
         }
+        if matches!(event, GetEvent::Restarted) {
+            self.set_parent_bytes(0);
+        }
         self.shared.push(event);
         Ok(())
     }
@@ -264,6 +275,15 @@ impl DownloadSender {
     #[doc(hidden)]
     pub fn set_has_parent(&self, has_parent: bool) {
         self.shared.has_parent.store(has_parent, Relaxed);
+    }
+
+    /// Sets [`Download::parent_bytes`]. Call it before sending the event that has those bytes.
+    #[doc(hidden)]
+    pub fn set_parent_bytes(&self, bytes: u64) {
+        self.shared.parent_bytes.store(bytes, Relaxed);
+        if let Some(tally) = &mut *self.shared.tally() {
+            tally.set_parent_bytes(bytes);
+        }
     }
 
     /// Sets [`Download::confirmation_age`]. Call it before sending `Done`.

@@ -44,6 +44,8 @@ pub struct Ending {
     pub first_byte: Option<(Duration, &'static str)>,
     /// The bytes that the caller could read in the end, by origin. The time and the digest are set only if it is done.
     pub summary: GetSummary,
+    /// Of its bytes from the source, those that a parent cluster has supplied.
+    pub from_parent: u64,
     /// The number of requested bytes, if known.
     pub length: Option<u64>,
     /// How it ended.
@@ -64,6 +66,7 @@ impl Tally {
             duration: Duration::ZERO,
             first_byte: None,
             summary: GetSummary::default(),
+            from_parent: 0,
             length: None,
             outcome: Outcome::Abandoned,
         };
@@ -77,6 +80,10 @@ impl Tally {
 
     pub(super) const fn set_task(&mut self, task: TaskId) {
         self.ending.task = Some(task);
+    }
+
+    pub(super) const fn set_parent_bytes(&mut self, bytes: u64) {
+        self.ending.from_parent = bytes;
     }
 
     pub(super) fn progress(&mut self, progress: &GetProgress) {

@@ -206,6 +206,12 @@ impl ByteStream {
         Ok(self.file.is_some() && (self.readable > self.at || fetches))
     }
 
+    /// As [`Download::parent_bytes`], or zero once the stream has left its download.
+    #[doc(hidden)]
+    pub fn parent_bytes(&self) -> u64 {
+        self.download.as_ref().map_or(0, Download::parent_bytes)
+    }
+
     /// The latest progress of the download.
     pub const fn progress(&self) -> &GetProgress {
         &self.seen

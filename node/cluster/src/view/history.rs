@@ -59,9 +59,10 @@ impl History {
             bytes.to_peers,
             delivered,
         ];
-        let mut ledger = self.ledger.lock();
+        let (mut ledger, now) = (self.ledger.lock(), unix_millis());
+        ledger.record_parent(now, self.node.hooks().parent_bytes());
         self.is_unsaved
-            .fetch_or(ledger.record(unix_millis(), counters), Relaxed);
+            .fetch_or(ledger.record(now, counters), Relaxed);
         ledger
     }
 

@@ -490,13 +490,18 @@ fn subject(record: &Record, url: &str, group: Option<&Group>, index: &Index) -> 
 }
 
 fn progress(record: &Record) -> Progress {
-    let (bytes, times) = (Origins::from(record.bytes), record.waited().iter());
+    let [mut bytes, mut rates] = [record.bytes, record.rates].map(Origins::from);
+    bytes.from_parent = record.from_parent;
+    let scaled = u128::from(rates.from_source) * u128::from(bytes.from_parent);
+    rates.from_parent =
+        u64::try_from(scaled.div_ceil(bytes.from_source.max(1).into())).unwrap_or(0);
+    let times = record.waited().iter();
     let times = times.map(|(reason, time)| (wait(*reason), time.as_secs()));
     Progress {
         done_bytes: bytes.total(),
         wanted_bytes: record.length.unwrap_or(0),
         bytes,
-        rates: record.rates.into(),
+        rates,
         began_unix_ms: Some(record.began_unix_ms),
         ended_unix_ms: record.end.as_ref().map(|(end, _)| *end),
         waited_seconds: times.filter(|(_, seconds)| *seconds > 0).collect(),

@@ -93,6 +93,12 @@ impl Download {
                 "the last request found it in the cache".to_owned()
             }
             None => "no delay lasted a second or longer".to_owned(),
+            Some(Wait::Source) if progress.bytes.from_parent > progress.bytes.source_alone() => {
+                format!(
+                    "the parent cluster {is} the limit: it {sends} {}/s{error}",
+                    size(progress.rates.from_parent)
+                )
+            }
             Some(Wait::Source) if progress.rates.from_source == 0 => {
                 format!("the source {is} the limit: {server} {sends} next to nothing{error}")
             }

@@ -7,20 +7,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::add;
 
+const WEEK_DAYS: u64 = 7;
+
 /// Bytes, or bytes a second, by where they came from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Origins {
     /// From other hosts.
     pub from_peers: u64,
-    /// From the source.
+    /// From outside the cluster: from the source, or from a parent cluster.
     pub from_source: u64,
+    /// The part of `from_source` that a parent cluster has supplied.
+    pub from_parent: u64,
     /// From the host's own cache.
     pub from_cache: u64,
 }
 
 impl Origins {
-    /// The sum of all three.
+    /// What the source itself has sent.
+    pub const fn source_alone(self) -> u64 {
+        self.from_source.saturating_sub(self.from_parent)
+    }
+
+    /// The sum of all origins.
     pub const fn total(self) -> u64 {
         let fetched = self.from_peers.saturating_add(self.from_source);
         fetched.saturating_add(self.from_cache)
@@ -30,6 +39,7 @@ impl Origins {
     pub const fn merge(&mut self, other: Self) {
         add(&mut self.from_peers, other.from_peers);
         add(&mut self.from_source, other.from_source);
+        add(&mut self.from_parent, other.from_parent);
         add(&mut self.from_cache, other.from_cache);
     }
 }
@@ -39,6 +49,7 @@ impl From<[u64; 3]> for Origins {
         Self {
             from_peers,
             from_source,
+            from_parent: 0,
             from_cache,
         }
     }
@@ -66,26 +77,21 @@ impl Rates {
 pub struct Saving {
     /// What clients got. Bytes that a preheat copies do not count until somebody uses them.
     pub delivered: u64,
-    /// What the nodes read from sources.
+    /// What the nodes read from sources and from a parent cluster.
     pub from_source: u64,
-    /// The first less the second, or zero.
+    /// The part of `from_source` that a parent cluster has supplied.
+    #[serde(default)]
+    pub from_parent: u64,
+    /// The sum over the hosts of the most by which `delivered` has exceeded `from_source`.
     pub saved: u64,
 }
 
 impl Saving {
-    const fn of(delivered: u64, from_source: u64) -> Self {
-        Self {
-            delivered,
-            from_source,
-            saved: delivered.saturating_sub(from_source),
-        }
-    }
-
     const fn merge(&mut self, other: Self) {
-        *self = Self::of(
-            self.delivered.saturating_add(other.delivered),
-            self.from_source.saturating_add(other.from_source),
-        );
+        add(&mut self.delivered, other.delivered);
+        add(&mut self.from_source, other.from_source);
+        add(&mut self.from_parent, other.from_parent);
+        add(&mut self.saved, other.saved);
     }
 }
 
@@ -161,8 +167,11 @@ pub struct Traffic {
     pub step_seconds: u64,
     /// Received from other hosts.
     pub from_peers: Vec<u64>,
-    /// Read from sources.
+    /// Read from sources and from a parent cluster.
     pub from_source: Vec<u64>,
+    /// The part of `from_source` that a parent cluster has supplied.
+    #[serde(default)]
+    pub from_parent: Vec<u64>,
     /// Served from caches.
     pub from_cache: Vec<u64>,
 }
@@ -173,6 +182,7 @@ impl Traffic {
         for (own, others) in [
             (&mut self.from_peers, &other.from_peers),
             (&mut self.from_source, &other.from_source),
+            (&mut self.from_parent, &other.from_parent),
             (&mut self.from_cache, &other.from_cache),
         ] {
             let pairs = own.iter_mut().zip(others);
@@ -192,6 +202,12 @@ pub struct Ledger {
     total: Counts,
     /// The steps that had traffic, by their numbers since 1970.
     steps: BTreeMap<Span, BTreeMap<u64, Counts>>,
+    /// The most that it had saved before the last reading: in all, and within each of the last days.
+    most_saved: u64,
+    most_saved_by_day: BTreeMap<u64, u64>,
+    /// The same history for the bytes from a parent cluster alone, because other releases read exactly five counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parent: Option<Box<Self>>,
     /// The time and the process's counters of the last reading.
     #[serde(skip)]
     read: Option<(u64, Counts)>,
@@ -210,6 +226,11 @@ impl Ledger {
             return false;
         }
         let growth = std::array::from_fn(|at| counters[at] - before[at]);
+        let day = then / Span::Month.steps().0;
+        self.most_saved = self.saved_in_all();
+        self.most_saved_by_day.insert(day, self.saved_on(day));
+        self.most_saved_by_day
+            .retain(|other, _| other.abs_diff(day) < WEEK_DAYS);
         add_counts(&mut self.total, &growth);
         for span in Span::ALL {
             let ((step, count), steps) = (span.steps(), self.steps.entry(span).or_default());
@@ -221,16 +242,53 @@ impl Ledger {
         true
     }
 
+    /// Takes a reading of the bytes that a parent cluster has supplied. Call it before [`Self::record`].
+    pub fn record_parent(&mut self, unix_ms: u64, bytes: u64) {
+        if bytes > 0 {
+            let parent = self.parent.get_or_insert_default();
+            // Its first bytes belong to the same step as in the main history.
+            parent.read = parent
+                .read
+                .or_else(|| self.read.map(|(then, _)| (then, [0; 5])));
+            parent.record(unix_ms, [0, bytes, 0, 0, 0]);
+        }
+    }
+
     /// The savings at this time.
     pub fn savings(&self, unix_ms: u64) -> Savings {
         let today = unix_ms / Span::Month.steps().0;
-        let of = |[_, from_source, _, _, delivered]: Counts| Saving::of(delivered, from_source);
+        let of = |counts: &dyn Fn(&Self) -> Counts, saved: u64| {
+            let [_, from_source, _, _, delivered] = counts(self);
+            let from_parent = self.parent.as_deref().map_or(0, |it| counts(it)[1]);
+            Saving {
+                delivered,
+                from_source,
+                from_parent: from_parent.min(from_source),
+                saved: saved.min(self.saved_in_all()),
+            }
+        };
+        let since = |first: u64| {
+            let days = (first..=today).map(|day| self.saved_on(day));
+            of(
+                &|it: &Self| it.sum(Span::Month, first..=today),
+                days.fold(0, u64::saturating_add),
+            )
+        };
         Savings {
-            today: of(self.sum(Span::Month, today..=today)),
-            week: of(self.sum(Span::Month, today.saturating_sub(6)..=today)),
-            total: of(self.total),
+            today: since(today),
+            week: since(today.saturating_sub(WEEK_DAYS - 1)),
+            total: of(&|it: &Self| it.total, self.saved_in_all()),
             since_unix_ms: self.since_unix_ms,
         }
+    }
+
+    fn saved_in_all(&self) -> u64 {
+        self.most_saved.max(balance(self.total))
+    }
+
+    fn saved_on(&self, day: u64) -> u64 {
+        let most = self.most_saved_by_day.get(&day).copied().unwrap_or(0);
+        most.max(balance(self.sum(Span::Month, day..=day)))
     }
 
     /// The rates at this time.
@@ -239,23 +297,30 @@ impl Ledger {
         let (last, millis) = (unix_ms / step, step + unix_ms % step);
         let sum = self.sum(Span::Minutes, last.saturating_sub(1)..=last);
         let [peers, source, cache, to_peers, _] = sum.map(|it| it.saturating_mul(1000) / millis);
-        let origins = [peers, source, cache].into();
+        let mut origins = Origins::from([peers, source, cache]);
+        if let Some(parent) = &self.parent {
+            origins.from_parent = parent.rates(unix_ms).origins.from_source.min(source);
+        }
         Rates { origins, to_peers }
     }
 
     /// The history that begins with the step `first`.
     pub fn traffic(&self, span: Span, first: u64) -> Traffic {
         let (step, count) = span.steps();
-        let series = |origin: usize| {
+        let none = Self::default();
+        let series = |ledger: &Self, origin: usize| {
             let numbers = (0..count).map(|offset| first.saturating_add(offset));
-            numbers.map(|it| self.sum(span, it..=it)[origin]).collect()
+            numbers
+                .map(|it| ledger.sum(span, it..=it)[origin])
+                .collect()
         };
         Traffic {
             start_unix_ms: first.saturating_mul(step),
             step_seconds: step / 1000,
-            from_peers: series(0),
-            from_source: series(1),
-            from_cache: series(2),
+            from_peers: series(self, 0),
+            from_source: series(self, 1),
+            from_parent: series(self.parent.as_deref().unwrap_or(&none), 1),
+            from_cache: series(self, 2),
         }
     }
 
@@ -267,6 +332,11 @@ impl Ledger {
         }
         sum
     }
+}
+
+/// What callers got beyond what was read from sources.
+const fn balance([_, from_source, _, _, delivered]: Counts) -> u64 {
+    delivered.saturating_sub(from_source)
 }
 
 fn add_counts(sum: &mut Counts, more: &Counts) {
@@ -299,6 +369,24 @@ mod tests {
         assert_eq!((saved(106), saved(107)), ([7, 47, 47], [0, 7, 47]));
         let month = ledger.traffic(Span::Month, Span::Month.first_step(106 * DAY));
         assert_eq!((month.from_source[23], month.from_peers[29]), (10, 7));
+    }
+
+    #[test]
+    fn a_pin_lowers_no_savings() {
+        let [mut asking, mut other] = [(); 2].map(|()| Ledger::default());
+        other.record(DAY, [10, 0, 0, 0, 10]);
+        // The host pins 100 bytes, and then delivers them twice.
+        for (read, delivered, saved) in
+            [(10, 20, 20), (110, 20, 20), (110, 120, 20), (110, 220, 120)]
+        {
+            asking.record(DAY, [0, read, 0, 0, delivered]);
+            let mut sum = asking.savings(DAY);
+            sum.merge(other.savings(DAY));
+            assert_eq!(
+                [sum.today, sum.week, sum.total].map(|it| it.saved),
+                [saved; 3]
+            );
+        }
     }
 
     #[test]

@@ -91,6 +91,7 @@ impl Read<'_> {
             url: &request.url,
             digest: request.content.as_ref().map(|content| &content.digest),
             meta,
+            count: self.from_parent,
         };
         let mut missing = range.clone();
         Box::pin(parents.deliver(wanted, &mut missing, self.sink)).await?;

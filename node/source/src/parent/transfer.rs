@@ -1,6 +1,7 @@
 //! The requests to a parent, and the delivery of its bytes.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dfnode_base::metrics::Metric;
@@ -37,6 +38,8 @@ pub(crate) struct Wanted<'a> {
     /// The digest, if the content is named by it.
     pub(crate) digest: Option<&'a Digest>,
     pub(crate) meta: &'a Meta,
+    /// Counts the bytes that the parents supply.
+    pub(crate) count: Option<&'a AtomicU64>,
 }
 
 /// Why a transfer ended early.
@@ -97,6 +100,9 @@ impl Parents {
                 Ok(Ok(Some(bytes))) if bytes.len() as u64 <= range.end - range.start => {
                     range.start += bytes.len() as u64;
                     self.metrics.add(BYTES, &[], bytes.len() as u64);
+                    if let Some(count) = wanted.count {
+                        count.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                    }
                     sink.deliver(bytes).await.map_err(Stop::Read)?;
                     // Until the receiver has room, the next chunk stays in the socket.
                     drop(sink.events.reserve().await);

@@ -30,6 +30,7 @@ pub struct RemoteDownload {
     placed: Option<Vec<Range<u64>>>,
     saved: Option<u64>,
     has_parent: bool,
+    from_parent: Option<u64>,
     confirmed_seconds_ago: Option<u64>,
     /// The request's file or socket, which the node asks for.
     descriptor: Option<Arc<Descriptor>>,
@@ -48,6 +49,7 @@ impl RemoteDownload {
             placed: None,
             saved: None,
             has_parent: false,
+            from_parent: None,
             confirmed_seconds_ago: None,
             descriptor: None,
         }
@@ -87,6 +89,12 @@ impl RemoteDownload {
     #[doc(hidden)]
     pub const fn saved(&self) -> Option<u64> {
         self.saved
+    }
+
+    /// After `Done`, how many of the bytes from the source a parent cluster has supplied, if the node has one and says so.
+    #[doc(hidden)]
+    pub const fn parent_bytes(&self) -> Option<u64> {
+        self.from_parent
     }
 
     /// After `Done`, whether the node has a parent cluster, whose bytes count as the source's.
@@ -219,9 +227,11 @@ impl RemoteDownload {
                     summary,
                     saved,
                     has_parent,
+                    from_parent,
                     confirmed_seconds_ago,
                 } => {
                     (self.saved, self.has_parent) = (saved, has_parent);
+                    self.from_parent = from_parent;
                     self.confirmed_seconds_ago = confirmed_seconds_ago;
                     Ok(GetEvent::Done(summary))
                 }

@@ -147,6 +147,7 @@ impl Connection {
                     summary,
                     saved: Some(download.saved()),
                     has_parent: download.has_parent(),
+                    from_parent: download.has_parent().then(|| download.parent_bytes()),
                     confirmed_seconds_ago: download.confirmation_age().map(|age| age.as_secs()),
                 };
                 self.report(done).await

@@ -19,6 +19,7 @@ pub(super) struct LastReported {
     pub(super) from_peers: u64,
     pub(super) saved: u64,
     pub(super) from_source: u64,
+    pub(super) from_parent: u64,
     pub(super) started: Option<Started>,
     /// The write progress of the file that the caller was given.
     pub(super) written: Option<watch::Receiver<Progress>>,
@@ -41,6 +42,7 @@ impl LastReported {
             from_peers: state.from_peers,
             saved: state.saved,
             from_source: state.from_source,
+            from_parent: state.from_parent,
             started: None,
             written: None,
             runs: Vec::new(),
@@ -65,6 +67,15 @@ impl LastReported {
         let all = state.from_peers.saturating_sub(self.from_peers);
         let saved = state.saved.saturating_sub(self.saved).min(all);
         let share = u128::from(saved) * u128::from(from_peers) / u128::from(all.max(1));
+        u64::try_from(share).unwrap_or(0)
+    }
+
+    /// How many of the caller's bytes `from_source` a parent cluster has supplied. A range gets its share.
+    pub(super) fn parent_bytes_of(&self, state: &TaskState, from_source: u64) -> u64 {
+        let all = state.from_source.saturating_sub(self.from_source);
+        let supplied = state.from_parent.saturating_sub(self.from_parent).min(all);
+        let share =
+            u128::from(supplied) * u128::from(from_source.min(all)) / u128::from(all.max(1));
         u64::try_from(share).unwrap_or(0)
     }
 

@@ -213,6 +213,7 @@ impl Session {
             completions,
             failures: self.reported.failures,
             saved: 0,
+            from_parent: 0,
             ..LastReported::at(self.reported.began, state, Vec::new())
         };
         (self.reported.from_peers, self.reported.from_source) = (0, 0);
@@ -327,6 +328,8 @@ impl Session {
             let (from_peers, from_source) =
                 self.reported
                     .split(&self.request, state, done_bytes.saturating_sub(cached));
+            self.sender
+                .set_parent_bytes(self.reported.parent_bytes_of(state, from_source));
             let leading = runs.first().filter(|run| run.start == wanted.start);
             self.sender.send(GetEvent::Progress(GetProgress {
                 done_bytes,
@@ -427,6 +430,8 @@ impl Session {
             self.sender
                 .set_confirmation_age(age + (Clock::now() - self.reported.began));
         }
+        self.sender
+            .set_parent_bytes(self.reported.parent_bytes_of(state, summary.from_source));
         self.sender.set_has_parent(self.context.parents.is_some());
         self.sender.send(GetEvent::Done(summary))
     }

@@ -60,6 +60,8 @@ struct Running {
     extent: Extent,
     /// The offset up to which the read may request parts ahead.
     read_ahead_limit: Arc<AtomicU64>,
+    /// The bytes from a parent cluster that are in no block yet.
+    from_parent: Arc<AtomicU64>,
     /// Has a rate while the read yields.
     pace: Limiter,
     /// Set if the request has headers of the caller's choice and the source has yet to respond.
@@ -146,11 +148,13 @@ impl Reads {
         let first = request.claim().and_then(|it| it.response_for(lease.id));
         let read_ahead_limit = Arc::new(AtomicU64::new(tracker.read_ahead_limit(&task, lease.id)));
         let is_authorized = matches!(&extent, Extent::Validate { meta } if access.outlasts_silence(now, caller, meta.version));
+        let from_parent = Arc::<AtomicU64>::default();
         let mut request = request
             .for_source(lease.extent, limits)
             .with_authorization(is_authorized)
             .with_first_response(first)
             .with_parents(self.context.parents.as_ref(), || request.may_cross())
+            .with_parent_count(Arc::clone(&from_parent))
             .with_read_ahead_limit(Arc::clone(&read_ahead_limit));
         request.set_from(wanted_from.map_or(0, |(first, _)| first));
         let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
@@ -160,6 +164,7 @@ impl Reads {
             caller,
             extent,
             read_ahead_limit,
+            from_parent,
             pace,
             unanswered,
             is_race,
@@ -388,6 +393,11 @@ impl Reads {
         }
         let (flow, length) = (Flow::Source(key.lease), cut.bytes.len() as u64);
         self.context.stats.from_source.add(length);
+        let from_parent = running.from_parent.load(Ordering::Relaxed).min(length);
+        running
+            .from_parent
+            .fetch_sub(from_parent, Ordering::Relaxed);
+        tasks.count_from_parent(&key.task, from_parent);
         self.context.traces.note(now, key.task, flow, length);
         let CutBlock {
             block,

@@ -169,7 +169,7 @@ impl Entry {
             state.ready = None;
             state.digests.clear();
             (state.from_peers, state.from_source, state.peers) = (0, 0, 0);
-            state.saved = 0;
+            (state.saved, state.from_parent) = (0, 0);
         });
     }
 }

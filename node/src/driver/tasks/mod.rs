@@ -301,6 +301,17 @@ impl Tasks {
         }
     }
 
+    /// Counts bytes of a source's block that a parent cluster has supplied.
+    pub(super) fn count_from_parent(&mut self, task: &TaskId, bytes: u64) {
+        self.context.news.from_parent.add(bytes);
+        if let Some(entry) = self.entries.get_mut(task) {
+            entry.state.send_if_modified(|state| {
+                state.from_parent += bytes;
+                false
+            });
+        }
+    }
+
     /// Counts an upload as a use of the task.
     pub(super) fn note_upload(&mut self, task: TaskId) {
         let Some(entry) = self.entries.get_mut(&task) else {

@@ -40,6 +40,8 @@ pub(in crate::driver) struct TaskState {
     pub(in crate::driver) saved: u64,
     /// Bytes read from the source in this attempt.
     pub(in crate::driver) from_source: u64,
+    /// Of those, the bytes that a parent cluster has supplied.
+    pub(in crate::driver) from_parent: u64,
     /// Number of peers that supplied blocks.
     pub(in crate::driver) peers: u32,
 }

@@ -275,7 +275,9 @@ impl FailoverBody {
             Ok(Some(bytes)) => {
                 self.source.shared.stats.blob_bytes.add(bytes.len() as u64);
                 if let Some(node) = &self.node {
-                    self.source.origins.note(node.progress());
+                    self.source
+                        .origins
+                        .note(node.progress(), node.parent_bytes());
                     if let Some(whole) = &mut self.whole
                         && node.is_piped()
                     {

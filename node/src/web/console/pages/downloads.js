@@ -4,7 +4,7 @@ import { linkTo, linkWith, parameter } from "../address.js";
 import { ago, read } from "../api.js";
 import { h } from "../dom.js";
 import { clock, count, rate, sentence, size } from "../format.js";
-import { choices, meter, originBar, prose, total } from "../parts/bits.js";
+import { choices, meter, only, originBar, prose, total } from "../parts/bits.js";
 import { byName, downloadWithMap, nameOf, progressOf, stateOf, waitOf } from "../parts/download.js";
 import { PAGE_ROWS, table } from "../parts/table.js";
 
@@ -16,7 +16,7 @@ const STATES = { "": "All", running: "Running", failed: "Failed", done: "Done" }
 const PROGRESS = [
   ["State", stateOf],
   ["Progress", (it) => [progressOf(it), meter(it.done_bytes, it.wanted_bytes)]],
-  ["From the source", (it) => [size(it.bytes.from_source), originBar(it.bytes)]],
+  ["From the source", (it) => [size(only(it.bytes, "from_source")), originBar(it.bytes)]],
   ["Rate", (it) => (it.state === "running" ? rate(total(it.rates)) : "–"), "number"],
 ];
 

@@ -4,7 +4,7 @@ import { linkTo, linkWith, parameter } from "../address.js";
 import { Refusal, read } from "../api.js";
 import { h } from "../dom.js";
 import { count, date, number, percent, rate, size, sizeParts } from "../format.js";
-import { choices, empty, legend, meter, originBar, total } from "../parts/bits.js";
+import { choices, empty, legend, meter, only, originBar, origins, total } from "../parts/bits.js";
 import { chart } from "../parts/chart.js";
 import { downloadWithMap, nameOf, progressOf, stateOf } from "../parts/download.js";
 import { health } from "../parts/health.js";
@@ -28,6 +28,7 @@ export const overview = {
     followed = (running ?? downloads[0])?.id ?? "";
     const detail = followed ? await read(`cluster/downloads/${followed}`).catch(unlessForgotten) : undefined;
     const files = runningFiles(cluster);
+    const shown = origins(...cluster.traffic.from_parent);
     const since = savings.since_unix_ms ? `Since ${date(savings.since_unix_ms)}` : "In all";
     return [
       health(cluster.problems, `${number(hosts.alive)} of ${count(hosts.total, "host")} up`, [
@@ -55,7 +56,7 @@ export const overview = {
             choices(SPANS, parameter("span"), (span) => linkWith({ span })),
           ),
           chart(cluster.traffic),
-          legend((origin) => [origin.title, h("b", null, rate(cluster.rates[origin.key]))]),
+          legend(shown, (origin) => [origin.title, h("b", null, rate(only(cluster.rates, origin.key)))]),
         ),
         activity(cluster, detail),
       ),
@@ -92,10 +93,13 @@ function unlessForgotten(error) {
  * @param {string} period
  * @param {Api.Saving} saving
  */
-function saving(title, period, { delivered, from_source, saved }) {
+function saving(title, period, { delivered, from_source, from_parent, saved }) {
   const [amount, unit] = sizeParts(saved);
-  const label = `${size(delivered)} delivered to clients, ${size(from_source)} downloaded from sources`;
-  const bar = originBar({ from_source, from_peers: saved, from_cache: 0 }, label);
+  const direct = from_source - from_parent;
+  const spared = Math.max(0, delivered - direct);
+  const parent = from_parent > 0 ? `${size(from_parent)} from the parent cluster, ` : "";
+  const label = `${size(delivered)} delivered to clients, ${parent}${size(direct)} downloaded from sources`;
+  const bar = originBar({ from_source, from_parent, from_peers: saved, from_cache: 0 }, label);
   return h(
     "div",
     { title: period },
@@ -105,7 +109,7 @@ function saving(title, period, { delivered, from_source, saved }) {
       "div",
       null,
       bar,
-      h("small", null, delivered > 0 ? `${percent(saved, delivered)} less from sources` : "No downloads"),
+      h("small", null, delivered > 0 ? `${percent(spared, delivered)} less from sources` : "No downloads"),
     ),
   );
 }

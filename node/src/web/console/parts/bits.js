@@ -17,13 +17,31 @@ const ICONS = {
 };
 
 /** The origins of bytes, in the order of every bar, chart and legend. */
-export const ORIGINS = /** @type {Origin[]} */ ([
+const ORIGINS = /** @type {Origin[]} */ ([
   { key: "from_source", tone: "source", title: "Source", words: "the source" },
+  { key: "from_parent", tone: "parent", title: "Parent", words: "the parent cluster" },
   { key: "from_peers", tone: "peers", title: "Peers", words: "peers" },
   { key: "from_cache", tone: "cache", title: "Cache", words: "the cache" },
 ]);
 /** How many hosts a line names. */
 const MAX_NAMED = 3;
+
+/**
+ * The origins to show. Most clusters have no parent.
+ * @param {number[]} fromParent
+ */
+export function origins(...fromParent) {
+  return ORIGINS.filter(({ key }) => key !== "from_parent" || fromParent.some((it) => it > 0));
+}
+
+/**
+ * The bytes of one origin alone. In a reply, `from_source` includes `from_parent`.
+ * @param {Api.Origins} bytes
+ * @param {keyof Api.Origins} key
+ */
+export function only(bytes, key) {
+  return key === "from_source" ? Math.max(0, bytes.from_source - bytes.from_parent) : bytes[key];
+}
 
 /** @param {keyof typeof ICONS} name */
 export function icon(name) {
@@ -63,11 +81,13 @@ export function meter(part, whole) {
  */
 export function originBar(
   bytes,
-  label = ORIGINS.map(({ key, words }) => `${size(bytes[key])} from ${words}`).join(", "),
+  label = origins(bytes.from_parent)
+    .map(({ key, words }) => `${size(only(bytes, key))} from ${words}`)
+    .join(", "),
 ) {
-  const used = ORIGINS.filter(({ key }) => bytes[key] > 0);
+  const used = ORIGINS.filter(({ key }) => only(bytes, key) > 0);
   const parts = used.map(({ key, tone }) =>
-    h(`i.${tone}`, { style: `flex: ${100 * share(bytes[key], total(bytes))}` }),
+    h(`i.${tone}`, { style: `flex: ${100 * share(only(bytes, key), total(bytes))}` }),
   );
   return h("span.bar", { role: "img", "aria-label": label, title: label }, parts);
 }
@@ -77,9 +97,12 @@ export function total(bytes) {
   return bytes.from_source + bytes.from_peers + bytes.from_cache;
 }
 
-/** @param {(origin: Origin) => Child} label */
-export function legend(label) {
-  const entries = ORIGINS.map((origin) => h(`span.${origin.tone}`, null, label(origin)));
+/**
+ * @param {Origin[]} shown
+ * @param {(origin: Origin) => Child} label
+ */
+export function legend(shown, label) {
+  const entries = shown.map((origin) => h(`span.${origin.tone}`, null, label(origin)));
   return h("p.legend", null, entries);
 }
 

@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { rate, size } from "../format.js";
-import { ORIGINS } from "./bits.js";
+import { only, origins } from "./bits.js";
 
 const DAY_SECONDS = 86_400;
 /** Up to this step the chart shows rates, and above it amounts. */
@@ -14,14 +14,23 @@ const MARKS = [0, 0.25, 0.5, 0.75, 1];
 export function chart(traffic) {
   const seconds = traffic.step_seconds;
   const [divisor, format] = seconds <= MAX_RATE_STEP_SECONDS ? [seconds, rate] : [1, size];
-  const steps = traffic.from_source.map((_, step) => ORIGINS.map(({ key }) => (traffic[key][step] ?? 0) / divisor));
+  const shown = origins(...traffic.from_parent);
+  const steps = traffic.from_source.map((from_source, step) => {
+    const bytes = {
+      from_source,
+      from_parent: traffic.from_parent[step] ?? 0,
+      from_peers: traffic.from_peers[step] ?? 0,
+      from_cache: traffic.from_cache[step] ?? 0,
+    };
+    return shown.map(({ key }) => only(bytes, key) / divisor);
+  });
   const peak = Math.max(0, ...steps.map((values) => values.reduce((sum, value) => sum + value)));
   const top = roundUp(peak);
   const timeOf = (/** @type {number} */ step) => time(traffic.start_unix_ms + step * seconds * 1000, seconds);
   const columns = steps.map((values, step) => {
-    const tip = [timeOf(step), ...ORIGINS.map(({ title }, index) => `${title}: ${format(values[index] ?? 0)}`)];
+    const tip = [timeOf(step), ...shown.map(({ title }, index) => `${title}: ${format(values[index] ?? 0)}`)];
     const parts = values.map(
-      (value, index) => value > 0 && h(`i.${ORIGINS[index]?.tone}`, { style: `height: ${(100 * value) / top}%` }),
+      (value, index) => value > 0 && h(`i.${shown[index]?.tone}`, { style: `height: ${(100 * value) / top}%` }),
     );
     return h(step < steps.length / 2 ? "div.early" : "div", { "data-tip": tip.join("\n") }, parts);
   });

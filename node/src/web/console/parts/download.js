@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { count, percent, rate, sentence, size } from "../format.js";
-import { legend, name, ORIGINS, prose, state, total } from "./bits.js";
+import { legend, name, only, origins, prose, state, total } from "./bits.js";
 
 /** The digit of a cell that a host has all of. */
 const FULL = 9;
@@ -54,10 +54,12 @@ export function downloadWithMap({ download, copies, host_count, hosts }, maxHost
     download.length !== null && size(download.length),
     count(host_count, "host"),
     isRunning && rate(total(download.rates)),
-    `${size(download.bytes.from_source)} from the source`,
+    download.bytes.from_parent > 0 && `${size(download.bytes.from_parent)} from the parent cluster`,
+    `${size(only(download.bytes, "from_source"))} from the source`,
   ];
+  const shown = origins(download.bytes.from_parent);
   const rows = byName(hosts.slice(0, maxHosts)).map((host) => {
-    const { tone } = ORIGINS.reduce((most, origin) => (host.bytes[origin.key] >= host.bytes[most.key] ? origin : most));
+    const { tone } = shown.reduce((most, it) => (only(host.bytes, it.key) >= only(host.bytes, most.key) ? it : most));
     const fills = Array.from(host.map, (digit) => Number(digit) / FULL);
     return row(
       host.name,
@@ -78,7 +80,7 @@ export function downloadWithMap({ download, copies, host_count, hosts }, maxHost
       rows,
       host_count > rows.length && row(`all ${host_count}`, "plain", average, progressOf(download)),
     ),
-    legend((origin) => `Mostly from ${origin.words}`),
+    legend(shown, (origin) => `Mostly from ${origin.words}`),
     download.explanation !== "" && h("p.explanation", null, prose(sentence(download.explanation))),
     download.error && h("p.problem", null, prose(download.error)),
   );
