@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::TaskId;
+use rustix::io::Errno;
 use tracing::warn;
 
 use crate::error::ReadError;
@@ -49,6 +50,19 @@ pub(super) fn current_path(file: &File) -> io::Result<PathBuf> {
     fs::read_link(own_path(file))
 }
 
+/// Whether a file cannot be opened because of its mode, its owner or its type.
+pub(crate) fn is_unusable(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::ACCESS | Errno::ISDIR | Errno::LOOP)
+    )
+}
+
+/// Whether the disk has failed to give the bytes of a read.
+pub(crate) fn is_disk_fault(error: &ReadError) -> bool {
+    matches!(error, ReadError::Io(error) if Errno::from_io_error(error) == Some(Errno::IO))
+}
+
 pub(super) fn unlink(path: &Path) {
     match fs::remove_file(path) {
         Ok(()) => {}
@@ -71,7 +85,7 @@ pub(crate) fn read_range(
         match rustix::io::pread(file, &mut buffer[filled..], range.start + filled as u64) {
             Ok(0) => break,
             Ok(count) => filled += count,
-            Err(rustix::io::Errno::INTR) => {}
+            Err(Errno::INTR) => {}
             Err(errno) => return Err(ReadError::Io(errno.into())),
         }
     }

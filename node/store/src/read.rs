@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::entry::{BlockLocation, Opening};
+use super::files::is_unusable;
 use super::{Progress, ReadError, Store};
 
 impl Store {
@@ -193,6 +194,13 @@ impl Store {
         }
         // This recreates the file if it was deleted externally.
         entry.check(Clock::now())?;
-        Ok((File::open(&entry.path)?, entry.progress.subscribe()))
+        let mut file = File::open(&entry.path);
+        if file.as_ref().is_err_and(is_unusable) {
+            // The store's own descriptor has hidden that from the check.
+            entry.close_file();
+            entry.check(Clock::now())?;
+            file = File::open(&entry.path);
+        }
+        Ok((file?, entry.progress.subscribe()))
     }
 }

@@ -1,38 +1,51 @@
 //! Creates, reads and writes a task's file.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_tracker::BlockIndex;
+use tracing::warn;
 
 use super::{Entry, Opening, Stage, Stamp, Written};
 use crate::error::ReadError;
-use crate::files::read_range;
+use crate::files::{is_disk_fault, is_unusable, read_range};
 
 impl Entry {
-    /// Reads a range of the file. Blocking.
+    /// Reads a range of the file. A range for which the disk fails twice counts as missing. Blocking.
     pub(crate) fn read_range(
         &self,
         range: &Range<u64>,
         exact: bool,
     ) -> Result<Option<Bytes>, ReadError> {
-        read_range(&*self.file()?, range, exact)
+        let file = self.file()?;
+        for _ in 0..2 {
+            let read = read_range(&file, range, exact);
+            if !read.as_ref().is_err_and(is_disk_fault) {
+                return read;
+            }
+        }
+        warn!(path = %self.path.display(), offset = range.start, "the disk cannot read a block of the cache");
+        Ok(None)
     }
 
     /// Returns the file, opening it if needed. Blocks briefly.
     ///
-    /// If the file was deleted externally, an empty one is created, and its blocks then fail verification.
+    /// If the file was deleted externally or is unusable, an empty one is created, and its blocks then fail verification.
     pub(crate) fn file(&self) -> io::Result<Arc<File>> {
         if let Some(file) = &self.lock().file {
             return Ok(Arc::clone(file));
         }
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).mode(0o600);
-        let (file, is_new) = match options.open(&self.path) {
+        let mut opened = options.open(&self.path);
+        if opened.as_ref().is_err_and(is_unusable) {
+            opened = self.recover(options);
+        }
+        let (file, is_new) = match opened {
             // Another thread may create the file first.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 (options.create(true).truncate(false).open(&self.path)?, true)
@@ -48,6 +61,29 @@ impl Entry {
         }
         state.unsynced |= is_new;
         Ok(Arc::clone(state.file.get_or_insert_with(|| Arc::new(file))))
+    }
+
+    /// Opens an unusable file after restoring its mode. If that does not help, the file gets another name and counts as not
+    /// found. It is not deleted, because it may be the only copy of a share.
+    fn recover(&self, options: &OpenOptions) -> io::Result<File> {
+        // Otherwise a second thread could move the new file away.
+        let _alone = self.lock();
+        let found = fs::symlink_metadata(&self.path)?;
+        if found.is_file() {
+            let mode = found.permissions().mode() | 0o600;
+            let _ = fs::set_permissions(&self.path, Permissions::from_mode(mode));
+        }
+        match options.open(&self.path) {
+            Err(error) if is_unusable(&error) => {
+                let aside = self
+                    .path
+                    .with_file_name(format!("unreadable-{}", self.task));
+                fs::rename(&self.path, &aside)?;
+                warn!(path = %aside.display(), %error, "a file of the cache cannot be opened, and must be fetched again; it has been moved to this path, where you can delete it");
+                Err(io::ErrorKind::NotFound.into())
+            }
+            opened => opened,
+        }
     }
 
     /// The file for a commit's sync, unless it is deleted. A closed file stays closed, because more files may wait for

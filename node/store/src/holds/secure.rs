@@ -11,6 +11,7 @@ use tracing::warn;
 
 use super::{HoldError, Keeping};
 use crate::entry::{Custody, Entry};
+use crate::files::is_unusable;
 use crate::index::Changes;
 use crate::inner::Inner;
 use crate::outside::record;
@@ -192,7 +193,7 @@ impl Inner {
         Ok(new)
     }
 
-    /// Drops the blocks of a secured task whose file somebody has deleted or shortened. Fails if its disk does. Blocking.
+    /// Drops the blocks of a secured task whose file is deleted, shortened or unusable. Fails if its disk does. Blocking.
     fn drop_if_cut(&self, task: TaskId) -> io::Result<()> {
         let catalog = self.catalog();
         let known = catalog.peek(task, |entry| (entry.path.clone(), entry.whole_bytes()));
@@ -211,8 +212,10 @@ impl Inner {
             opened.and_then(|file| file.metadata())
         };
         match found {
-            Ok(found) if found.len() >= length => return Ok(()),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(found) if found.is_file() && found.len() >= length => return Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound && !is_unusable(&error) => {
+                return Err(error);
+            }
             Ok(_) | Err(_) => {}
         }
         let entry = self.entry(task).filter(|it| it.path == path);

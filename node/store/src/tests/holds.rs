@@ -326,6 +326,8 @@ async fn a_file_that_cannot_be_reached_is_not_secure() {
     // A link to itself is an error even for root.
     symlink(&path, &path).unwrap();
     assert!(scene.store.secure(&[held], Keeping::OwnCopy).await.is_err());
+    assert!(!scene.store.has_whole(held, Keeping::OwnCopy));
+    assert!(path.is_file(), "a new copy has a place");
 }
 
 #[tokio::test]
