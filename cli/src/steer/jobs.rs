@@ -2,6 +2,7 @@
 
 use dfnode_cluster::Error;
 use dfnode_cluster::commands::WithKey;
+use dfnode_cluster::commands::access::ListRoles;
 use dfnode_cluster::jobs::{CancelJob, JobView, ListJobs, ShowJob, StartJob};
 use dfnode_cluster::shares::ListShares;
 use dfnode_node::ops::{Meaning, Operation};
@@ -129,19 +130,34 @@ pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
             progress::wait(&steer, job).await
         }
         Some(job) if steer.is_json => print::json(&steer.call(ShowJob { job }).await?),
-        None if steer.is_json => print::json(&steer.call(ListJobs {}).await?),
+        None if steer.is_json => print::json(&visible(&steer).await?.0),
         job => show(&steer, job).await,
     }
 }
 
-/// Prints the jobs and shares with this name, or all. A user without a role sees only shares.
+/// The jobs that this user may see, and whether those are all.
+async fn visible(steer: &Steer) -> Result<(Vec<JobView>, bool), Failure> {
+    let jobs = steer.call(ListJobs {}).await?;
+    // The list of roles needs the same right as the other jobs.
+    let is_all = steer.call(ListRoles {}).await.is_ok();
+    if !is_all {
+        print::note(
+            "preheats and private pins are not shown: they need root, or a viewer's --access-key",
+        );
+    }
+    Ok((jobs, is_all))
+}
+
+/// Prints the jobs and shares with this name, or all.
 async fn show(steer: &Steer, name: Option<String>) -> Result<Exit, Failure> {
     let jobs = match name.clone() {
         Some(job) => steer
             .call(ShowJob { job })
             .await
             .map(|it| progress::details(&it)),
-        None => steer.call(ListJobs {}).await.map(|it| list(&it)),
+        None => visible(steer)
+            .await
+            .map(|(jobs, is_all)| list(&jobs, is_all)),
     };
     let is_list = name.is_none();
     let shares = steer
@@ -166,7 +182,7 @@ async fn show(steer: &Steer, name: Option<String>) -> Result<Exit, Failure> {
     print::text(&share::table(&shares))
 }
 
-fn list(jobs: &[JobView]) -> String {
+fn list(jobs: &[JobView], is_all: bool) -> String {
     let rows = jobs.iter().map(|job| {
         let (kind, ready) = (
             progress::kind(job).to_owned(),
@@ -192,5 +208,10 @@ fn list(jobs: &[JobView]) -> String {
     let errors = jobs
         .iter()
         .filter_map(|job| Some(format!("{}: {}\n", job.id, job.error.as_ref()?)));
-    table_or("the cluster has no pins or preheats", heading, rows) + &errors.collect::<String>()
+    let none = if is_all {
+        "the cluster has no pins or preheats"
+    } else {
+        "the cluster has no public pins"
+    };
+    table_or(none, heading, rows) + &errors.collect::<String>()
 }

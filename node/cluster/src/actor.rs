@@ -24,6 +24,9 @@ pub(crate) const PREHEATER_OPERATIONS: [&str; 5] = [
     "harbor-job",
 ];
 
+/// The operations that a local user may run without a role. Their handlers show such a user only public pins.
+const USER_OPERATIONS: [&str; 2] = ["list-jobs", "show-job"];
+
 /// The one who asks.
 #[derive(Debug, Clone)]
 pub(crate) struct Actor {
@@ -92,6 +95,11 @@ impl Actor {
         matches!(self.front, Front::Socket(who) if who.has(Right::Manage))
     }
 
+    /// Whether it is neither root nor has a key.
+    pub(crate) const fn is_plain_user(&self) -> bool {
+        self.key.is_none() && !self.is_root()
+    }
+
     /// The user as whom sources are read.
     pub(crate) const fn caller(&self) -> Caller {
         match self.front {
@@ -112,9 +120,11 @@ impl Actor {
         match (self.front, right) {
             (Front::Socket(who), Right::View | Right::Use) if who.has(right) => Ok(()),
             (Front::Api(_), Right::View) if self.key.is_none() => Ok(()),
-            // `dfnode jobs` tries this for every user, and shows the shares if it is refused. Such a refusal is not
-            // worth logging.
-            (Front::Socket(_), Right::ViewerRole) if self.key.is_none() => {
+            (Front::Socket(who), Right::ViewerRole) if self.key.is_none() => {
+                if who.has(Right::Use) && USER_OPERATIONS.contains(&name) {
+                    return Ok(());
+                }
+                // A refused look is not worth logging.
                 self.check(&store.lock(), Role::Viewer, "")
             }
             _ if PREHEATER_OPERATIONS.contains(&name) && self.only_preheats(store) => {

@@ -275,7 +275,7 @@ fn a_users_refused_look_is_not_logged() {
     }
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
-    for (args, is_logged) in [(&["jobs"][..], false), (&["block", "a.test"], true)] {
+    for (args, is_logged) in [(&["audit"][..], false), (&["block", "a.test"], true)] {
         // The capability lets that user reach the program and the socket.
         let mut command = Command::new("setpriv");
         command.args([

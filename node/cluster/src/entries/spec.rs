@@ -14,6 +14,7 @@ use crate::error::printable;
 /// What an operator wants. A preheater may set every field that the record's rule for that role does not refuse.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Spec {
     /// The images, files and folders, without logins and queries.
     pub(crate) names: Vec<String>,
@@ -29,6 +30,9 @@ pub(crate) struct Spec {
     pub(crate) is_pin: bool,
     /// Whether other clusters may have the files.
     pub(crate) is_exported: bool,
+    /// Whether it is a pin that was made without any credential. Releases up to 0.3.0 do not say.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_public: bool,
     pub(crate) hosts: Selector,
     /// In milliseconds since 1970.
     pub(crate) created: u64,

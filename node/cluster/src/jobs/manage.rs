@@ -56,6 +56,22 @@ const fn is_pin(job: &Job) -> bool {
     job.spec.is_pin && job.spec.share.is_none()
 }
 
+/// Whether every user may see a job. One that has failed may have lacked the login for a private name.
+const fn is_public(job: &Job) -> bool {
+    is_pin(job) && job.spec.is_public && job.feed.error.is_none()
+}
+
+/// Removes what needs a role: the name of the key, and the texts that may quote a block or another job.
+fn redact(view: &mut JobView) {
+    "an operator".clone_into(&mut view.by);
+    if let Some(error) = &mut view.error {
+        "it lacks copies; root and viewers can see why".clone_into(error);
+    }
+    for problem in view.hosts.iter_mut().filter_map(|it| it.problem.as_mut()) {
+        "is not ready".clone_into(problem);
+    }
+}
+
 /// The jobs that `takes` accepts and that an id or a name means, the newest first.
 async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -> Vec<Arc<Job>> {
     let mut changes = jobs.subscribe();
@@ -149,11 +165,19 @@ pub(super) async fn view_of(jobs: &Jobs, id: u32) -> Result<JobView, Error> {
         .ok_or_else(|| no_such("job"))
 }
 
-pub(crate) async fn list(jobs: Arc<Jobs>, _: Actor, _: ListJobs) -> Result<Vec<JobView>, Error> {
+pub(crate) async fn list(
+    jobs: Arc<Jobs>,
+    actor: Actor,
+    _: ListJobs,
+) -> Result<Vec<JobView>, Error> {
     let mut found: Vec<_> = jobs.all().values().cloned().collect();
-    found.retain(|job| job.spec.share.is_none());
+    found.retain(|job| job.spec.share.is_none() && (is_public(job) || !actor.is_plain_user()));
     found.sort_by_key(|job| job.spec.created);
-    Ok(survey::views(&jobs, found).await)
+    let mut views = survey::views(&jobs, found).await;
+    if actor.is_plain_user() {
+        views.iter_mut().for_each(redact);
+    }
+    Ok(views)
 }
 
 pub(crate) async fn show(
@@ -161,6 +185,16 @@ pub(crate) async fn show(
     actor: Actor,
     request: ShowJob,
 ) -> Result<JobView, Error> {
+    if actor.is_plain_user() {
+        let found = find(&jobs, &actor, &request.job, is_public).await;
+        let why = "there is no such public pin; any other job needs root, or a key with the role viewer; name its file with --access-key";
+        let job = found
+            .first()
+            .ok_or_else(|| Error::Unauthenticated(why.to_owned()))?;
+        let mut view = view_of(&jobs, job.id).await?;
+        redact(&mut view);
+        return Ok(view);
+    }
     let mut found = find(&jobs, &actor, &request.job, |_| true).await;
     if actor.only_preheats(&jobs.record) {
         // An operator who cancels a preheat signs it anew.

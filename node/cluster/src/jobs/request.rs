@@ -263,11 +263,13 @@ pub(crate) async fn start_job(
         resolved,
         subjects,
         mut warnings,
+        has_credentials,
     } = Box::pin(resolve(&jobs, &actor, &mut request)).await?;
     spec.typed = std::mem::replace(&mut spec.names, names);
     spec.typed
         .retain(|it| !spec.names.contains(it) && !spec.names.contains(&format!("{it}/")));
     spec.set_variants(variants);
+    spec.is_public = spec.is_pin && !has_credentials;
     check_length(&spec).map_err(Error::Invalid)?;
     let mut repeated = Vec::new();
     for old in jobs.all().values() {

@@ -47,6 +47,8 @@ pub(super) struct Found {
     pub(super) resolved: Vec<Resolved>,
     pub(super) subjects: Vec<Subject>,
     pub(super) warnings: Vec<String>,
+    /// Whether any name may have been read with a credential, be it the author's or the node's.
+    pub(super) has_credentials: bool,
 }
 
 /// If a store names another region, `request` is corrected.
@@ -133,6 +135,14 @@ async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut Contents) -> Resu
     Ok(())
 }
 
+/// Whether every user can list a share of this name or address.
+fn is_open_share(jobs: &Jobs, name: &str) -> bool {
+    jobs.all().values().any(|job| {
+        job.spec.share.as_ref().is_some_and(|it| !it.is_secret)
+            && job.spec.names.iter().any(|it| it == name)
+    })
+}
+
 impl Found {
     /// Adds the version of a target. Returns its key, with the owner of its model.
     async fn add_version(
@@ -145,10 +155,16 @@ impl Found {
         let jobs = access.jobs;
         let uid = access.actor.caller().uid;
         let sent = match contents.request() {
-            _ if matches!(target, Target::Share(_)) => return Ok(target.key()),
+            _ if matches!(target, Target::Share(_)) => {
+                let key = target.key();
+                self.has_credentials |= !is_open_share(jobs, &key);
+                return Ok(key);
+            }
             Some(named) => Box::pin(jobs.cx.node.hooks().as_sent(uid, named)).await,
             None => None,
         };
+        self.has_credentials |= access.login != RegistryLogin::Anonymous
+            || target.url().is_some() && sent.as_ref().is_none_or(Fetch::has_credentials);
         let mut resolved = Resolved {
             name: target.key(),
             is_unconfirmed: contents.files.iter().any(File::is_unconfirmed),

@@ -251,6 +251,7 @@ fn expect_root_sees_all(node: &Node<'_>, secret: &str) {
 
 fn expect_bob_sees_public_names(cluster: &Cluster<'_>) {
     let pinned = ["open-pin", "open-weights", "open-file"];
+    expect_names(&cluster.nodes()[0], BOB, "dfnode jobs", ["open-pin"]);
     for view in [
         "dfnode tasks",
         "dfnode ls",
