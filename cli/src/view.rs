@@ -2,6 +2,7 @@
 
 mod download;
 mod keyboard;
+mod names;
 mod overview;
 mod screen;
 mod top;

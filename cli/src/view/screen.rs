@@ -2,6 +2,8 @@
 
 use unicode_width::UnicodeWidthChar as _;
 
+use super::names::shorten;
+
 /// The indent of a wrapped line, so that it continues below its value and not in the column of topics.
 const INDENT: usize = 11;
 
@@ -11,11 +13,13 @@ pub(super) enum Part {
     Prose(String),
     /// Columns, which end at the edge.
     Table(String),
+    /// A table whose last column has names, which are shortened. Its other columns are ASCII.
+    Names(String),
 }
 
 impl Part {
     pub(super) fn text(&self) -> &str {
-        let (Self::Prose(text) | Self::Table(text)) = self;
+        let (Self::Prose(text) | Self::Table(text) | Self::Names(text)) = self;
         text
     }
 }
@@ -30,6 +34,7 @@ pub(super) fn screen(page: &[Part], quit_key: &str, (columns, rows): (u16, u16))
             match part {
                 Part::Prose(_) => wrap(line, width, &mut lines),
                 Part::Table(_) => lines.push(cut(line, width)),
+                Part::Names(table) => lines.push(cut(&with_short_name(line, table, width), width)),
             }
         }
     }
@@ -41,6 +46,20 @@ pub(super) fn screen(page: &[Part], quit_key: &str, (columns, rows): (u16, u16))
     lines.truncate(height);
     lines.push(cut(&format!("{quit_key} quits{more}"), width));
     format!("\x1b[H{}\x1b[J", lines.join("\x1b[K\n"))
+}
+
+fn with_short_name(line: &str, table: &str, width: usize) -> String {
+    // The last word of the heading begins the column.
+    let column = table
+        .lines()
+        .find_map(|it| it.rfind(' '))
+        .map_or(0, |at| at + 1);
+    let all: Vec<_> = table.lines().filter_map(|it| it.get(column..)).collect();
+    let (front, name) = line.split_at_checked(column).unwrap_or((line, ""));
+    format!(
+        "{front}{}",
+        shorten(name, &all, width.saturating_sub(column))
+    )
 }
 
 fn cut(line: &str, width: usize) -> String {

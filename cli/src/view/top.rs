@@ -82,7 +82,7 @@ async fn page(steer: &Steer) -> Result<(Vec<Part>, Duration), Failure> {
         Part::Table(history(&cluster.traffic)),
     ];
     if !cluster.downloads.is_empty() {
-        parts.push(Part::Table(format!(
+        parts.push(Part::Names(format!(
             "\n{}",
             download::list(&cluster.downloads)
         )));
