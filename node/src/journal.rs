@@ -247,8 +247,12 @@ impl Journal {
         state.delivered = state.delivered.saturating_add(delivered(&record));
         // A job that finds its file here must not hide the download that brought it.
         let is_cached = ending.outcome == Outcome::Done && record.bytes[..2] == [0, 0];
+        // Neither must a volume, which asks for a folder's files again to see that none has changed.
+        let is_same = |it: &Record| it.task == record.task && it.request.caller == Caller::POD;
+        let is_check = record.request.is_background
+            || record.request.caller == Caller::POD && state.ended.iter().any(is_same);
         let has_copied = ending.outcome == Outcome::Done && record.bytes[0] > 0;
-        if record.request.is_background && is_cached || record.request.is_copy && !has_copied {
+        if is_check && is_cached || record.request.is_copy && !has_copied {
             return;
         }
         record.end = Some((now, ending.outcome.clone()));

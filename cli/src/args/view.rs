@@ -15,7 +15,7 @@ pub(crate) enum ViewCommand {
         #[arg(value_name = "NAME")]
         name: String,
 
-        /// Explain it for this host [default: this one]
+        /// Explain this host's download [default: the latest on any host]
         #[arg(long, value_name = "NAME")]
         host: Option<String>,
 

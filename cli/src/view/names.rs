@@ -31,7 +31,7 @@ pub(super) fn shorten(name: &str, all: &[&str], width: usize) -> String {
         }
         text
     };
-    let mut forms = (1..=width.min(chars.len())).rev().map(&around);
+    let mut forms = (1..=width.min(chars.len())).rev().map(around);
     forms
         .find(|it| it.width() <= width)
         .unwrap_or_else(|| around(0))

@@ -164,6 +164,7 @@ impl Found {
             None => None,
         };
         self.has_credentials |= access.login != RegistryLogin::Anonymous
+            || access.fetch.as_ref().is_some_and(Fetch::has_credentials)
             || target.url().is_some() && sent.as_ref().is_none_or(Fetch::has_credentials);
         let mut resolved = Resolved {
             name: target.key(),

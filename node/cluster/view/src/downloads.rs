@@ -1,6 +1,5 @@
 //! Running and recent downloads, summed over the hosts, and the map of one file's blocks.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -23,7 +23,8 @@ type Progress = Api.Download | Api.Run;
 /** A problem of the cluster, or the warning of a lone node. */
 type Problem = Partial<Omit<Api.Problem, "severity">> & Record<"severity" | "problem" | "remedy", string>;
 
-interface Status extends Api.Origins {
+interface Status extends Omit<Api.Origins, "from_parent"> {
+  from_parent?: number;
   ready: boolean;
   members: number;
   cache_bytes: number;

@@ -3,7 +3,7 @@
 import { read } from "../api.js";
 import { h } from "../dom.js";
 import { count, size } from "../format.js";
-import { meter, name, ORIGINS, state } from "../parts/bits.js";
+import { meter, name, only, origins, state } from "../parts/bits.js";
 import { health } from "../parts/health.js";
 import { PAGE_ROWS, searchedTable, table } from "../parts/table.js";
 
@@ -42,13 +42,14 @@ export async function loadLoneNode() {
     read("peers"),
   ]);
   const problems = status.warnings.map((warning) => ({ ...warning, severity: "warning" }));
+  const bytes = { from_parent: 0, ...status };
   const members = status.ready ? count(status.members, "member") : "Looking for the cluster";
   const subtitle = `${members}. This page shows one node; that of a \`dfnode run\` shows all.`;
   return [
     health(
       problems,
       subtitle,
-      ORIGINS.map(({ key, words }) => [`From ${words}`, size(status[key])]),
+      origins(bytes.from_parent).map(({ key, words }) => [`From ${words}`, size(only(bytes, key))]),
     ),
     table(TASKS, tasks),
     searchedTable(PEERS, peers, (peer) => peer.addrs),
