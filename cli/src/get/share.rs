@@ -60,7 +60,7 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
         return Box::pin(watch::run(args, url, &readings, &output)).await;
     }
     let chosen = named::choose(args, &readings).await;
-    let outcome = Box::pin(once(args, chosen, output.clone())).await;
+    let outcome = Box::pin(once(args, &readings, chosen, output.clone())).await;
     if outcome.as_ref().is_err_and(|it| it.exit == Exit::NotFound) {
         // A name that was shared just now may not have reached this host. Looking it up waits for that.
         if *chosen != readings[0] {
@@ -68,14 +68,19 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
         }
         let later = named::choose(args, &readings).await;
         if later != chosen {
-            return Box::pin(once(args, later, output)).await;
+            return Box::pin(once(args, &readings, later, output)).await;
         }
     }
     outcome
 }
 
-/// Downloads the version that `named` means at present.
-async fn once(args: &GetArgs, named: &Named, output: PathBuf) -> Result<Exit, Failure> {
+/// Downloads the version that `named`, which is one of `readings`, means at present.
+async fn once(
+    args: &GetArgs,
+    readings: &[Named],
+    named: &Named,
+    output: PathBuf,
+) -> Result<Exit, Failure> {
     let inside = &named.inside;
     match named.share.clone() {
         name @ (ShareTarget::Name(_) | ShareTarget::Labelled(..)) => {
@@ -83,6 +88,8 @@ async fn once(args: &GetArgs, named: &Named, output: PathBuf) -> Result<Exit, Fa
             let newest = versions
                 .first()
                 .ok_or_else(|| anyhow!("the name has no version"))?;
+            let owner = newest.owner.as_ref();
+            Box::pin(named::check_unambiguous(args, readings, named, owner)).await?;
             Box::pin(download(args, newest.address, inside, &versions, output)).await
         }
         ShareTarget::Address(mut address) => {
@@ -115,6 +122,10 @@ async fn look_up(args: &GetArgs, name: &ShareTarget) -> Result<Vec<ShareVersion>
 }
 
 async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, Failure> {
+    daemon(args).await?.call(request).await
+}
+
+async fn daemon(args: &GetArgs) -> Result<Steer, Failure> {
     let data = DataDirArgs {
         data: args.node.data.clone(),
     };
@@ -127,7 +138,7 @@ async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, F
             ),
         )
     };
-    steer.map_err(no_daemon)?.call(request).await
+    steer.map_err(no_daemon)
 }
 
 /// Downloads what lies `inside` of `address`, as the successor of the newest other one of `versions` that this host has.

@@ -159,9 +159,16 @@ fn a_path_names_a_part_of_a_share() {
     other.ok(&["share", "own", "--name", "model/step"]);
     let done = other.run(&["get", "dfnode://model/step", "-o", "-"]);
     assert!(
-        done.stdout == "own" && done.stderr.contains("not a part of"),
+        done.code == Some(2) && done.stderr.contains("dfnode://model//step"),
         "{done:#?}"
     );
+    other.ok(&["share", "own", "--name", "model/tuned"]);
+    for (path, content) in [("/step", "1"), ("step//", "own"), ("tuned", "own")] {
+        assert_eq!(
+            other.ok(&["get", &format!("{NAME}/{path}"), "-o", "-"]),
+            content
+        );
+    }
     fs::write(sharer.path("in/step"), "2").unwrap();
     sharer.ok(&["share", "in", "--name", "model"]);
     wait_for_file(other, "step", "2");

@@ -11,12 +11,13 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
 use url::Url;
 
-use super::named::{Named, choose};
+use super::named::{Named, check_unambiguous, choose};
 use super::owner::FirstOwner;
 use super::{download, find};
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};
 use crate::get::shared::options;
+use crate::interrupt::interrupted;
 use crate::{print, signals};
 
 /// The pauses after failures. A new version ends them.
@@ -24,6 +25,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 
 struct Watcher<'a> {
     args: &'a GetArgs,
+    readings: &'a [Named],
     named: &'a Named,
     output: &'a Path,
     /// The version that the name meant last.
@@ -44,6 +46,7 @@ pub(super) async fn run(
     let is_guarded = args.share.exec.is_some() && !args.share.any_owner;
     let mut watcher = Watcher {
         args,
+        readings,
         named: &readings[0],
         output,
         seen: None,
@@ -110,6 +113,13 @@ impl Watcher<'_> {
         if refusal.is_some() || self.delivered == self.seen {
             print::warnings(refusal.filter(|_| !was_seen));
             return Ok(());
+        }
+        if self.delivered.is_none() {
+            let checking = check_unambiguous(self.args, self.readings, self.named, owner.as_ref());
+            tokio::select! {
+                outcome = Box::pin(checking) => outcome?,
+                () = signals::shutdown_requested() => return Err(interrupted()),
+            }
         }
         let downloading = download(
             self.args,
