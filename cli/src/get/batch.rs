@@ -11,6 +11,7 @@ use dfnode_content::destination::Destination;
 use dfnode_content::{Selection, moved, stamp};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::SourcePolicy;
+use dfnode_source::share::Address;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
@@ -91,6 +92,15 @@ pub(crate) async fn command(args: &GetArgs, mut manner: Manner) -> Result<Exit, 
         .exclude
         .extend_from_slice(&args.folder.exclude);
     let (options, urls) = (options(args)?, urls(args)?);
+    if let [url] = &urls[..]
+        && args.folder.input.is_some()
+        && Address::of(url).is_some_and(|it| it.is_folder)
+    {
+        // The list keeps a secret address off the command line.
+        let mut args = Box::new(args.clone());
+        (args.urls, args.folder.input) = (vec![url.clone()], None);
+        return Box::pin(super::share::command(&args)).await;
+    }
     request::check_one_store(&args.store, &urls)?;
     let shared = Shared::new(&args.store, &args.node, &options)?;
     let mut progress = Progress::default();

@@ -149,6 +149,9 @@ fn a_path_names_a_part_of_a_share() {
     other.ok(&["get", "dfnode://model/sub/"]);
     assert!(fs::read(other.path("sub/a b")).unwrap() == noise(1, 70_000));
     let secret = sharer.ok(&["share", "in", "--secret"]);
+    fs::write(sharer.path("address"), &secret).unwrap();
+    sharer.ok(&["get", "-i", "address", "-o", "whole"]);
+    assert_eq!(fs::read(sharer.path("whole/step")).unwrap(), b"1");
     let [step, absent] = ["step?", "absent?"].map(|it| secret.trim().replace('?', it));
     assert_eq!(sharer.ok(&["get", &step, "-o", "-"]), "1");
     assert_eq!(sharer.run(&["get", &absent]).code, Some(4));
