@@ -49,6 +49,7 @@ mod space_watch;
 mod span;
 #[cfg(test)]
 mod tests;
+mod unreadable;
 mod url_filter;
 mod view;
 mod wanted;

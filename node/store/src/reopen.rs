@@ -256,7 +256,9 @@ pub fn clear(folder: &Path) -> io::Result<()> {
     let _lock = FolderLock::take(folder).map_err(io::Error::other)?;
     for file in fs::read_dir(folder)? {
         let file = file?;
-        if file.file_name() != LOCK_FILE {
+        if file.file_name() == crate::unreadable::FOLDER {
+            fs::remove_dir_all(file.path())?;
+        } else if file.file_name() != LOCK_FILE {
             fs::remove_file(file.path())?;
         }
     }

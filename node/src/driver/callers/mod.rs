@@ -91,7 +91,9 @@ struct Waiting {
 impl Callers {
     pub(super) fn new(context: Context, now: Now) -> Self {
         let (store, reports) = (context.store.clone(), context.clone());
-        context.spawn(async move { store.tend_outside().await });
+        context.spawn(async move {
+            tokio::join!(store.tend_outside(), store.tend_unreadable());
+        });
         context.spawn(async move {
             loop {
                 let (task, block) = reports.store.next_lost().await;

@@ -13,6 +13,7 @@ use tracing::warn;
 use super::{Entry, Opening, Stage, Stamp, Written};
 use crate::error::ReadError;
 use crate::files::{is_disk_fault, is_unusable, read_range};
+use crate::unreadable;
 
 impl Entry {
     /// Reads a range of the file. A range for which the disk fails twice counts as missing. Blocking.
@@ -75,11 +76,8 @@ impl Entry {
         }
         match options.open(&self.path) {
             Err(error) if is_unusable(&error) => {
-                let aside = self
-                    .path
-                    .with_file_name(format!("unreadable-{}", self.task));
-                fs::rename(&self.path, &aside)?;
-                warn!(path = %aside.display(), %error, "a file of the cache cannot be opened, and must be fetched again; it has been moved to this path, where you can delete it");
+                unreadable::move_away(self.task, &self.path)?;
+                warn!(path = %self.path.display(), %error, "a file of the cache cannot be opened, and must be fetched again; it stays in the subfolder `unreadable` while a pin or share lacks it");
                 Err(io::ErrorKind::NotFound.into())
             }
             opened => opened,

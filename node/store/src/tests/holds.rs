@@ -328,6 +328,18 @@ async fn a_file_that_cannot_be_reached_is_not_secure() {
     assert!(scene.store.secure(&[held], Keeping::OwnCopy).await.is_err());
     assert!(!scene.store.has_whole(held, Keeping::OwnCopy));
     assert!(path.is_file(), "a new copy has a place");
+
+    let whole = scene.share("b", 2, Keeping::OwnCopy).await;
+    let aside = [held, whole, TaskId::from_bytes([7; 32])]
+        .map(|it| path.with_file_name("unreadable").join(it.to_string()));
+    for file in &aside[1..] {
+        fs::write(file, "").unwrap();
+    }
+    scene.store.tend_unreadable_once().await;
+    assert_eq!(
+        aside.map(|it| it.symlink_metadata().is_ok()),
+        [true, false, false]
+    );
 }
 
 #[tokio::test]
