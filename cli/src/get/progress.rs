@@ -47,6 +47,8 @@ pub(super) struct Progress {
     timer: Option<AbortOnDropHandle<()>>,
     /// Set if this is one file of several: the progress that it has already added to their total.
     part: Option<Mutex<GetProgress>>,
+    /// The bytes from a parent cluster that it has added to the display.
+    from_parent: Mutex<u64>,
 }
 
 #[derive(Debug)]
@@ -87,7 +89,7 @@ impl Progress {
         Self {
             display,
             timer,
-            part: None,
+            ..Self::default()
         }
     }
 
@@ -95,8 +97,8 @@ impl Progress {
     pub(super) fn part(&self) -> Self {
         Self {
             display: self.display.clone(),
-            timer: None,
             part: Some(Mutex::default()),
+            ..Self::default()
         }
     }
 
@@ -135,6 +137,12 @@ impl Progress {
             old.clone_from(progress);
             display.figures.update(sum);
         });
+    }
+
+    /// Records how many of the bytes from the source a parent cluster has supplied.
+    pub(super) fn show_parent(&self, bytes: u64) {
+        let old = std::mem::replace(&mut *self.from_parent.lock(), bytes);
+        self.with(|it| it.figures.from_parent = it.figures.from_parent - old + bytes);
     }
 
     /// Shows the `length` before the first block arrives.

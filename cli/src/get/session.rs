@@ -296,6 +296,8 @@ impl<'a> Session<'a> {
                 }
                 Ok(GetEvent::Progress(progress)) => {
                     *lost = 0;
+                    let from_parent = download.remote().and_then(|it| it.parent_bytes());
+                    self.progress.show_parent(from_parent.unwrap_or(0));
                     self.advance(progress).await?;
                 }
                 Ok(GetEvent::Started(started)) => {

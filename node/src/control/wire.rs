@@ -115,7 +115,13 @@ pub(super) enum DownloadEvent {
     },
     /// The response to a draft: the node has written these ranges into it, and writes no more.
     Placed(Vec<Range<u64>>),
-    Progress(GetProgress),
+    Progress {
+        #[serde(flatten)]
+        progress: GetProgress,
+        /// The part of its bytes from the source that a parent cluster has supplied, if any.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        from_parent: Option<u64>,
+    },
     Restarted,
     Done {
         #[serde(flatten)]

@@ -16,6 +16,8 @@ pub(super) struct Figures {
     pub(super) length: Option<u64>,
     pub(super) from_peers: u64,
     pub(super) from_source: u64,
+    /// A part of `from_source`, which may be counted before that.
+    pub(super) from_parent: u64,
     pub(super) from_cache: u64,
     pub(super) peers: u32,
     /// Bytes per second.

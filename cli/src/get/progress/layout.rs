@@ -18,7 +18,7 @@ pub(super) fn line(name: &str, figures: &Figures) -> String {
         format!("{name}: {}{whole}", size(figures.done)),
         format!("{}/s", size(figures.rate)),
     ];
-    let origins = origins(figures).into_iter().filter(|(bytes, _)| *bytes > 0);
+    let origins = origins(figures).filter(|(bytes, _)| *bytes > 0);
     parts.extend(origins.map(|(_, share)| share));
     parts.join(", ")
 }
@@ -64,14 +64,18 @@ fn fields(figures: &Figures) -> Vec<String> {
     fields
 }
 
-/// The bytes from peers, the source and the cache, each with its percentage as text.
-fn origins(figures: &Figures) -> [(u64, String); 3] {
+/// The bytes from peers, any parent cluster, the source and the cache, each with its percentage as text.
+fn origins(figures: &Figures) -> impl Iterator<Item = (u64, String)> {
+    let from_parent = figures.from_parent.min(figures.from_source);
     [
         ("peers", figures.from_peers),
-        ("source", figures.from_source),
+        ("parent", from_parent),
+        ("source", figures.from_source - from_parent),
         ("cache", figures.from_cache),
     ]
-    .map(|(origin, bytes)| {
+    .into_iter()
+    .filter(|(origin, bytes)| *origin != "parent" || *bytes > 0)
+    .map(move |(origin, bytes)| {
         (
             bytes,
             format!("{origin} {}%", scale(bytes, figures.done, 100)),
@@ -157,6 +161,9 @@ mod tests {
             line("a", &figures(200, Some(400), 50)),
             "a: 200 B of 400 B, 0 B/s, peers 50%, source 25%, cache 25%"
         );
+        let mut child = figures(200, Some(400), 50);
+        child.from_parent = 40;
+        assert!(line("a", &child).contains("parent 20%, source 5%"));
     }
 
     #[test]

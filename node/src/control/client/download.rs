@@ -91,7 +91,7 @@ impl RemoteDownload {
         self.saved
     }
 
-    /// After `Done`, how many of the bytes from the source a parent cluster has supplied, if the node has one and says so.
+    /// How many of the bytes from the source a parent cluster has supplied, if the node has one and says so.
     #[doc(hidden)]
     pub const fn parent_bytes(&self) -> Option<u64> {
         self.from_parent
@@ -221,7 +221,13 @@ impl RemoteDownload {
                     self.placed = Some(placed);
                     continue;
                 }
-                DownloadEvent::Progress(progress) => Ok(GetEvent::Progress(progress)),
+                DownloadEvent::Progress {
+                    progress,
+                    from_parent,
+                } => {
+                    self.from_parent = from_parent;
+                    Ok(GetEvent::Progress(progress))
+                }
                 DownloadEvent::Restarted => Ok(GetEvent::Restarted),
                 DownloadEvent::Done {
                     summary,

@@ -140,7 +140,14 @@ impl Connection {
                         .map_err(|_| Disconnected)??,
                 )
             }
-            GetEvent::Progress(progress) => self.report(DownloadEvent::Progress(progress)).await,
+            GetEvent::Progress(progress) => {
+                let from_parent = Some(download.parent_bytes()).filter(|it| *it > 0);
+                self.report(DownloadEvent::Progress {
+                    progress,
+                    from_parent,
+                })
+                .await
+            }
             GetEvent::Restarted => self.report(DownloadEvent::Restarted).await,
             GetEvent::Done(summary) => {
                 let done = DownloadEvent::Done {
