@@ -166,9 +166,13 @@ fn content_text(list: &ContentList) -> String {
             let gap = if holders.is_empty() { "" } else { "; " };
             let _ = write!(holders, "{gap}some or all: {}", old.list(NAMED_HOLDERS));
         }
+        let kind = match item.kind.as_str() {
+            "model" if item.name.contains("://datasets/") => "dataset",
+            kind => kind,
+        };
         [
             item.name.to_string(),
-            item.kind.as_str().to_owned(),
+            kind.to_owned(),
             size(item.bytes),
             item.files.to_string(),
             ago(item.last_used_unix_ms),

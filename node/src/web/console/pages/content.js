@@ -66,8 +66,9 @@ function nameOf(item) {
 }
 
 /** @param {Api.Item} item */
-function marksOf({ kind, is_private, is_pinned }) {
-  return chips([kind, is_private ? "private" : "", is_pinned ? "pinned" : ""].filter(Boolean));
+function marksOf({ name: url, kind, is_private, is_pinned }) {
+  const shown = kind === "model" && url.includes("://datasets/") ? "dataset" : kind;
+  return chips([shown, is_private ? "private" : "", is_pinned ? "pinned" : ""].filter(Boolean));
 }
 
 /** @param {Api.Item} item */
