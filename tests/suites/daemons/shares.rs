@@ -405,3 +405,22 @@ fn patterns_select_what_is_shared() {
         assert_eq!(node.run(&["share", path, "--include=none"]).code, Some(2));
     }
 }
+
+#[test]
+fn a_file_out_of_reach_outlasts_a_restart() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let [opened, kept] = ["opened", "kept"].map(|it| node.path(it));
+    fs::write(&opened, noise(1, 100_000)).unwrap();
+    let mut command = node.command(&["share", "/dev/stdin", "--name=team/model"]);
+    command.stdin(fs::File::open(&opened).unwrap());
+    // As in a home folder, the file exists, but the node cannot open it by its path. This holds for root too.
+    fs::hard_link(&opened, kept).unwrap();
+    fs::remove_file(opened).unwrap();
+    let done = command.output().unwrap();
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success() && !said.contains("warning"), "{said}");
+    node.kill();
+    node.start();
+    assert!(node.get(NAME) == noise(1, 100_000));
+}
