@@ -42,6 +42,7 @@ pub(super) async fn one_file(
     let mut session = Session::new(&shared, request, &path, progress);
     (session.sums, session.checksum) = (sums, args.checksum().cloned());
     let outcome = interruptible(&shared.stop, session.run(destination)).await;
+    let outcome = Box::pin(super::share::or_block(args, url, outcome)).await;
     let outcome = ignore_broken_pipe(outcome, is_stdout(&path));
     // This removes any partial file, before the slow steps.
     let (report, mut progress) = session.end(&outcome);

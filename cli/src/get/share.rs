@@ -110,6 +110,24 @@ async fn once(
     }
 }
 
+/// The hosts remove a share whose name is blocked, so a running download of its address `url` only finds no holder.
+/// Returns the block in place of that failure.
+pub(super) async fn or_block(
+    args: &GetArgs,
+    url: &Url,
+    outcome: Result<Exit, Failure>,
+) -> Result<Exit, Failure> {
+    if outcome.as_ref().is_err_and(|it| it.exit == Exit::NoSource)
+        && let Some(address) = Address::of(url).filter(|it| it.key.is_none())
+        && let Err(blocked) =
+            Box::pin(find(args, FindShare::Get(ShareTarget::Address(address)))).await
+        && blocked.exit == Exit::Cluster
+    {
+        return Err(blocked);
+    }
+    outcome
+}
+
 async fn look_up(args: &GetArgs, name: &ShareTarget) -> Result<Vec<ShareVersion>, Failure> {
     let began = Instant::now();
     loop {

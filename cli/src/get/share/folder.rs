@@ -88,6 +88,7 @@ pub(super) async fn download(
         Ok(Exit::Ok)
     };
     let outcome = interruptible(&shared.stop, work).await;
+    let outcome = Box::pin(super::or_block(args, &url, outcome)).await;
     let outcome = ignore_broken_pipe(outcome, is_stdout(&path));
     report.end((Clock::now() - began).as_secs_f64(), &outcome);
     let line = counts.map(|(files, unchanged)| {
