@@ -22,7 +22,7 @@ use super::clock::SteadyClock;
 use super::committer::Committer;
 use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
-use super::files::{path_in, unlink};
+use super::files::{is_disk_fault, path_in, unlink};
 use super::holds::Ledger;
 use super::index::Index;
 use super::outside::{Registry, record};
@@ -350,12 +350,31 @@ impl Inner {
         let digests = self.digests(entry)?;
         let mut damaged = Vec::new();
         for block in unverified {
-            if !entry.verify(block, &digests, round) {
-                self.discard(entry, block);
-                damaged.push(block);
+            match entry.verify(block, &digests, round) {
+                Ok(true) => {}
+                Err(error) if self.keep_unreadable(entry, block, &error) => {
+                    for lost in damaged {
+                        self.outside.report_lost(entry, lost);
+                    }
+                    return Err(error);
+                }
+                Ok(false) | Err(_) => {
+                    self.discard(entry, block);
+                    damaged.push(block);
+                }
             }
         }
         Ok(damaged)
+    }
+
+    /// Notes a failed read, and returns whether the block must stay. A held file may have no other copy, and its disk
+    /// may come back.
+    fn keep_unreadable(&self, entry: &Entry, block: BlockIndex, error: &ReadError) -> bool {
+        warn!(task = %entry.task.short(), %block, ?error, "a block cannot be read");
+        entry.set_unverified(block);
+        let mut catalog = self.catalog();
+        catalog.set_unreadable(entry.task, true);
+        catalog.is_held(entry.task)
     }
 
     /// Reads a block, verifying it if necessary. Returns `None` if it is damaged. Blocking.
@@ -384,7 +403,12 @@ impl Inner {
                 verified,
             } => (range, exact, verified),
         };
-        let bytes = entry.read_range(&range, exact)?;
+        let bytes = match entry.read_range(&range, exact) {
+            Err(error) if is_disk_fault(&error) && !self.keep_unreadable(entry, block, &error) => {
+                None
+            }
+            read => read?,
+        };
         if matches!(entry.locate(block), BlockLocation::Outside) {
             // The task's own file has just been dropped.
             return self.read(entry, block, digest);

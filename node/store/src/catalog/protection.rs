@@ -23,6 +23,8 @@ pub(super) struct Protection {
     holds: u32,
     /// Whether the task's own file is whole, synced and in the spare index.
     is_secured: bool,
+    /// Whether a read has failed, so that the task needs an audit before it is secured again.
+    is_unreadable: bool,
 }
 
 impl Catalog {
@@ -67,7 +69,18 @@ impl Catalog {
 
     pub(crate) fn set_secured(&mut self, task: TaskId, is_secured: bool) {
         if let Some(protection) = self.protected.get_mut(&task) {
-            protection.is_secured = is_secured && protection.holds > 0;
+            protection.is_secured = is_secured && protection.holds > 0 && !protection.is_unreadable;
+        }
+    }
+
+    pub(crate) fn is_unreadable(&self, task: TaskId) -> bool {
+        self.protected.get(&task).is_some_and(|it| it.is_unreadable)
+    }
+
+    pub(crate) fn set_unreadable(&mut self, task: TaskId, is_unreadable: bool) {
+        if let Some(protection) = self.protected.get_mut(&task) {
+            protection.is_unreadable = is_unreadable;
+            protection.is_secured &= !is_unreadable;
         }
     }
 

@@ -16,21 +16,17 @@ use crate::files::{is_disk_fault, is_unusable, read_range};
 use crate::unreadable;
 
 impl Entry {
-    /// Reads a range of the file. A range for which the disk fails twice counts as missing. Blocking.
+    /// Reads a range of the file, and tries once more if the disk fails. Blocking.
     pub(crate) fn read_range(
         &self,
         range: &Range<u64>,
         exact: bool,
     ) -> Result<Option<Bytes>, ReadError> {
         let file = self.file()?;
-        for _ in 0..2 {
-            let read = read_range(&file, range, exact);
-            if !read.as_ref().is_err_and(is_disk_fault) {
-                return read;
-            }
+        match read_range(&file, range, exact) {
+            Err(error) if is_disk_fault(&error) => read_range(&file, range, exact),
+            read => read,
         }
-        warn!(path = %self.path.display(), offset = range.start, "the disk cannot read a block of the cache");
-        Ok(None)
     }
 
     /// Returns the file, opening it if needed. Blocks briefly.

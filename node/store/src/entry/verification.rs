@@ -18,10 +18,10 @@ use dfnode_base::disk::read_resident;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, Holds, SignedBatch};
 use serde::{Deserialize, Serialize};
-use tracing::warn;
 
 use super::fresh::{MAX_FRESH_TIME, may_stay_unsynced};
 use super::{BlockLocation, Entry};
+use crate::error::ReadError;
 
 /// How long the verification of an unmodified file stays valid.
 const MAX_VERIFICATION_AGE: Duration = Duration::from_hours(1);
@@ -294,22 +294,27 @@ impl Entry {
         Ok(digests)
     }
 
-    /// Compares a block with its digest; `false` if it is damaged or cannot be read. Blocking.
-    pub(crate) fn verify(&self, block: BlockIndex, digests: &Digests, round: u64) -> bool {
+    /// Compares a block with its digest; `false` if it is damaged. Blocking.
+    pub(crate) fn verify(
+        &self,
+        block: BlockIndex,
+        digests: &Digests,
+        round: u64,
+    ) -> Result<bool, ReadError> {
         let BlockLocation::File { range, exact, .. } = self.locate(block) else {
-            return true;
+            return Ok(true);
         };
-        let is_sound = match self.read_range(&range, exact) {
-            Ok(bytes) => bytes.is_some_and(|bytes| digests.allow(block, &bytes)),
-            Err(error) => {
-                warn!(task = %self.task.short(), %block, %error, "a block cannot be read");
-                false
-            }
-        };
+        let bytes = self.read_range(&range, exact)?;
+        let is_sound = bytes.is_some_and(|bytes| digests.allow(block, &bytes));
         if is_sound {
             self.set_verified(block, round);
         }
-        is_sound
+        Ok(is_sound)
+    }
+
+    /// Makes the next audit read a block.
+    pub(crate) fn set_unverified(&self, block: BlockIndex) {
+        self.lock().verification.took_back(block);
     }
 
     /// Marks a block as verified, unless `round` has ended.

@@ -114,6 +114,16 @@ impl Store {
     async fn whole_entry(&self, task: TaskId, how: Keeping) -> Result<Arc<Entry>, HoldError> {
         let entry = self.inner().entry(task).filter(|it| it.is_complete());
         let entry = entry.ok_or(HoldError::Missing(task))?;
+        if self.inner().catalog().is_unreadable(task) {
+            let entry = Arc::clone(&entry);
+            let audit = move |inner: &Inner| {
+                let audited = inner.drop_damaged(&entry);
+                entry.close_idle();
+                inner.catalog().set_unreadable(task, audited.is_err());
+                audited.map_err(HoldError::from)
+            };
+            self.blocking(audit).await?;
+        }
         if !entry.held().is_whole() {
             // Its last blocks may wait for a writer.
             self.try_flush().await?;

@@ -318,6 +318,21 @@ async fn an_overwritten_reference_is_lost_without_a_reader() {
 }
 
 #[tokio::test]
+async fn a_held_file_outlasts_failed_reads() {
+    let scene = Scene::new();
+    let held = scene.share("a", 1, Keeping::OwnCopy).await;
+    let path = scene.store.inner().entry(held).unwrap().path.clone();
+    fs::rename(&path, scene.path("away")).unwrap();
+    // A pipe can be opened, but not read at an offset.
+    let made = std::process::Command::new("mkfifo").arg(&path).status();
+    assert!(made.unwrap().success());
+    assert!(scene.store.audit(held, 0..u64::MAX).await.is_err());
+    assert!(scene.store.secure(&[held], Keeping::OwnCopy).await.is_err());
+    fs::rename(scene.path("away"), &path).unwrap();
+    scene.store.secure(&[held], Keeping::OwnCopy).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_file_that_cannot_be_reached_is_not_secure() {
     let scene = Scene::new();
     let held = scene.share("a", 1, Keeping::OwnCopy).await;
