@@ -48,6 +48,7 @@ pub(crate) async fn unshare(
     for (_, share) in &found {
         check_owner(&jobs, &actor, request.owner_key.as_ref(), share, "end")?;
     }
+    check_key_stays(&jobs, &found)?;
     let (record, via) = (&jobs.record, actor.via(&jobs.cx));
     let here = shares_of(&record.identity.public());
     let ends = found.iter().map(|(entry, share)| share.end(entry));
@@ -93,6 +94,21 @@ pub(crate) async fn unshare(
     };
     let too_old = Vec::new();
     Ok(Written { what, too_old })
+}
+
+/// Refuses to end the last versions that have a name's owner key, if an earlier key would take its place.
+fn check_key_stays(jobs: &Jobs, found: &[Found]) -> Result<(), Error> {
+    let (record, first) = (jobs.record.lock(), &found[0].1);
+    let mut all = remembered(&record, unix_millis());
+    all.retain(|(_, it)| it.name.is_some() && it.name == first.name && it.owner.is(&first.owner));
+    let current = all.iter().find_map(|(_, it)| it.owner_key);
+    all.retain(|(_, it)| found.iter().all(|(_, ended)| ended.id != it.id));
+    let next = all.iter().find_map(|(_, it)| it.owner_key);
+    if next.is_some() && next != current {
+        let why = "nothing was ended, because the replaced owner key would be valid again; share another version first, or end the whole name";
+        return Err(Error::Invalid(why.to_owned()));
+    }
+    Ok(())
 }
 
 /// The shares to end, at least one. The same content may be shared several times, so this takes the narrowest meaning.
