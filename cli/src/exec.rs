@@ -63,8 +63,10 @@ pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
         let folder = node.folder().display().to_string();
         plan.variables.push(("DFNODE_DATA", folder));
         tokio::select! {
-            ending = child::run(&args.command, &plan.variables) => ending,
+            // The port is reserved before the program starts.
+            biased;
             never = Box::pin(node.keep_running(proxy)) => match never {},
+            ending = child::run(&args.command, &plan.variables) => ending,
         }
     } else {
         child::run(&args.command, &plan.variables).await

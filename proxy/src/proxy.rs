@@ -155,6 +155,22 @@ impl Proxy {
             source,
         };
         let listener = TcpListener::bind(config.listen).await.map_err(bind)?;
+        Self::start_on(listener, config, tools, node)
+    }
+
+    /// Like [`start_with`](Self::start_with), on the caller's listener.
+    ///
+    /// # Errors
+    /// See [`StartError`]; nothing is left running.
+    #[doc(hidden)]
+    pub fn start_on(
+        listener: TcpListener,
+        config: Config,
+        tools: Tools,
+        node: Handle,
+    ) -> Result<Self, StartError> {
+        let addr = config.listen;
+        let bind = |source| StartError::Bind { addr, source };
         let listen = listener.local_addr().map_err(bind)?;
         let shared = Arc::new(context(config, &tools, node, listen, None, Arc::default())?);
         own_address::apply(&[&shared], tools.clone());

@@ -20,6 +20,7 @@ use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
 use dfnode_node::{Config, Handle, StartError, StartOptions};
 use dfnode_proxy::{Config as ProxyConfig, Proxy};
 use rustix::io::Errno;
+use tokio::net::TcpSocket;
 
 use crate::config::{FOLDER_MODE, Origin, Settings, absolute, certificates, routes};
 use crate::exit::{Exit, Failure};
@@ -192,15 +193,16 @@ pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, F
     Ok(Some(config))
 }
 
-/// Starts a proxy at `listen` for a node that is no daemon.
-pub async fn start_proxy_at(
-    listen: SocketAddr,
+/// Starts a proxy on a bound `socket`, for a node that is no daemon.
+pub fn start_proxy_at(
+    socket: TcpSocket,
     settings: &Settings,
     node: Handle,
 ) -> Result<Proxy, Failure> {
-    let mut config = proxy_config(settings)?.context("the setting `proxy` is off")?;
-    config.listen = listen;
-    Ok(Proxy::start_with(config, settings.values.tools(), node).await?)
+    const BACKLOG: u32 = 1024;
+    let config = proxy_config(settings)?.context("the setting `proxy` is off")?;
+    let (listener, tools) = (socket.listen(BACKLOG)?, settings.values.tools());
+    Ok(Proxy::start_on(listener, config, tools, node)?)
 }
 
 /// Whether the start failed because another process has locked the data folder.

@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::env;
 use std::fs::{self, File, TryLockError};
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -18,14 +19,16 @@ use dfnode_daemon::start::make_folder;
 use dfnode_node::Node;
 use dfnode_node::control::{Client, SOCKET_NAME};
 use dfnode_proxy::{Proxy, ShowTools};
+use tokio::net::TcpSocket;
 use tokio::time::{sleep, timeout};
 
 use crate::args::EmbeddedArgs;
-use crate::config::{absolute, fallback_folders};
+use crate::config::{DEFAULT_PATH, Origin, absolute, fallback_folders};
 use crate::exit::Failure;
 use crate::get::embedded::{Embedded, EmbeddedError, Plan};
 use crate::{print, signals};
 
+/// It holds the address of the proxy, which must stay when another task takes over.
 const LOCK_FILE: &str = "tasks";
 /// The interval between looks at the node or the lock, while a task waits for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -33,8 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the node may take to start and to look for its cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a failed task keeps the node for the others. The scheduler must learn of the failure soon.
-const FAILURE_GRACE: Duration = Duration::from_secs(5);
+/// How long a task keeps the node for the others, if somebody may be waiting for its end.
+const GRACE: Duration = Duration::from_secs(5);
 
 /// A task's use of its job's node.
 pub(super) struct OwnNode {
@@ -52,7 +55,13 @@ impl OwnNode {
             return Ok(None);
         }
         plan.settings.data = choose_folder(&plan)?;
+        let of_daemon = Origin::File(DEFAULT_PATH.into());
+        let is_daemons_port = *plan.settings.origin("listen") == of_daemon;
         let values = &mut plan.settings.values;
+        if let Some(listen) = values.listen.as_mut().filter(|_| is_daemons_port) {
+            // The daemon could not start until the program has ended.
+            listen.set_port(0);
+        }
         for (hub, variable) in [
             (&mut values.hub_upstream, "HF_ENDPOINT"),
             (&mut values.modelscope_upstream, "MODELSCOPE_ENDPOINT"),
@@ -73,7 +82,7 @@ impl OwnNode {
             running: None,
         };
         while node.is_ready().await != Some(true) {
-            if let Err(failure) = node.run_if_absent((Ipv4Addr::LOCALHOST, 0).into()).await {
+            if let Err(failure) = node.run_if_absent(None).await {
                 node.stop().await;
                 return Err(failure);
             }
@@ -89,11 +98,13 @@ impl OwnNode {
         &self.plan.settings.data
     }
 
-    /// Takes over, at the address that the program knows, if the task that runs the node fails or is killed.
+    /// Takes over, at the address that the program knows, if the task that runs the node ends first.
     pub(super) async fn keep_running(&mut self, proxy: SocketAddr) -> Infallible {
+        // Between two nodes, another user could otherwise listen there and receive the program's tokens.
+        let _reservation = bind_for_user(proxy, false);
         while self.running.is_none() {
             sleep(WATCH_INTERVAL).await;
-            if let Err(failure) = self.run_if_absent(proxy).await {
+            if let Err(failure) = self.run_if_absent(Some(proxy)).await {
                 print::warnings([format!(
                     "the node has ended, and cannot start again: {:#}",
                     failure.error
@@ -106,7 +117,7 @@ impl OwnNode {
 
     /// If this task runs the node, waits for the host's other tasks and for the peers.
     pub(super) async fn serve_others(&self, is_success: bool, is_quiet: bool) {
-        let Some((embedded, _)) = self.running.as_deref() else {
+        let Some((embedded, proxy)) = self.running.as_deref() else {
             return;
         };
         let note = |what: &str| {
@@ -118,14 +129,23 @@ impl OwnNode {
             if !self.is_last() {
                 note("keeping the node for the other tasks on this host; press Ctrl-C to stop");
             }
+            // A script or a pipe may make the other commands wait for this one. Slurm's tasks are independent.
+            let can_stay = is_success
+                && env::var("SLURM_TASK_PID")
+                    .is_ok_and(|pid| pid.parse() == Ok(std::process::id()));
+            let _ = timeout(
+                if can_stay { Duration::MAX } else { GRACE },
+                self.until_last(),
+            )
+            .await;
             if is_success {
-                self.until_last().await;
                 // A late task may still use the node meanwhile.
                 let _ = self.lock.unlock();
                 embedded.linger(None, note).await;
-                self.until_last().await;
-            } else {
-                let _ = timeout(FAILURE_GRACE, self.until_last()).await;
+                tokio::select! {
+                    () = self.until_last() => {}
+                    () = proxy.drain(), if !can_stay => {}
+                }
             }
         };
         tokio::select! {
@@ -176,7 +196,26 @@ impl OwnNode {
         Some(self.connect().await?.status().await.ok()?.ready)
     }
 
-    async fn run_if_absent(&mut self, listen: SocketAddr) -> Result<(), Failure> {
+    /// Listens at the address that this task's program knows, or else at that of the other tasks.
+    async fn start_proxy(
+        &self,
+        node: &Embedded,
+        known: Option<SocketAddr>,
+    ) -> Result<Proxy, Failure> {
+        let file = self.folder().join(LOCK_FILE);
+        let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let usual = known.or_else(|| fs::read_to_string(&file).ok()?.parse().ok());
+        let socket = match bind_for_user(usual.unwrap_or(any), true) {
+            // A killed job has left the file.
+            Err(_) if known.is_none() => bind_for_user(any, true),
+            bound => bound,
+        };
+        let socket = socket.context("cannot listen for the program")?;
+        fs::write(&file, socket.local_addr()?.to_string())?;
+        node.start_proxy(socket).await
+    }
+
+    async fn run_if_absent(&mut self, known: Option<SocketAddr>) -> Result<(), Failure> {
         if self.running.is_some() || self.connect().await.is_some() {
             return Ok(());
         }
@@ -188,7 +227,7 @@ impl OwnNode {
                     return Err(failure);
                 }
             };
-        match embedded.start_proxy(listen).await {
+        match self.start_proxy(&embedded, known).await {
             Ok(proxy) => {
                 self.running = Some(Box::new((embedded, proxy)));
                 Ok(())
@@ -199,6 +238,16 @@ impl OwnNode {
             }
         }
     }
+}
+
+/// Binds a port that only this user can bind again.
+fn bind_for_user(addr: SocketAddr, is_listener: bool) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseport(true)?;
+    // A listener must ignore old connections. On any other socket, this option would admit every user.
+    socket.set_reuseaddr(is_listener)?;
+    socket.bind(addr)?;
+    Ok(socket)
 }
 
 /// Makes the folder and takes its shared lock, after an earlier node has finished removing it.

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -17,6 +16,7 @@ use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
 use dfnode_node::{Handle, Node, WarningKind};
 use dfnode_proxy::Proxy;
+use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -250,9 +250,9 @@ impl Embedded {
     }
 
     /// Starts a proxy on the node's threads.
-    pub(crate) async fn start_proxy(&self, listen: SocketAddr) -> Result<Proxy, Failure> {
+    pub(crate) async fn start_proxy(&self, socket: TcpSocket) -> Result<Proxy, Failure> {
         let (plan, node) = (self.plan.clone(), self.handle.clone());
-        let start = async move { Box::pin(start_proxy_at(listen, &plan.settings, node)).await };
+        let start = async move { start_proxy_at(socket, &plan.settings, node) };
         self.threads.spawn(start).await?
     }
 

@@ -238,13 +238,37 @@ fn a_refused_shares_files_are_not_listed() {
     assert!(status == 200 && !listed.contains("dfnode://"), "{listed}");
 }
 
-#[test]
-fn exec_tells_of_a_file_that_the_cache_has_no_room_for() {
-    if std::process::Command::new("curl")
+fn has_curl() -> bool {
+    std::process::Command::new("curl")
         .arg("--version")
         .output()
-        .is_err()
-    {
+        .is_ok()
+}
+
+#[test]
+fn exec_without_a_daemon_downloads_from_peers() {
+    if !has_curl() {
+        return dfnode_testkit::skip::skip_unless_ci("needs curl");
+    }
+    let cluster = Cluster::prepare(&[""; 2]);
+    let ([holder, bare], weights) = (cluster.each(), vec![1; 6 << 20]);
+    cluster
+        .source
+        .hub
+        .commit("team/model", &[("weights", &weights)]);
+    holder.start();
+    holder.load_model("team/model", &[]).unwrap();
+    let load = "curl -fso got --noproxy '*' $HF_ENDPOINT/team/model/resolve/main/weights";
+    let mut exec = bare.command(&["exec", "--data", "own", "--", "sh", "-c", load]);
+    let done = exec.env_remove("HF_ENDPOINT").output().unwrap();
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(said.contains("6.00 MiB from peers"), "{said}");
+    assert!(std::fs::read(bare.path("got")).unwrap() == weights);
+}
+
+#[test]
+fn exec_tells_of_a_file_that_the_cache_has_no_room_for() {
+    if !has_curl() {
         return dfnode_testkit::skip::skip_unless_ci("needs curl");
     }
     let cluster = Cluster::start(&["cache-size = '4M'"]);

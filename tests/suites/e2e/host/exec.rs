@@ -1,7 +1,7 @@
 //! `dfnode exec` and `dfnode env`, with a real daemon on loopback.
 
 use std::fs;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use dfnode_tests::lab::{Finished, Job, Process};
@@ -127,15 +127,19 @@ fn tasks_keep_one_node_until_the_last_ends() {
     assert!(second.log().contains(proxy), "{}", second.log());
 
     fs::write(path("first.end"), "").unwrap();
-    wait_until("the wait", || first.log().contains("keeping the node"));
-    TcpStream::connect(proxy).unwrap();
-    first.signal(Signal::KILL);
-    first.wait();
+    assert!(first.wait().success(), "a script may wait for it");
     wait_until("the takeover", || TcpStream::connect(proxy).is_ok());
+
     let mut third = task("third");
-    for end in ["second.end", "third.end"] {
+    third.signal(Signal::STOP);
+    second.kill();
+    assert!(TcpListener::bind(proxy).is_err(), "the port is free");
+    let mut late = task("late");
+    assert!(late.log().contains(proxy), "{}", late.log());
+    third.signal(Signal::CONT);
+    for end in ["second.end", "third.end", "late.end"] {
         fs::write(path(end), "").unwrap();
     }
-    assert!(second.wait().success() && third.wait().success());
+    assert!(third.wait().success() && late.wait().success());
     assert_eq!(fs::read_dir(path("data")).unwrap().count(), 0);
 }
