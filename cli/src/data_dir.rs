@@ -7,7 +7,7 @@ use std::sync::Once;
 use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
 use dfnode_node::trusted_path;
 
-use crate::config::{DEFAULT_PATH, SYSTEM_DATA, data_in_file, user_folders};
+use crate::config::{DEFAULT_PATH, SYSTEM_DATA, absolute, data_in_file, user_folders};
 use crate::exit::Failure;
 use crate::{print, starting};
 
@@ -37,6 +37,21 @@ fn default_dirs() -> Vec<DataDir> {
     let system = PathBuf::from(SYSTEM_DATA);
     let folders = user_folders().into_iter().chain([system]);
     folders.map(DataDir::new).collect()
+}
+
+/// Follows the links in the part of `path` that exists.
+fn resolved(path: &Path) -> PathBuf {
+    let path = absolute(path);
+    let real = |start: &Path| {
+        Some(
+            start
+                .canonicalize()
+                .ok()?
+                .join(path.strip_prefix(start).ok()?),
+        )
+    };
+    let found = path.ancestors().find_map(real);
+    found.unwrap_or(path)
 }
 
 /// Where a command looks for its node.
@@ -73,6 +88,20 @@ impl Search {
         Ok(named.map_or(Self::Usual(None), Self::Named))
     }
 
+    /// Whether it looks in `folder`.
+    pub(crate) fn includes(&self, folder: &Path) -> bool {
+        let is_it = |it: &DataDir| resolved(it.folder()) == resolved(folder);
+        match self {
+            Self::Named(named) => is_it(named),
+            Self::Usual(configured) => configured.iter().chain(&default_dirs()).any(is_it),
+        }
+    }
+
+    /// Whether it looks in any of the default folders.
+    pub(crate) fn includes_a_default(&self) -> bool {
+        default_dirs().iter().any(|it| self.includes(it.folder()))
+    }
+
     /// Connects to the first node that responds, or returns each folder tried with its error.
     ///
     /// A default folder is used only if it passes [`trusted_path::check`]. A configured one need not.
@@ -80,7 +109,7 @@ impl Search {
         if let Ok(found) = self.find_now().await {
             return Ok(found);
         }
-        starting::wait().await;
+        starting::wait(self).await;
         self.find_now().await
     }
 

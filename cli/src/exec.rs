@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use self::own_node::OwnNode;
 use self::variables::Plan;
 use crate::args::{DataDirArgs, ExecArgs};
+use crate::data_dir::Search;
 use crate::exit::{Exit, Failure};
 use crate::{client, print, starting};
 
@@ -27,7 +28,6 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs the program, and ends this process as that one ended.
 pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
     bundle::hide_copied_secrets();
-    starting::wait().await;
     let mut data_dir = DataDirArgs {
         data: args.node.data.clone(),
     };
@@ -99,6 +99,9 @@ async fn has_daemon(data_dir: &DataDirArgs, config: Option<&Path>) -> bool {
 
 /// Returns what the node's proxy offers, or why it cannot be used.
 async fn ask_node(data_dir: &DataDirArgs, config: Option<&Path>) -> Result<ToolsView, String> {
+    if let Ok(search) = Search::of(data_dir.data.as_deref(), config) {
+        starting::wait(&search).await;
+    }
     let asking = async {
         let node = client::node_of(data_dir, config).await;
         let (_, mut client) = node.map_err(|failure| format!("{:#}", failure.error))?;

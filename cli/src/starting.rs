@@ -3,11 +3,16 @@
 //! That process may not have run a single instruction yet, so only the list of processes shows it.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dfnode_node::control::SOCKET_NAME;
 use tokio::time::{Instant, sleep};
+
+use crate::config::data_in_file;
+use crate::data_dir::Search;
 
 /// How long a daemon may take to open its socket.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,8 +26,8 @@ const PF_FORKNOEXEC: u64 = 0x40;
 /// Programs that replace themselves with another. The name is empty during that step.
 const LAUNCHERS: [&str; 5] = ["", "env", "nice", "nohup", "setsid"];
 
-/// Returns when no daemon of this user is starting. Only the first call of a process waits.
-pub(crate) async fn wait() {
+/// Returns when no daemon of this user is starting where `search` looks. Only the first call of a process waits.
+pub(crate) async fn wait(search: &Search) {
     static HAS_WAITED: AtomicBool = AtomicBool::new(false);
     if HAS_WAITED.swap(true, Ordering::Relaxed) {
         return;
@@ -37,7 +42,7 @@ pub(crate) async fn wait() {
         .collect();
     loop {
         pids.retain(|pid| {
-            Process::read(*pid).is_some_and(|it| it.is_starting(&me, began.elapsed()))
+            Process::read(*pid).is_some_and(|it| it.is_starting(&me, search, began.elapsed()))
         });
         if pids.is_empty() {
             return;
@@ -70,11 +75,9 @@ impl Process {
     }
 
     /// Whether this is, or may be about to become, a daemon that has no socket yet.
-    fn is_starting(&self, me: &Self, waited: Duration) -> bool {
+    fn is_starting(&self, me: &Self, search: &Search, waited: Duration) -> bool {
         let age = me.start.saturating_sub(self.start) + waited;
-        // Only root can read this link for other users' processes.
-        let network = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
-        if age >= START_TIMEOUT || network(self.pid) != network(me.pid) {
+        if age >= START_TIMEOUT || self.surroundings() != me.surroundings() {
             return false;
         }
         let line = self.file("cmdline");
@@ -84,7 +87,11 @@ impl Process {
         if program.starts_with("dfnode") && words.next() == Some("run") {
             // The kernel lists a socket under the name that it had before it was renamed.
             let socket = format!("/{SOCKET_NAME}.{}\n", self.pid);
-            return !self.file("net/unix").contains(&socket);
+            let is_sought = match self.named_folder() {
+                Some(folder) => search.includes(&folder),
+                None => search.includes_a_default() && self.variable("HOME") == me.variable("HOME"),
+            };
+            return is_sought && !self.file("net/unix").contains(&socket);
         }
         let is_launching = self.is_running && (self.is_copy || LAUNCHERS.contains(&program));
         // A shell may become its last command, and is then the parent.
@@ -93,8 +100,72 @@ impl Process {
             && age < LAUNCH_TIMEOUT
     }
 
+    /// Its user and its namespaces.
+    fn surroundings(&self) -> (Option<u32>, [Option<PathBuf>; 2]) {
+        let folder = PathBuf::from(format!("/proc/{}", self.pid));
+        let namespaces = ["ns/net", "ns/pid"].map(|it| fs::read_link(folder.join(it)).ok());
+        (folder.metadata().ok().map(|it| it.uid()), namespaces)
+    }
+
+    /// The data folder that its flags, its variables or its own configuration file name.
+    fn named_folder(&self) -> Option<PathBuf> {
+        let here = fs::read_link(format!("/proc/{}/cwd", self.pid)).ok()?;
+        let line = self.file("cmdline");
+        let given = |flag: &str, variable: &str| {
+            let value = value_of(&line, flag).or_else(|| self.variable(variable));
+            value.map(|it| here.join(it))
+        };
+        given("--data", "DFNODE_DATA").or_else(|| {
+            // Only the daemon may read a pipe.
+            let config = given("--config", "DFNODE_CONFIG").filter(|it| it.is_file())?;
+            Some(here.join(data_in_file(Some(&config)).ok()??))
+        })
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        value_of(&self.file("environ"), name)
+    }
+
     fn file(&self, name: &str) -> String {
         let bytes = fs::read(format!("/proc/{}/{name}", self.pid)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
+    }
+}
+
+/// Finds `NAME=VALUE` or `NAME VALUE` among words that end with a null character.
+fn value_of(words: &str, name: &str) -> Option<String> {
+    let mut words = words.split('\0');
+    let named = words.find(|word| word.split('=').next() == Some(name))?;
+    let value = named
+        .split_once('=')
+        .map(|it| it.1)
+        .or_else(|| words.next())?;
+    (!value.is_empty()).then(|| value.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::os::unix::process::CommandExt as _;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+    use crate::data_dir::DataDir;
+
+    #[test]
+    fn only_the_sought_folders_daemon_is_awaited() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("run"), "echo; read line").unwrap();
+        let mut command = Command::new("bash");
+        command.arg0("dfnode").args(["run", "--data", "its"]);
+        command.current_dir(&folder).stdin(Stdio::piped());
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let [me, daemon] = [std::process::id(), child.id()].map(|it| Process::read(it).unwrap());
+        let named = |name: &str| Search::Named(DataDir::new(folder.path().join(name)));
+        let awaited = [named("its"), named("other"), Search::Usual(None)]
+            .map(|search| daemon.is_starting(&me, &search, Duration::ZERO));
+        child.wait().unwrap();
+        assert_eq!(awaited, [true, false, false]);
     }
 }
