@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use dfnode_node::ambient::Clock;
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
 use dfnode_node::get::Role;
+use dfnode_node::store::OpenError;
 use dfnode_node::transport::BindError;
 use dfnode_node::trusted_path::writable_key;
 use dfnode_node::{Config, Handle, Node, StartError, StartOptions};
@@ -21,7 +22,7 @@ use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::config::{Flags, Settings, absolute};
+use crate::config::{Flags, SYSTEM_DATA, Settings, absolute, fallback_folders, temporary_folders};
 use crate::exit::{Exit, Failure};
 use crate::key::{self, Membership};
 use crate::node_labels::NodeLabels;
@@ -102,7 +103,7 @@ impl Daemon {
             is_renewed: AtomicBool::new(false),
             paused: None,
         });
-        Box::pin(start_serving(state, false)).await
+        start_serving(state, false).await
     }
 
     /// The node. A restart with a new identity or zone replaces it.
@@ -126,14 +127,21 @@ impl Daemon {
                 if let Some(exit) = run.await? {
                     return Ok(exit);
                 }
-                self = Box::pin(start_serving(self.state, true)).await?;
+                self = start_serving(self.state, true).await?;
             }
         })
     }
 }
 
 /// Starts the node and what runs beside it.
-async fn start_serving(mut state: Box<State>, is_restart: bool) -> Result<Daemon, Failure> {
+fn start_serving(
+    state: Box<State>,
+    is_restart: bool,
+) -> BoxFuture<'static, Result<Daemon, Failure>> {
+    Box::pin(start_parts(state, is_restart))
+}
+
+async fn start_parts(mut state: Box<State>, is_restart: bool) -> Result<Daemon, Failure> {
     let (running, membership) = (&mut state.running, &state.membership);
     let own = node_config(&running.settings, membership.clone(), Role::Daemon)?;
     let zone = state.labels.zone().unwrap_or(own.labels.zone);
@@ -157,7 +165,15 @@ async fn start_serving(mut state: Box<State>, is_restart: bool) -> Result<Daemon
     // `serve_reloads` adds the last operation, and lets the node answer.
     options.answers_later = true;
     options.awaits_card = true;
-    let node = start(config, options, settings, is_restart).await?;
+    let node = match start(config, options, settings, is_restart).await {
+        Ok(node) => node,
+        Err(failure) => {
+            let next = next_folder(&failure, settings).ok_or(failure)?;
+            warn!(folder = %next.display(), "another host uses {}; using a temporary folder, unless you name one with --data", settings.data.display());
+            state.running.settings.data = next;
+            return start_serving(state, is_restart).await;
+        }
+    };
     dfnode_proxy::answer_without_proxy(&node.handle());
     if let Some(key) = named_key {
         key.remember(node.handle());
@@ -198,6 +214,20 @@ async fn start_serving(mut state: Box<State>, is_restart: bool) -> Result<Daemon
         services,
         state,
     })
+}
+
+/// The folder to try if another host uses this user's default one, as with a home on NFS. Commands look there too.
+fn next_folder(failure: &Failure, settings: &Settings) -> Option<PathBuf> {
+    let (error, taken) = (failure.error.downcast_ref::<StartError>()?, &settings.data);
+    if !matches!(error, StartError::Store(OpenError::InUseElsewhere { .. }))
+        || settings.values.data.is_some()
+        || taken == Path::new(SYSTEM_DATA)
+    {
+        return None;
+    }
+    // Hosts may share `TMPDIR` too.
+    let tried = temporary_folders().position(|it| it == *taken);
+    fallback_folders().nth(tried.map_or(0, |index| index + 1))
 }
 
 /// Returns `None` if the node has stopped in order to start again with a new identity or its zone.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use dfnode_tests::lab::{Finished, Job, Process};
@@ -10,6 +11,8 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::daemon::{Daemon, dfnode};
+
+const RUN: &str = "run --open --no-mdns --listen=127.0.0.1:0 --advertise=127.0.0.1 --proxy=127.0.0.1:0 --status=off";
 
 fn exec(folder: &TempDir, script: &str) -> Command {
     let mut command = dfnode(folder, "exec");
@@ -95,8 +98,7 @@ fn signals_and_exit_codes_are_the_programs() {
 #[test]
 fn a_daemon_that_is_starting_is_used() {
     let folder = TempDir::new().unwrap();
-    let words = "run --open --no-mdns --listen=127.0.0.1:0 --advertise=127.0.0.1 --proxy=127.0.0.1:0 --status=off";
-    let _daemon = Process::start(&mut dfnode(&folder, words), &folder.path().join("log"));
+    let _daemon = Process::start(&mut dfnode(&folder, RUN), &folder.path().join("log"));
     let ran = run(exec(&folder, "echo $HF_ENDPOINT"), &[]);
     assert!(ran.stdout.ends_with("/hf\n"), "{}", ran.stderr);
 }
@@ -142,4 +144,43 @@ fn tasks_keep_one_node_until_the_last_ends() {
     }
     assert!(third.wait().success() && late.wait().success());
     assert_eq!(fs::read_dir(path("data")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_daemon_avoids_another_hosts_home_folder() {
+    let folder = TempDir::new().unwrap();
+    let program = folder.path().join("dfnode");
+    let is_root = rustix::process::geteuid().is_root();
+    // Root has no folder in its home, and another user may not reach the program's.
+    let mut copy = Command::new("cp");
+    copy.arg(dfnode_tests::binary::dfnode_path()).arg(&program);
+    run(copy, &[]).expect_success("cp");
+    let user = if is_root {
+        4322
+    } else {
+        rustix::process::geteuid().as_raw()
+    };
+    std::os::unix::fs::chown(&folder, Some(user), None).unwrap();
+    let command = |words: &str| {
+        let mut command = Command::new(&program);
+        command
+            .env_clear()
+            .uid(user)
+            .current_dir(&folder)
+            .args(words.split(' '));
+        command.envs(["HOME", "TMPDIR"].map(|name| (name, folder.path())));
+        command
+    };
+    let start = |log: &str| {
+        let process = Process::start(&mut command(RUN), &folder.path().join(log));
+        wait_until("the start", || process.log().contains("serving"));
+        process
+    };
+    let _first = start("first");
+    // Other hosts see a node's lock, but cannot reach its socket.
+    let data = folder.path().join(".local/share/dfnode");
+    fs::write(data.join("cache/lock"), "1\nanother").unwrap();
+    fs::remove_file(data.join("dfnode.sock")).unwrap();
+    let _second = start("second");
+    run(command("hosts"), &[]).expect_success("hosts");
 }
