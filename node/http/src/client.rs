@@ -14,13 +14,13 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION};
-use hyper::{Request, Response, Uri};
+use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::select;
 use tokio::time::Instant;
 
-use self::questions::question_for;
+use self::questions::{TO_REGISTRY, question_for};
 use super::budgeted::Budgeted;
 use super::client_certificate::CertificateRequest;
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
@@ -180,7 +180,12 @@ impl HttpClient {
         let question = question_for(request.uri().path());
         let sent = self.send_to(origin.clone(), request, logins).await;
         match sent.as_ref().map(Response::status) {
-            Ok(status) if !says_down(status) => self.health().answered(&origin, status),
+            Ok(status) if !says_down(status) => {
+                self.health().answered(&origin, status);
+                if status == StatusCode::TOO_MANY_REQUESTS && question == TO_REGISTRY {
+                    self.recheck(&origin, question);
+                }
+            }
             Err(HttpError::Dial(error)) if error.is_final() => {}
             Ok(_) | Err(_) => self.recheck(&origin, question),
         }

@@ -16,11 +16,13 @@ use crate::origin::Origin;
 const FIRST_LOOK: Duration = Duration::from_millis(250);
 /// How often a waiting caller then looks at the record.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// The question to a registry.
+pub(super) const TO_REGISTRY: &str = "/v2/";
 
 /// The path of the question to the server of `path`. Another service may answer at a registry's root.
 pub(super) fn question_for(path: &str) -> &'static str {
-    if path.starts_with("/v2/") {
-        "/v2/"
+    if path.starts_with(TO_REGISTRY) {
+        TO_REGISTRY
     } else {
         "/"
     }
@@ -62,10 +64,12 @@ impl HttpClient {
             let (incidents, server) = (&client.health().incidents, asked.authority.to_string());
             loop {
                 sleep(PERIOD).await;
-                if incidents.cause(Incident::Down, &server).is_some()
-                    && client.clone().gets_answer(asked.clone(), question).await
-                {
-                    return incidents.end(Incident::Down, &server);
+                // A pull may fail just after another request has ended the outage.
+                let is_listed = [Incident::Down, Incident::FailedPull]
+                    .into_iter()
+                    .any(|it| incidents.cause(it, &server).is_some());
+                if is_listed && client.clone().gets_answer(asked.clone(), question).await {
+                    return incidents.end_outage(&server);
                 }
             }
         };
@@ -76,9 +80,11 @@ impl HttpClient {
             .watch(origin, |watch| watch.recheck = Some(task));
     }
 
-    /// Asks the question, and records an answer.
+    /// Asks the question, and records an answer. A server that says that it is too busy is alive, but gives `false`.
     async fn gets_answer(self, origin: Origin, question: &'static str) -> bool {
-        let is_alive = match timeout(CONNECT_LIMIT, Box::pin(self.ask(&origin, question))).await {
+        let answer = timeout(CONNECT_LIMIT, Box::pin(self.ask(&origin, question))).await;
+        let is_busy = matches!(answer, Ok(Ok(StatusCode::TOO_MANY_REQUESTS)));
+        let is_alive = match answer {
             Ok(Ok(status)) => !says_down(status),
             Ok(Err(HttpError::Dial(_))) | Err(_) => false,
             // Some servers close the connection on a request that they do not expect.
@@ -87,7 +93,7 @@ impl HttpClient {
         if is_alive {
             self.health().watch(&origin, Watch::answered);
         }
-        is_alive
+        is_alive && !is_busy
     }
 
     async fn ask(&self, origin: &Origin, question: &str) -> Result<StatusCode, HttpError> {

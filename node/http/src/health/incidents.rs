@@ -94,11 +94,21 @@ impl Incidents {
 
     /// Ends an incident, because the same thing has worked.
     pub fn end(&self, incident: Incident, server: &str) {
+        let was_there = self
+            .0
+            .lock()
+            .remove(&(incident, server.to_owned()))
+            .is_some();
+        if was_there && incident == Incident::Down {
+            self.end_outage(server);
+        }
+    }
+
+    /// Records that a server answers again, after it was down or busy.
+    pub(crate) fn end_outage(&self, server: &str) {
         let mut all = self.0.lock();
-        if all.remove(&(incident, server.to_owned())).is_some()
-            && incident == Incident::Down
-            && let Some(pulls) = all.get_mut(&(Incident::FailedPull, server.to_owned()))
-        {
+        all.remove(&(Incident::Down, server.to_owned()));
+        if let Some(pulls) = all.get_mut(&(Incident::FailedPull, server.to_owned())) {
             pulls.has_passed = pulls.last_unix_ms.abs_diff(pulls.since_unix_ms) < BRIEF_MS;
         }
     }

@@ -27,7 +27,7 @@ pub(super) fn of(kind: ProblemKind) -> &'static [fn(Views)] {
         ProblemKind::HostDown => &[vanished_host, vanished_hosts],
         ProblemKind::CannotJoin => &[absent_seed],
         ProblemKind::DiskFull => &[full_disk],
-        ProblemKind::FailedPulls => &[failing_registry],
+        ProblemKind::FailedPulls => &[failing_registry, briefly_busy_registry],
         ProblemKind::PinLost => &[lost_pin, lost_share],
         ProblemKind::WrongClock => &[wrong_clock],
         ProblemKind::UnsafeKey => &[writable_key],
@@ -122,6 +122,18 @@ fn failing_registry(views: Views) {
         for node in [node, other] {
             node.pull(&image, &[]).unwrap();
         }
+    });
+}
+
+fn briefly_busy_registry(views: Views) {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("hush:1", &[b"layer"]).by_tag;
+    registry.fail_with(429);
+    assert!(node.pull(&image, &[]).is_err());
+    registry.switch_on();
+    views.see(node, Warning, "registry.test:443 have failed", || {
+        node.pull(&image, &[]).unwrap();
     });
 }
 
