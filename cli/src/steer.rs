@@ -137,7 +137,7 @@ fn name_of_rule(rule: &str) -> String {
 }
 
 async fn hosts(steer: &Steer) -> Result<Exit, Failure> {
-    let shown = steer.show(ListHosts {}, |hosts| {
+    let shown = steer.show(ListHosts::default(), |hosts| {
         let rows = hosts.iter().map(|it| {
             let labels: Vec<_> = it
                 .labels

@@ -42,7 +42,15 @@ pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal
     if cluster && let Some(removal) = remove_everywhere(args, what.clone()).await? {
         // A node without a daemon knows no names.
         let steer = Steer::of_anybody(&args.data_dir, None).await?;
-        let known = steer.call(ListHosts {}).await.unwrap_or_default();
+        let known = match steer
+            .call(ListHosts {
+                with_departed: true,
+            })
+            .await
+        {
+            Ok(known) => known,
+            Err(_) => steer.call(ListHosts::default()).await.unwrap_or_default(),
+        };
         let mut report = HostRemoval::all(&removal.hosts, |it| it, &known, FOLLOWS_ANNOUNCEMENT);
         if let Some(own) = report.first_mut() {
             own.freed_bytes = removal.outcome.freed_bytes;

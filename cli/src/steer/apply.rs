@@ -144,7 +144,7 @@ impl Applier<'_> {
         let (_, mut client) = found.map_err(|_| anyhow!("this host's node does not answer"))?;
         let steer = Steer::new(&self.args.data_dir, &self.args.key, false).await?;
         if client.status().await?.uptime < JOIN_TIME {
-            let hosts = steer.call(ListHosts {}).await?;
+            let hosts = steer.call(ListHosts::default()).await?;
             if hosts.iter().filter(|host| host.state == "alive").count() < 2 {
                 return Err(anyhow!(
                     "this host's node has just started, and knows no other host yet"

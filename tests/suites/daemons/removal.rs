@@ -39,10 +39,7 @@ fn a_removal_counts_files_and_names_hosts() {
         }
     }
     second.wait_until_idle();
-    absent.cut_off();
     absent.stop();
-    first.wait_for_hosts(2);
-    absent.reconnect();
     let done = first.run(&["rm", "--cluster", "s3://bucket/data/"]);
     assert_eq!(done.code, Some(1), "{done:#?}");
     let said = done.stdout;

@@ -15,13 +15,18 @@ use crate::record::RecordStore;
 use crate::record::audit::AuditLine;
 use crate::view::members;
 
-/// The state of a host that has left, or that vanished long ago. Only the report of a removal names such a host.
+/// The state of a host that has left for good. Only the report of a removal names such a host.
 pub(super) const GONE: &str = "gone";
 
 /// Lists the members, and those that stopped answering within 15 minutes.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ListHosts {}
+pub struct ListHosts {
+    /// Also those that went within a day, for the report of a removal. Release 0.3.0 refuses this, and lists them anyway.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub with_departed: bool,
+}
 
 /// A member.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -63,10 +68,17 @@ pub struct Stop {}
 pub(crate) async fn list(
     record: Arc<RecordStore>,
     _: Actor,
-    _: ListHosts,
+    request: ListHosts,
 ) -> Result<Vec<HostView>, Error> {
     let mut hosts = all(&record);
-    hosts.retain(|it| it.state != GONE);
+    if !request.with_departed {
+        let roster = record.members.roster();
+        let shown = roster
+            .all()
+            .filter(|it| it.down_since.is_none() || it.is_missed());
+        let shown: BTreeSet<_> = shown.map(|it| it.member.peer.to_string()).collect();
+        hosts.retain(|it| shown.contains(&it.peer));
+    }
     Ok(hosts)
 }
 
@@ -79,8 +91,8 @@ pub(super) fn all(record: &RecordStore) -> Vec<HostView> {
         zone: host.member.labels.zone.to_string(),
         labels: host.labels(),
         state: match (&host.card, host.down_since) {
-            (_, Some(_)) if host.is_missed() => "down",
-            (_, Some(_)) => GONE,
+            (_, Some(_)) if host.has_left_for_good() => GONE,
+            (_, Some(_)) => "down",
             (Some(_), None) => "alive",
             (None, None) => "too-old",
         }

@@ -26,7 +26,7 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_NAMED: usize = 8;
 /// The start of the report for a host that refuses the entry, for example because it does not accept the signer.
 const REFUSES: &str = "refuses it";
-/// The problem of a host that has left, or that vanished long ago.
+/// The problem of a host that has left for good.
 const IS_GONE: &str = "is no longer in the cluster, and may still have it";
 
 /// Gives a member the entry of a removal or a block, and asks what it has removed.

@@ -204,6 +204,11 @@ impl Host {
             .is_some_and(|since| since.elapsed() < DownMember::SHOWN_FOR)
     }
 
+    /// Whether it has said goodbye, and is not merely restarting.
+    pub(crate) fn has_left_for_good(&self) -> bool {
+        self.has_left() && !self.went_lately()
+    }
+
     /// Whether the views show it as down.
     pub(crate) fn is_missed(&self) -> bool {
         self.went_lately() && !self.has_left()

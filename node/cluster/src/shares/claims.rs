@@ -33,7 +33,7 @@ pub(super) async fn is_witnessed(jobs: &Jobs, name: Option<&Name>) -> bool {
     // A host that has left for good is not on the other side of a partition.
     let down = roster
         .all()
-        .filter(|it| it.down_since.is_some() && (it.went_lately() || !it.has_left()))
+        .filter(|it| it.down_since.is_some() && !it.has_left_for_good())
         .count();
     let are_most_up = peers.len() >= down;
     peers.sort_by_cached_key(|_| seed());

@@ -66,11 +66,15 @@ fn a_host_that_leaves_is_no_problem() {
         let shown = node.ok(command);
         assert!(!shown.contains(leaving.name()), "{shown}");
     }
-    let said = node.ok(&["rm", "--cluster", "s3://bucket/data/"]);
-    assert!(
-        said.contains("host-1: is no longer in the cluster"),
-        "{said}"
-    );
+    // It may only be restarting.
+    let other = cluster.source.publish("other", b"other");
+    node.get(&other);
+    node.wait_until_idle();
+    for (name, code) in [("s3://bucket/data/", 1), (other.as_str(), 0)] {
+        let done = node.run(&["rm", "--cluster", name]);
+        let is_named = done.stdout.contains("host-1: is down, and may still");
+        assert!(is_named && done.code == Some(code), "{done:#?}");
+    }
     views::expect_health(node);
 }
 
