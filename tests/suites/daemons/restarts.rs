@@ -1,6 +1,7 @@
 //! A daemon that stops, or takes a new identity, goes on serving.
 
 use std::thread;
+use std::time::Duration;
 
 use dfnode_tests::files::noise;
 use dfnode_tests::servers::counting::Resource;
@@ -65,4 +66,25 @@ fn a_clone_changes_identity_during_a_download() {
     });
     original.wait_for_hosts(2);
     assert!(!original.log().contains("a new identity"));
+}
+
+#[test]
+fn the_twin_that_joined_first_keeps_its_identity() {
+    let cluster = Cluster::prepare(&[""; 3]);
+    let [seed, original, clone] = cluster.each();
+    let identity = |node: &Node| node.json(&["status"])["peer"].take();
+    cluster.start_first(2);
+    let before = identity(original);
+    original.stop();
+    clone.restore(&original.back_up());
+    original.start();
+    original.wait_for_hosts(2);
+    clone.cut_off();
+    clone.start();
+    // Both run for longer than seniority counts, so only the time of joining tells them apart.
+    thread::sleep(Duration::from_secs(3));
+    clone.reconnect();
+    seed.wait_for_hosts(3);
+    assert_eq!(identity(original), before);
+    assert_ne!(identity(clone), before);
 }

@@ -24,7 +24,7 @@ const CONDITION: (&str, &str) = ("If-None-Match", "\"x\"");
 /// A new kind does not compile without a row.
 pub(super) fn of(kind: ProblemKind) -> &'static [fn(Views)] {
     match kind {
-        ProblemKind::HostDown => &[vanished_host, vanished_hosts],
+        ProblemKind::HostDown => &[vanished_host, vanished_hosts, vanished_holder],
         ProblemKind::CannotJoin => &[absent_seed],
         ProblemKind::DiskFull => &[full_disk],
         ProblemKind::FailedPulls => &[failing_registry, briefly_busy_registry],
@@ -86,6 +86,14 @@ fn vanished_hosts(views: Views) {
     views.see(node, Error, "host-1, host-2 are down", || {
         others.iter().for_each(Node::start);
     });
+}
+
+fn vanished_holder(views: Views) {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([node, other], url) = (cluster.each(), cluster.source.publish("file", b"data"));
+    node.ok(&["pin", &url, "--hosts=2", "--wait"]);
+    other.kill();
+    views.see(node, Error, "host-1 is down", || other.start());
 }
 
 fn absent_seed(views: Views) {
