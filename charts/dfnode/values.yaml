@@ -197,6 +197,9 @@ dnsConfig:
     - name: ndots
       value: "2"
 hostAliases: []
+# The host's file of name servers, which the node asks while the cluster's DNS does not work. It is only read.
+# With "", pulls bypass the node during that time.
+hostResolvConf: /etc/resolv.conf
 
 nameOverride: ""
 fullnameOverride: ""

@@ -12,7 +12,6 @@ use dfnode_engines::inspect::Survey;
 use dfnode_engines::{Host, Plan, apply, probe, report};
 use dfnode_proxy::{Ca, is_own_certificate};
 
-pub(crate) use self::watch::resolves;
 use crate::args::SetupArgs;
 use crate::config::{node_folder, read_default_file};
 use crate::exit::{Exit, Failure};

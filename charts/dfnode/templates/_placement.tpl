@@ -52,13 +52,13 @@ It needs no node, so it may run outside their pool, which may be empty.
 {{- range list "not-ready" "unreachable" }}
 {{- $tolerations = append $tolerations (dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 20) }}
 {{- end -}}
-# The network of pods may not work yet.
+# The network of pods and the cluster's DNS may not work yet.
 hostNetwork: true
-dnsPolicy: ClusterFirstWithHostNet
+dnsPolicy: Default
 enableServiceLinks: false
 serviceAccountName: {{ index . 1 | quote }}
 terminationGracePeriodSeconds: 5
-{{- range $field := list "priorityClassName" "imagePullSecrets" "dnsConfig" }}
+{{- range $field := list "priorityClassName" "imagePullSecrets" "hostAliases" }}
 {{- with get $values $field }}
 {{ dict $field . | toYaml }}
 {{- end }}

@@ -95,6 +95,11 @@ spec:
               mountPath: /etc/ssl/host
               readOnly: true
             {{- end }}
+            {{- if .Values.hostResolvConf }}
+            - name: dfnode-host-resolver
+              mountPath: /etc/dfnode-host/resolv.conf
+              readOnly: true
+            {{- end }}
             {{- if $containerd.root }}
             - name: dfnode-containerd-content
               mountPath: {{ print (clean $containerd.root) "/io.containerd.content.v1.content" | quote }}
@@ -127,7 +132,10 @@ spec:
           {{- include "dfnode.container" . | nindent 10 }}
           {{- $setup := list "setup" "containerd" (print "--proxy=127.0.0.1:" .Values.ports.proxy) "--root=/host" (print "--hosts-dir=" (clean $containerd.hostsDir)) }}
           args:
-            {{- concat $setup (list "--write" "--watch" "--watch-dns=kubernetes.default") | toYaml | nindent 12 }}
+            {{- concat $setup (list "--write" "--watch") | toYaml | nindent 12 }}
+            {{- if not .Values.hostResolvConf }}
+            - --watch-dns=kubernetes.default
+            {{- end }}
           # The pod is ready only once the mirror is written. An image of 0.3.0 or older ignores the variable, and passes.
           env:
             - name: DFNODE_SETUP_PROBE
@@ -186,6 +194,12 @@ spec:
           hostPath:
             path: {{ quote . }}
             type: DirectoryOrCreate
+        {{- end }}
+        {{- with .Values.hostResolvConf }}
+        - name: dfnode-host-resolver
+          hostPath:
+            path: {{ quote . }}
+            type: FileOrCreate
         {{- end }}
         {{- with $containerd.root }}
         # Only the content store, which any user can read once it is mounted.

@@ -18,6 +18,10 @@ use serde_json::Value;
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The media type of whole objects.
 pub const JSON: &str = "application/json";
+/// The annotation of a new host that lists the addresses of some members, with commas.
+pub const JOIN_ANNOTATION: &str = "dfnode.io/join";
+/// The limit on those addresses.
+pub const MAX_JOIN_ADDRESSES: usize = 8;
 
 /// A client of the API. Its paths are relative to `/api/v1/`.
 pub struct Api {
@@ -65,12 +69,13 @@ impl Api {
         Ok(serde_json::from_slice(&body.to_bytes())?)
     }
 
-    /// Sends a JSON patch, and returns the status of the response.
-    pub async fn patch(&self, path: &str, steps: &Value) -> anyhow::Result<StatusCode> {
+    /// Sends a list of steps or an object to merge, and returns the status of the response.
+    pub async fn patch(&self, path: &str, patch: &Value) -> anyhow::Result<StatusCode> {
+        let kind = if patch.is_array() { "json" } else { "merge" };
         let request = Request::builder()
             .method("PATCH")
-            .header(CONTENT_TYPE, "application/json-patch+json");
-        let response = self.send(request, path, steps.to_string().into()).await?;
+            .header(CONTENT_TYPE, format!("application/{kind}-patch+json"));
+        let response = self.send(request, path, patch.to_string().into()).await?;
         Ok(response.status())
     }
 

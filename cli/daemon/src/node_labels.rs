@@ -2,6 +2,8 @@
 //!
 //! The pod often starts before the API is reachable. The node then starts with the labels that it saved last, so that
 //! it keeps its pins. It polls, because the right to watch would let it read all nodes at once.
+//!
+//! While a host has the startup taint, an annotation also names members, so that the node joins without the cluster's DNS.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -13,6 +15,7 @@ use dfnode_base::backoff::Backoff;
 use dfnode_base::private_file;
 use dfnode_gossip::{MAX_ZONE_BYTES, Zone};
 use dfnode_node::Handle;
+use dfnode_node::discovery::JoinTarget;
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -20,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::Settings;
-use crate::kubernetes::{Api, variable};
+use crate::kubernetes::{Api, JOIN_ANNOTATION, MAX_JOIN_ADDRESSES, variable};
 
 /// Asks for the object without its status, which lists the host's images.
 const METADATA_ONLY: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
@@ -47,6 +50,8 @@ pub(crate) struct NodeLabels {
     /// `None` if the zone does not come from a label.
     zone_label: Option<String>,
     labels: Labels,
+    /// The members that the host's annotation names.
+    members: Vec<JoinTarget>,
     /// The number of requests that have failed in a row.
     failures: u32,
 }
@@ -63,6 +68,7 @@ impl NodeLabels {
             file: Some(file),
             zone_label: settings.values.zone.is_none().then(|| label.clone()),
             labels: serde_json::from_str(&saved).unwrap_or_default(),
+            members: Vec::new(),
             failures: 0,
         };
         this.refresh(START_TIMEOUT).await;
@@ -90,7 +96,9 @@ impl NodeLabels {
             return pending().await;
         }
         let zone = self.zone();
+        let mut added = Vec::new();
         while self.zone() == zone {
+            self.join_members(node, &mut added).await;
             let members = u32::try_from(node.hooks().mesh().members().await.len()).unwrap_or(0);
             sleep(PAUSES.delay(self.failures) + PAUSE_PER_MEMBER * members).await;
             Box::pin(self.refresh(RETRY_TIMEOUT)).await;
@@ -107,12 +115,30 @@ impl NodeLabels {
         }
     }
 
+    /// Replaces the targets that the last call has `added` to the node's `join`.
+    async fn join_members(&self, node: &Handle, added: &mut Vec<JoinTarget>) {
+        if self.members.is_empty() && added.is_empty() {
+            return;
+        }
+        node.update(|settings| {
+            let mut targets = settings.join();
+            targets.retain(|target| !added.contains(target));
+            added.clone_from(&self.members);
+            added.retain(|target| !targets.contains(target));
+            targets.extend_from_slice(added);
+            settings.set_join(targets);
+        })
+        .await;
+    }
+
     async fn refresh(&mut self, limit: Duration) {
-        let answer = timeout(limit, host_labels()).await;
+        let answer = timeout(limit, host_metadata()).await;
         match answer
             .unwrap_or_else(|_| Err(anyhow!("the Kubernetes API sent nothing for {limit:?}")))
         {
-            Ok(labels) => {
+            Ok(metadata) => {
+                self.members = metadata.members();
+                let labels = metadata.labels;
                 if std::mem::take(&mut self.failures) > 0 || labels != self.labels {
                     info!("took the host's labels from Kubernetes; `dfnode hosts` lists them");
                     self.labels = labels;
@@ -150,14 +176,25 @@ struct Host {
 struct Metadata {
     #[serde(default)]
     labels: Labels,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
 }
 
-async fn host_labels() -> anyhow::Result<Labels> {
+impl Metadata {
+    fn members(&self) -> Vec<JoinTarget> {
+        let list = self.annotations.get(JOIN_ANNOTATION);
+        let words = list.map_or("", String::as_str).split(',');
+        let targets = words.filter_map(|word| word.parse().ok());
+        targets.take(MAX_JOIN_ADDRESSES).collect()
+    }
+}
+
+async fn host_metadata() -> anyhow::Result<Metadata> {
     let api = Api::of_pod()?;
     // With version 0 the API answers from its cache.
     let path = format!("nodes/{}?resourceVersion=0", variable("NODE_NAME")?);
     let host: Host = api.get(&path, METADATA_ONLY, MAX_RESPONSE_BYTES).await?;
-    Ok(host.metadata.labels)
+    Ok(host.metadata)
 }
 
 /// A name that is too long for a zone keeps its end, where the zones of a region differ, after a hash of the whole.

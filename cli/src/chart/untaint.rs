@@ -1,12 +1,15 @@
-//! Removes the startup taint of each host once its dfnode is ready, or once waiting for that is useless.
+//! Removes the startup taint of each host once its dfnode is ready, or once the deadline has passed.
+//!
+//! Until then, an annotation of the host tells its node some members, because the cluster's DNS may not work there yet.
 //!
 //! It asks no node, so a broken one cannot keep a host from working. Two of these processes do not disturb each other.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use dfnode_daemon::kubernetes::{Api, JSON};
+use dfnode_daemon::kubernetes::{Api, JOIN_ANNOTATION, JSON, MAX_JOIN_ADDRESSES};
 use futures::{StreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
@@ -17,7 +20,6 @@ use tracing::{info, warn};
 
 use super::lists::{MAX_REPLY_BYTES, REQUEST_TIMEOUT, SILENT, items, metadata, page};
 use crate::args::UntaintArgs;
-use crate::setup::resolves;
 use crate::signals;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,6 +27,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const WATCH_PAUSE: Duration = Duration::from_secs(3);
 /// The API ends a watch after this time, so one that lasts longer has lost its connection.
 const WATCH_TIME: Duration = Duration::from_mins(2);
+/// How long a node that is already running needs to read its host's annotation and to join.
+const JOIN_TIME: Duration = Duration::from_secs(5);
 /// How many hosts are checked at once.
 const MAX_REQUESTS: usize = 8;
 
@@ -33,7 +37,9 @@ const MAX_REQUESTS: usize = 8;
 struct Tainted {
     /// When this process first saw the taint.
     since: Instant,
-    /// The patch that removes it.
+    /// When it wrote the annotation, or failed to.
+    introduced: Option<Instant>,
+    /// The patch that removes the taint.
     patch: Value,
 }
 
@@ -93,25 +99,40 @@ impl Remover<'_> {
     fn handle_event(&self, event: &Value) {
         let name = metadata(&event["object"], "name");
         let mut hosts = self.hosts.lock();
-        let since = hosts.remove(name).map_or_else(Instant::now, |it| it.since);
+        let known = hosts.remove(name).map(|it| (it.since, it.introduced));
+        let (since, introduced) = known.unwrap_or_else(|| (Instant::now(), None));
         if event["type"] != "DELETED"
             && let Some(patch) = removal(&event["object"], &self.args.key)
         {
-            hosts.insert(name.to_owned(), Tainted { since, patch });
+            hosts.insert(
+                name.to_owned(),
+                Tainted {
+                    since,
+                    introduced,
+                    patch,
+                },
+            );
         }
     }
 
     async fn keep_checking(&self) {
         loop {
             sleep(CHECK_INTERVAL).await;
-            if self.hosts.lock().is_empty() {
-                continue;
-            }
-            let has_dns = resolves("kubernetes.default").await;
             let hosts = self.hosts.lock().clone();
+            let mut members = String::new();
+            if hosts.values().any(|host| host.introduced.is_none()) {
+                match self.members().await {
+                    Ok(found) => members = found,
+                    Err(error) => warn!("cannot list dfnode's pods: {error:#}; trying again"),
+                }
+            }
+            let members = members.as_str();
             stream::iter(hosts)
                 .for_each_concurrent(MAX_REQUESTS, |(name, host)| async move {
-                    if let Err(error) = self.check(&name, &host, has_dns).await {
+                    if host.introduced.is_none() && !members.is_empty() {
+                        self.introduce(&name, members).await;
+                    }
+                    if let Err(error) = self.check(&name, &host).await {
                         warn!("cannot remove the taint of {name}: {error:#}; trying again");
                     }
                 })
@@ -119,49 +140,86 @@ impl Remover<'_> {
         }
     }
 
-    async fn check(&self, name: &str, host: &Tainted, has_dns: bool) -> anyhow::Result<()> {
-        let trouble = if host.since.elapsed() >= self.args.deadline {
-            Some("the deadline has passed")
-        } else if !has_dns {
-            // A node finds neither peers nor registries without DNS, whose pods may be waiting for this very host.
-            Some("the cluster's DNS does not work")
-        } else if self.has_ready_pod(name).await? {
-            None
-        } else {
+    async fn introduce(&self, name: &str, members: &str) {
+        self.annotate(name, Some(members)).await;
+        if let Some(host) = self.hosts.lock().get_mut(name) {
+            host.introduced = Some(Instant::now());
+        }
+    }
+
+    async fn check(&self, name: &str, host: &Tainted) -> anyhow::Result<()> {
+        let is_late = host.since.elapsed() >= self.args.deadline;
+        let could_join = host.introduced.is_some_and(|at| at.elapsed() >= JOIN_TIME);
+        let is_due = is_late || (could_join && self.has_ready_pod(name).await?);
+        if !is_due {
             return Ok(());
-        };
-        let path = format!("nodes/{name}");
-        let reply = timeout(REQUEST_TIMEOUT, self.api.patch(&path, &host.patch)).await;
-        let status = reply.context(SILENT)??;
-        if status != StatusCode::NOT_FOUND {
-            ensure!(
-                status.is_success(),
-                "the Kubernetes API answers with {status}"
-            );
-            if let Some(why) = trouble {
+        }
+        if self.patch(name, &host.patch).await? {
+            if is_late {
                 warn!(
-                    "removed the taint of {name}, because {why}; its first pulls may not use dfnode"
+                    "removed the taint of {name}, because the deadline has passed; its first pulls may not use dfnode"
                 );
             } else {
                 info!("removed the taint of {name}, because its dfnode is ready");
             }
+            self.annotate(name, None).await;
         }
         self.hosts.lock().remove(name);
         Ok(())
     }
 
+    /// Sets or removes the annotation. A failure is only logged, because the node usually finds its peers by DNS.
+    async fn annotate(&self, name: &str, members: Option<&str>) {
+        let patch = json!({"metadata": {"annotations": {JOIN_ANNOTATION: members}}});
+        if let Err(error) = self.patch(name, &patch).await {
+            warn!("cannot change the annotation {JOIN_ANNOTATION} of {name}: {error:#}");
+        }
+    }
+
+    /// Returns whether the host still exists.
+    async fn patch(&self, name: &str, patch: &Value) -> anyhow::Result<bool> {
+        let path = format!("nodes/{name}");
+        let reply = timeout(REQUEST_TIMEOUT, self.api.patch(&path, patch)).await;
+        let status = reply.context(SILENT)??;
+        ensure!(
+            status.is_success() || status == StatusCode::NOT_FOUND,
+            "the Kubernetes API answers with {status}"
+        );
+        Ok(status.is_success())
+    }
+
+    /// Returns the addresses of some running nodes, with commas.
+    async fn members(&self) -> anyhow::Result<String> {
+        let limit = MAX_JOIN_ADDRESSES.to_string();
+        let pods = self
+            .pods("status.phase=Running", ("limit", limit.as_str()))
+            .await?;
+        let addresses: Vec<_> = items(&pods["items"]).filter_map(address).collect();
+        Ok(addresses.join(","))
+    }
+
     async fn has_ready_pod(&self, host: &str) -> anyhow::Result<bool> {
-        let path = format!("namespaces/{}/pods", self.args.namespace);
         let on_host = format!("spec.nodeName={host}");
-        let query = [
-            ("labelSelector", self.args.selector.as_str()),
-            ("fieldSelector", on_host.as_str()),
-            // With version 0 the API answers from its cache.
-            ("resourceVersion", "0"),
-        ];
-        let pods = page(self.api, &path, &query).await?;
+        // With version 0 the API answers from its cache.
+        let pods = self.pods(&on_host, ("resourceVersion", "0")).await?;
         Ok(items(&pods["items"]).any(is_ready))
     }
+
+    /// Lists dfnode's pods that have these `fields`.
+    async fn pods(&self, fields: &str, option: (&str, &str)) -> anyhow::Result<Value> {
+        let path = format!("namespaces/{}/pods", self.args.namespace);
+        let labels = self.args.selector.as_str();
+        let query = [("labelSelector", labels), ("fieldSelector", fields), option];
+        page(self.api, &path, &query).await
+    }
+}
+
+/// Where the pod's node listens for its peers.
+fn address(pod: &Value) -> Option<String> {
+    let mut ports = items(&pod["spec"]["containers"]).flat_map(|it| items(&it["ports"]));
+    let port = ports.find(|it| it["name"] == "peers")?["containerPort"].as_u64()?;
+    let ip = pod["status"]["hostIP"].as_str()?.parse().ok()?;
+    Some(SocketAddr::new(ip, port.try_into().ok()?).to_string())
 }
 
 fn is_ready(pod: &Value) -> bool {

@@ -87,16 +87,9 @@ async fn check(proxy: SocketAddr, name: Option<&str>) -> Result<(), String> {
     answer
         .map_err(|error| error.to_string())?
         .map_err(|finding| finding.problem)?;
-    if let Some(name) = name
-        && !resolves(name).await
-    {
-        return Err(format!("cannot resolve {name}, so DNS does not work"));
+    let Some(name) = name else { return Ok(()) };
+    match timeout(DNS_TIMEOUT, lookup_host((name, 0))).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(_)) | Err(_) => Err(format!("cannot resolve {name}, so DNS does not work")),
     }
-    Ok(())
-}
-
-/// Whether DNS gives an address for `name` in time.
-pub(crate) async fn resolves(name: &str) -> bool {
-    let found = timeout(DNS_TIMEOUT, lookup_host((name, 0))).await;
-    matches!(found, Ok(Ok(_)))
 }

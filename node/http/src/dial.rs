@@ -15,6 +15,7 @@ use tokio::select;
 use tokio::time::{sleep, timeout};
 
 use super::allowlist::{Allowlist, Forbidden};
+use super::host_dns;
 use super::http_proxy::HttpProxy;
 use super::origin::{Authority, Origin, Scheme};
 use super::routes::Routes;
@@ -268,7 +269,7 @@ impl Dialer {
         if proxy.is_some_and(|proxy| !proxy.is_local()) {
             limit = limit.min(PROXIED_LOOKUP_LIMIT);
         }
-        let found = self.names.find(authority.host(), limit).await.ok()?;
+        let found = host_dns::find(&self.names, authority, limit).await.ok()?;
         Some(found.iter().map(SocketAddr::ip).collect())
     }
 
@@ -357,7 +358,7 @@ impl Dialer {
         allowlist: Option<&Allowlist>,
     ) -> Result<Vec<SocketAddr>, DialError> {
         allowlist.map_or(Ok(()), |list| list.check(authority, []))?;
-        let found = self.names.find(authority.host(), self.lookup_limit()).await;
+        let found = host_dns::find(&self.names, authority, self.lookup_limit()).await;
         let found = found.map_err(|error| DialError::Unknown(authority.to_string(), error))?;
         // These are the addresses that are dialled, so a name cannot change after its check.
         let addresses = found.iter().map(SocketAddr::ip);

@@ -9,6 +9,7 @@
 //! - [`Allowlist`] confines a dialer to the upstreams that pods may reach.
 //! - [`Recent`] remembers for a while what upstreams have said, such as their authorizations.
 //! - `health` records which upstreams are down, and tells them from slow ones.
+//! - `host_dns` asks the host's name servers while the DNS of a Kubernetes cluster is down.
 //! - `socket` detects requests that TCP never acknowledges.
 //! - `budgeted` limits each read to the response's share of memory.
 //! - `reads_on` saves a response that came before the end of its request.
@@ -28,6 +29,7 @@ mod direct_rule;
 mod drain;
 mod engine_certificates;
 mod health;
+mod host_dns;
 mod host_pattern;
 mod http2;
 mod http_proxy;

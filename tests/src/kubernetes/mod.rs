@@ -157,6 +157,18 @@ impl<'lab> Kubernetes<'lab> {
         self.dns = is_on.then(start);
     }
 
+    /// Moves the registries' names from the `/etc/hosts` of `host` to a name server on its loopback address.
+    pub fn start_host_dns(&self, host: &Host) -> Process {
+        self.on(
+            host,
+            r"cd /etc; cp hosts names; grep -v '\.test$' names >hosts
+            echo nameserver 127.0.0.53 >resolv.conf
+            printf '. {\nbind 127.0.0.53\nhosts /etc/names\n}\n' >Corefile",
+        );
+        let mut server = self.programs.command(host, "coredns -conf /etc/Corefile");
+        Process::start(&mut server, &host.dir().join("coredns.log"))
+    }
+
     /// Kills all processes of `host`, which ends its mounts, and starts it again with its disk after `meanwhile`.
     pub fn reboot(&mut self, host: &'lab Host, meanwhile: impl FnOnce(&Self)) {
         self.hosts.remove(host.name());

@@ -48,6 +48,17 @@ fn removing_the_taint_gives_the_nodes_no_right() {
 }
 
 #[test]
+fn the_mirror_needs_one_of_two_resolvers() {
+    let Some(helm) = Helm::find() else { return };
+    for (mut values, asks_host) in [(json!({}), true), (json!({"hostResolvConf": ""}), false)] {
+        values["existingSecret"] = json!("key");
+        let pod = helm.render(&values).unwrap().pod().to_string();
+        assert_eq!(pod.contains("/etc/dfnode-host/resolv.conf"), asks_host);
+        assert_eq!(pod.contains("--watch-dns"), !asks_host);
+    }
+}
+
+#[test]
 fn own_placement_keeps_the_charts_rules() {
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     let Some(helm) = Helm::find() else { return };

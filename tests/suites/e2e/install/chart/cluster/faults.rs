@@ -64,12 +64,6 @@ pub(super) fn a_node_that_cannot_serve_is_bypassed(site: &mut Site<'_>) {
     wait_for("the mirror's removal", || !site.has_mirror(host));
     site.signal(host, "run", "CONT");
     site.wait_until_serving();
-
-    site.cluster.set_dns(false);
-    site.wait_for_verdict(0, "cannot resolve kubernetes.default");
-    wait_for("the mirror's removal", || !site.has_mirror(host));
-    site.cluster.set_dns(true);
-    site.wait_until_serving();
 }
 
 /// Only the liveness probe can end this pull. Its delay is printed, and not judged, because it depends on the machine's

@@ -1,9 +1,9 @@
-//! A host joins with the startup taint, is drained and deleted, and joins again with a broken dfnode.
+//! A host joins with the startup taint and without the cluster's DNS, is deleted, and returns with a broken dfnode.
 
 use dfnode_testkit::skip::skip;
 use dfnode_tests::kubernetes::{self, Kubernetes, idle_pod, wait_for};
-use dfnode_tests::lab::{Host, Lab, Shape};
-use dfnode_tests::registries::Registries;
+use dfnode_tests::lab::{Host, Job, Lab, Shape};
+use dfnode_tests::registries::{Registries, curl};
 use dfnode_tests::sizes::full;
 use serde_json::{Value, json};
 
@@ -30,7 +30,11 @@ fn a_new_host_waits_for_its_dfnode() {
         lab: &lab,
         hosts: lab.hosts(),
     };
+    let _host_dns = site.cluster.start_host_dns(&site.hosts[1]);
+    site.cluster.set_dns(false);
     the_first_pod_costs_no_layer(&mut site);
+    the_node_finds_registries_as_its_host_does(&site);
+    site.cluster.set_dns(true);
     a_deleted_host_is_no_problem(&mut site);
     a_broken_dfnode_keeps_no_host_from_working(&mut site);
 }
@@ -90,6 +94,19 @@ fn the_first_pod_costs_no_layer(site: &mut Site<'_>) {
     assert!(sent() <= before + 1, "{} after {before}", sent());
 }
 
+/// The first image does not show this, because peers also serve it while its registry seems down.
+fn the_node_finds_registries_as_its_host_does(site: &Site<'_>) {
+    site.image("test/second", 1000);
+    let mut pull = curl(&site.hosts[1]);
+    pull.args([
+        "--fail",
+        "--header",
+        "Accept: application/vnd.oci.image.manifest.v1+json",
+    ]);
+    pull.arg("http://127.0.0.1:65001/v2/test/second/manifests/latest?ns=registry.test");
+    Job::new(pull).run().expect_success("a pull");
+}
+
 fn a_deleted_host_is_no_problem(site: &mut Site<'_>) {
     site.cluster
         .run("kubectl drain peer-b --ignore-daemonsets --force");
@@ -106,16 +123,10 @@ fn a_deleted_host_is_no_problem(site: &mut Site<'_>) {
 fn a_broken_dfnode_keeps_no_host_from_working(site: &mut Site<'_>) {
     let (cluster, host) = (&mut site.cluster, &site.hosts[1]);
     cluster.on(host, PACKAGES_FOLDER);
-    cluster.set_dns(false);
-    cluster.reboot(host, |cluster| create_waiting_pod(cluster, "dns", host));
-    expect_start(cluster, "dns", "the cluster's DNS does not work");
-    cluster.set_dns(true);
-
     cluster.run(&format!(
         "helm upgrade dfnode {CHART} --reuse-values --no-hooks --set startupTaint.deadline=5s"
     ));
     cluster.run("kubectl rollout status deployment/dfnode-untaint --timeout 5m");
-    cluster.run(&format!("kubectl taint node peer-b {TAINT}:NoSchedule"));
-    create_waiting_pod(cluster, "late", host);
+    cluster.reboot(host, |cluster| create_waiting_pod(cluster, "late", host));
     expect_start(cluster, "late", "the deadline has passed");
 }
