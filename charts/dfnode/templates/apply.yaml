@@ -17,6 +17,7 @@ rollbacks and plain `kubectl apply`, and goes on after an outage. Downloads do n
 {{- end }}
 {{- $env := dict
   "DFNODE_DATA" "/run/dfnode"
+  "DFNODE_SECRET_LINK" (and $cluster.envSecret "/etc/dfnode-env/..data")
   "HF_ENDPOINT" (get (.Values.config | default dict) "hub-upstream")
   "MODELSCOPE_ENDPOINT" (get (.Values.config | default dict) "modelscope-upstream")
   "REGISTRY_AUTH_FILE" (and $cluster.pullSecret "/etc/dfnode-pull/config.json") }}

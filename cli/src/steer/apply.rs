@@ -4,7 +4,9 @@ mod file;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
@@ -16,7 +18,7 @@ use futures::StreamExt as _;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{jobs, located, progress};
 use crate::args::{ApplyArgs, JobArgs};
@@ -37,6 +39,8 @@ const MAX_STARTING: usize = 8;
 const START_TIMEOUT: Duration = Duration::from_mins(10);
 /// A node that is alone may still be joining for this long, and lack the cluster's record.
 const JOIN_TIME: Duration = Duration::from_secs(20);
+/// How often `--watch` looks whether the Secret with its variables has changed.
+const SECRET_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Applier<'a> {
     args: &'a ApplyArgs,
@@ -79,6 +83,7 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
     if args.watch {
         tokio::select! {
             () = signals::shutdown_requested() => return Ok(Exit::Ok),
+            () = secret_changed() => return print::line("the Secret has changed; exiting, so that Kubernetes restarts this container with its new variables"),
             failed = Box::pin(applier.watch()) => match failed? {},
         }
     }
@@ -203,6 +208,17 @@ impl Applier<'_> {
     /// Why pins could not be started.
     fn faults(&self) -> impl Iterator<Item = String> {
         self.starts.values().filter_map(|it| it.fault.clone())
+    }
+}
+
+/// Waits until the kubelet replaces the link that the chart names, as it does when a mounted Secret changes.
+async fn secret_changed() {
+    let Some(link) = env::var_os("DFNODE_SECRET_LINK") else {
+        return pending().await;
+    };
+    let first = fs::read_link(&link).ok();
+    while fs::read_link(&link).ok() == first {
+        sleep(SECRET_INTERVAL).await;
     }
 }
 

@@ -1,7 +1,9 @@
 //! `dfnode apply`.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 
+use dfnode_tests::lab::Process;
 use dfnode_tests::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -43,6 +45,20 @@ fn a_wrong_token_is_not_called_missing() {
     let done = apply.env("HF_TOKEN", "wrong").output().unwrap();
     let said = String::from_utf8_lossy(&done.stderr);
     assert!(said.contains("check the credential"), "{said}");
+}
+
+#[test]
+fn a_changed_secret_ends_the_watch() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let (link, log) = (node.path("link"), node.path("apply.log"));
+    let mut apply = node.command(&["apply", &file(node, "team", json!({})), "--watch"]);
+    let mut apply = Process::start(apply.env("DFNODE_SECRET_LINK", &link), log.as_ref());
+    wait_until("the first round", || !apply.log().is_empty());
+    assert!(apply.is_running(), "{}", apply.log());
+    symlink("new", &link).unwrap();
+    wait_until("the exit", || !apply.is_running());
+    assert!(apply.log().contains("the Secret has changed"));
 }
 
 #[test]
