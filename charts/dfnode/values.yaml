@@ -33,7 +33,7 @@ cluster:
   # One pod applies all this. It runs even if the lists are empty, in order to remove their last entries.
   enabled: true
   # That pod also takes those of the nodes' `tolerations` that have a key. Tolerating all would keep it on a dead host.
-  # If a `nodeSelector` or an `affinity` names a pool, it takes them all while the lists are empty.
+  # If a `nodeSelector` or an `affinity` names a pool, it also tolerates the hosts' own taints while the lists are empty.
   # The pod of `startupTaint` and the check before an uninstallation have these tolerations and resources too.
   tolerations:
     - {key: CriticalAddonsOnly, operator: Exists}

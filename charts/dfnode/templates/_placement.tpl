@@ -25,6 +25,30 @@
 {{- dict "affinity" $affinity "tolerations" $tolerations | toYaml }}
 {{- end }}
 
+{{/*
+Takes the root context and a toleration without a key. Returns a list with one for each taint of the hosts, except those of
+a dead or drained host. It keeps the toleration if Helm has no cluster, or may lack the right to list the hosts.
+*/}}
+{{- define "dfnode.narrowed" -}}
+{{- $hosts := list }}
+{{- if include "dfnode.zoneLabel" (first .) }}
+{{- $hosts = (lookup "v1" "Node" "" "").items }}
+{{- end }}
+{{- $keys := list }}
+{{- range $hosts }}
+{{- range dig "spec" "taints" list . }}
+{{- if not (regexMatch `^node\.(cloudprovider\.)?kubernetes\.io/|^karpenter\.sh/|ClusterAutoscaler$` .key) }}
+{{- $keys = append $keys .key | uniq }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $narrowed := list }}
+{{- range sortAlpha $keys }}
+{{- $narrowed = append $narrowed (merge (dict "key" .) (last $)) }}
+{{- end }}
+{{- empty $hosts | ternary (rest .) $narrowed | toJson }}
+{{- end }}
+
 {{/* Adds a preference for hosts without GPUs to a node affinity, because any pod can keep an autoscaler's host running. */}}
 {{- define "dfnode.avoidingGpus" -}}
 {{- $absent := list }}

@@ -11,8 +11,10 @@ rollbacks and plain `kubectl apply`, and goes on after an outage. Downloads do n
 {{- $pool := omit (.Values.nodeSelector | default dict) "kubernetes.io/os" "kubernetes.io/arch" }}
 {{- $idleInPool := and (or $pool .Values.affinity) (not (or $cluster.pins $cluster.blocks $cluster.settings)) }}
 {{- range .Values.tolerations }}
-{{- if or .key $idleInPool }}
+{{- if .key }}
 {{- $tolerations = append $tolerations . }}
+{{- else if $idleInPool }}
+{{- $tolerations = concat $tolerations (include "dfnode.narrowed" (list $ .) | fromJsonArray) }}
 {{- end }}
 {{- end }}
 {{- $env := dict
