@@ -101,7 +101,7 @@ fn the_node_finds_registries_as_its_host_does(site: &Site<'_>) {
     pull.args([
         "--fail",
         "--header",
-        "Accept: application/vnd.oci.image.manifest.v1+json",
+        "Accept: application/vnd.docker.distribution.manifest.v2+json",
     ]);
     pull.arg("http://127.0.0.1:65001/v2/test/second/manifests/latest?ns=registry.test");
     Job::new(pull).run().expect_success("a pull");
