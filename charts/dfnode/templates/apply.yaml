@@ -19,7 +19,7 @@ rollbacks and plain `kubectl apply`, and goes on after an outage. Downloads do n
 {{- end }}
 {{- $env := dict
   "DFNODE_DATA" "/run/dfnode"
-  "DFNODE_SECRET_LINK" (and $cluster.envSecret "/etc/dfnode-env/..data")
+  "DFNODE_SECRET_LINKS" "/etc/dfnode-env/..data:/etc/dfnode-pull/..data"
   "HF_ENDPOINT" (get (.Values.config | default dict) "hub-upstream")
   "MODELSCOPE_ENDPOINT" (get (.Values.config | default dict) "modelscope-upstream")
   "REGISTRY_AUTH_FILE" (and $cluster.pullSecret "/etc/dfnode-pull/config.json") }}

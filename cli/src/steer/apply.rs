@@ -39,7 +39,7 @@ const MAX_STARTING: usize = 8;
 const START_TIMEOUT: Duration = Duration::from_mins(10);
 /// A node that is alone may still be joining for this long, and lack the cluster's record.
 const JOIN_TIME: Duration = Duration::from_secs(20);
-/// How often `--watch` looks whether the Secret with its variables has changed.
+/// How often `--watch` looks whether a Secret has changed.
 const SECRET_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Applier<'a> {
@@ -83,7 +83,7 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
     if args.watch {
         tokio::select! {
             () = signals::shutdown_requested() => return Ok(Exit::Ok),
-            () = secret_changed() => return print::line("the Secret has changed; exiting, so that Kubernetes restarts this container with its new variables"),
+            () = secret_changed() => return print::line("a Secret has changed; exiting, so that Kubernetes restarts this container with the new logins"),
             failed = Box::pin(applier.watch()) => match failed? {},
         }
     }
@@ -211,13 +211,18 @@ impl Applier<'_> {
     }
 }
 
-/// Waits until the kubelet replaces the link that the chart names, as it does when a mounted Secret changes.
+/// Waits until the kubelet replaces a link that the chart names, as it does when a mounted Secret changes.
 async fn secret_changed() {
-    let Some(link) = env::var_os("DFNODE_SECRET_LINK") else {
+    let Some(links) = env::var_os("DFNODE_SECRET_LINKS") else {
         return pending().await;
     };
-    let first = fs::read_link(&link).ok();
-    while fs::read_link(&link).ok() == first {
+    let targets = || -> Vec<_> {
+        env::split_paths(&links)
+            .map(|link| fs::read_link(link).ok())
+            .collect()
+    };
+    let first = targets();
+    while targets() == first {
         sleep(SECRET_INTERVAL).await;
     }
 }

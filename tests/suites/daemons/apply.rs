@@ -53,12 +53,12 @@ fn a_changed_secret_ends_the_watch() {
     let [node] = cluster.each();
     let (link, log) = (node.path("link"), node.path("apply.log"));
     let mut apply = node.command(&["apply", &file(node, "team", json!({})), "--watch"]);
-    let mut apply = Process::start(apply.env("DFNODE_SECRET_LINK", &link), log.as_ref());
+    let mut apply = Process::start(apply.env("DFNODE_SECRET_LINKS", &link), log.as_ref());
     wait_until("the first round", || !apply.log().is_empty());
     assert!(apply.is_running(), "{}", apply.log());
     symlink("new", &link).unwrap();
     wait_until("the exit", || !apply.is_running());
-    assert!(apply.log().contains("the Secret has changed"));
+    assert!(apply.log().contains("a Secret has changed"));
 }
 
 #[test]
