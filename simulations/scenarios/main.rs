@@ -1,5 +1,6 @@
 //! Scenario tests of the production state machines. Each failure prints the seed that replays it.
 
+mod caches;
 mod crowds;
 mod deaths;
 mod lies;

@@ -10,6 +10,8 @@ mod confirmation;
 mod context;
 mod coordinator;
 mod events;
+#[doc(hidden)]
+pub mod eviction;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod holds;

@@ -16,8 +16,7 @@ use super::inner::Inner;
 const IDLE_AFTER_MS: u64 = 15_000;
 
 impl Inner {
-    /// Evicts tasks beyond the quota, least recently used first. Growing streams and files that were in use can push
-    /// the store over its quota.
+    /// Evicts tasks beyond the quota. Growing streams and files that were in use can push the store over it.
     pub(super) fn enforce_quota(&self) {
         let corrected = self.catalog().follow_clock();
         for entry in corrected {
@@ -32,9 +31,7 @@ impl Inner {
                 let quota = config.cache_bytes;
                 match config.spare_bytes {
                     Some(spare) => catalog.victim_beyond(quota, free < spare),
-                    None if catalog.used_bytes() > quota => {
-                        catalog.least_used().map(|one| one.task)
-                    }
+                    None if catalog.used_bytes() > quota => catalog.victim().map(|one| one.task),
                     None => None,
                 }
             };
@@ -62,7 +59,7 @@ impl Inner {
         }
     }
 
-    /// Evicts tasks, least recently used first, until the floor is free and stays so when all reservations are written.
+    /// Evicts tasks until the floor is free and stays so when all reservations are written.
     /// Idle tasks go until `idle_floor` is free too.
     pub(super) fn enforce_floor(&self, idle_floor: u64) {
         let _one_at_a_time = self
@@ -84,7 +81,7 @@ impl Inner {
         loop {
             let victim = {
                 let catalog = self.catalog();
-                catalog.least_used().filter(|it| {
+                catalog.victim_if(|it| {
                     let floor = if it.used_at_ms < idle_before_ms {
                         idle_floor
                     } else {
@@ -114,9 +111,9 @@ impl Inner {
         }
     }
 
-    /// Evicts the least recently used evictable task. Returns whether it did.
+    /// Evicts the task whose turn it is. Returns whether it did.
     pub(super) fn evict_one(&self) -> bool {
-        let victim = self.catalog().least_used();
+        let victim = self.catalog().victim();
         victim.and_then(|one| self.evict(one.task)).is_some()
     }
 
@@ -132,8 +129,11 @@ impl Inner {
         }
         let taken = {
             let mut catalog = self.catalog();
-            let may_go = catalog.is_evictable(task);
-            may_go.then(|| catalog.take(task)).flatten()
+            if !catalog.is_evictable(task) {
+                return None;
+            }
+            catalog.note_eviction(task);
+            catalog.take(task)
         };
         let (entry, freed_bytes) = taken?;
         self.delete(&entry, ReserveError::Gone);

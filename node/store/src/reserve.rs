@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient;
+use dfnode_tracker::eviction::Standing;
 use dfnode_tracker::{Meta, TaskId};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -87,6 +88,7 @@ impl Store {
     /// Keeps a task from being evicted while the pin lives, and counts as a use of it. It need not be in the
     /// store yet.
     pub fn pin(&self, task: TaskId) -> Pin {
+        self.inner().catalog().note_caller(task);
         self.touch(task);
         self.new_pin(task, Purpose::Use)
     }
@@ -112,9 +114,21 @@ impl Store {
         self.inner().uploads().get(&task).copied()
     }
 
-    /// Updates the task's last-use time. The least recently used task is evicted first.
+    /// Updates the task's last-use time, which delays its eviction.
     pub fn touch(&self, task: TaskId) {
         self.inner().touch(task);
+    }
+
+    /// Records that a peer has supplied some of a task. It is then a spare copy, and evicted sooner, unless it is regular.
+    #[doc(hidden)]
+    pub fn note_copied(&self, task: TaskId) {
+        self.inner().catalog().note_copied(task);
+    }
+
+    /// Keeps a stored task from being a spare copy.
+    #[doc(hidden)]
+    pub fn make_regular(&self, task: TaskId) {
+        self.inner().catalog().set_standing(task, Standing::REGULAR);
     }
 
     /// Removes a task even if it is pinned, and returns the bytes freed. Open descriptors stay readable.

@@ -14,7 +14,7 @@ const GRACE_PERIOD_MS: u64 = 60_000;
 
 impl Catalog {
     /// Picks a task to evict whose grace period is over: one that exceeds the quota on its own or, if the other
-    /// evictable tasks exceed `room`, the least recently used. A disk that `is_crowded` allows no grace period.
+    /// evictable tasks exceed `room`, the next in order. A disk that `is_crowded` allows no grace period.
     pub(super) fn victim_beyond(&self, room: u64, is_crowded: bool) -> Option<TaskId> {
         let oldest = ambient::unix_millis().saturating_sub(GRACE_PERIOD_MS);
         // The grace period restarts with the node, because interrupted downloads will resume.
@@ -23,7 +23,7 @@ impl Catalog {
         let large = self.least_used_large().filter(is_stale);
         let least = || {
             let is_too_much = self.small_evictable_bytes() > room;
-            self.least_used().filter(|one| is_too_much && is_stale(one))
+            self.victim_if(|one| is_too_much && is_stale(one))
         };
         large.or_else(least).map(|one| one.task)
     }
@@ -130,7 +130,7 @@ impl Catalog {
         let wanted_free = self.wanted_free(config, need);
         // If no eviction can bring the task within the quota, only free space limits it.
         let fits = need <= quota.saturating_sub(self.used_bytes()) || self.is_beyond(config, need);
-        let mut victim = self.least_used().map(|one| one.task);
+        let mut victim = self.victim().map(|one| one.task);
         let mut stays = false;
         if self
             .free_to_exceed_quota(config, need)

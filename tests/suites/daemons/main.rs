@@ -11,6 +11,7 @@ mod apply;
 mod blocks;
 mod catalogue;
 mod compat;
+mod eviction;
 mod fixture;
 mod freshness;
 mod held;

@@ -9,6 +9,7 @@ use dfnode_api::wanted::{checks_git_digest, takes_stream};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
 use dfnode_store::{About, Against, PutError, ReserveError, UnsavedHold, Wanted};
+use dfnode_tracker::eviction::is_keeper;
 use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
 };
@@ -258,7 +259,16 @@ impl Tasks {
             self.context
                 .traces
                 .note(now, task, Flow::From(peer), length);
-            entry.suppliers.insert(peer);
+            // What a job has brought must wait for its first use.
+            if entry.suppliers.insert(peer) && !entry.requests.values().any(|it| it.is_background())
+            {
+                self.context.store.note_copied(task);
+            }
+        } else if let Some(meta) = &entry.meta {
+            let read_bytes = entry.state.borrow().from_source + length;
+            if is_keeper(&meta.layout, block, read_bytes) {
+                self.context.store.make_regular(task);
+            }
         }
         let peers = u32::try_from(entry.suppliers.len()).unwrap_or(u32::MAX);
         entry.state.send_if_modified(|state| {

@@ -145,6 +145,9 @@ impl Tasks {
         if let Some(content) = &request.content {
             entry.named.get_or_insert_with(|| content.digest.clone());
         }
+        if request.is_background() {
+            store.make_regular(task);
+        }
         let needs_no_room = takes_stream(&request) && store.is_unreserved(task);
         entry.requests.insert(caller.number, request);
         entry.in_use.get_or_insert_with(|| store.pin(task));

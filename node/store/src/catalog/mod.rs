@@ -3,6 +3,7 @@
 //! The totals derive from slots, protections and newer tasks. These are modified only inside [`Catalog::recount`], which
 //! subtracts a task from the totals before the change and adds it back afterwards.
 
+mod order;
 mod protection;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +12,11 @@ use std::sync::Arc;
 
 use dfnode_base::ambient;
 use dfnode_tracker::TaskId;
+use dfnode_tracker::eviction::{EvictedSpares, Standing};
 use dfnode_tracker::packed::{Pack, PackedMap};
 
+use self::order::ByUse;
+pub(super) use self::order::Candidate;
 pub use self::protection::Against;
 use self::protection::Protection;
 use super::entry::{Entry, PackedEntry, Unwritten};
@@ -42,6 +46,7 @@ pub(super) struct Catalog {
     /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
     evictable: ByUse,
     large: ByUse,
+    evicted: EvictedSpares,
     quota: u64,
     unwritten: Arc<Unwritten>,
     /// Streams whose length was unknown when they came.
@@ -58,50 +63,25 @@ struct Slot {
     entry: Arc<Entry>,
     /// Whether space has been reserved. Until then the task cannot be evicted.
     admitted: bool,
+    standing: Standing,
 }
 
 impl Pack for Slot {
-    type Packed = PackedEntry;
+    type Packed = (PackedEntry, Standing);
     /// The cache's folder, and the total that its entries update.
     type Shared = (PathBuf, Arc<Unwritten>);
 
-    fn unpack(task: TaskId, packed: PackedEntry, (folder, unwritten): &Self::Shared) -> Self {
+    fn unpack(
+        task: TaskId,
+        (packed, standing): Self::Packed,
+        (folder, unwritten): &Self::Shared,
+    ) -> Self {
         let path_of = |generation| path_in(folder, task, generation);
         Self {
             entry: Arc::new(Entry::unpack(task, &packed, path_of, Arc::clone(unwritten))),
             admitted: true,
+            standing,
         }
-    }
-}
-
-/// Tasks ordered by last use, and their total charge.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct ByUse {
-    order: BTreeSet<(u64, TaskId)>,
-    bytes: u64,
-}
-
-/// A candidate for eviction.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Candidate {
-    pub(super) used_at_ms: u64,
-    pub(super) task: TaskId,
-}
-
-impl ByUse {
-    fn insert(&mut self, used_at_ms: u64, task: TaskId, bytes: u64) {
-        self.order.insert((used_at_ms, task));
-        self.bytes += bytes;
-    }
-
-    fn remove(&mut self, used_at_ms: u64, task: TaskId, bytes: u64) {
-        self.order.remove(&(used_at_ms, task));
-        self.bytes -= bytes;
-    }
-
-    fn least_used(&self) -> Option<Candidate> {
-        let (used_at_ms, task) = *self.order.first()?;
-        Some(Candidate { used_at_ms, task })
     }
 }
 
@@ -119,6 +99,7 @@ impl Catalog {
             protected_bytes: 0,
             evictable: ByUse::default(),
             large: ByUse::default(),
+            evicted: EvictedSpares::default(),
             quota,
             unwritten,
             streams: BTreeSet::new(),
@@ -136,9 +117,9 @@ impl Catalog {
             return;
         }
         let mut large = ByUse::default();
-        for &(used_at_ms, task) in &self.evictable.order {
-            if let Some((bytes, _)) = self.share_of(task).filter(|(bytes, _)| *bytes > quota) {
-                large.insert(used_at_ms, task, bytes);
+        for one in self.evictable.queues().flatten() {
+            if let Some((bytes, _)) = self.share_of(one.task).filter(|(bytes, _)| *bytes > quota) {
+                large.insert(one, bytes);
             }
         }
         (self.quota, self.large) = (quota, large);
@@ -153,44 +134,52 @@ impl Catalog {
 
     /// Like [`Self::change`], but a packed task stays packed.
     fn recount<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
-        if let Some((bytes, used_at_ms)) = self.share_of(task) {
+        if let Some((bytes, candidate)) = self.share_of(task) {
             self.used_bytes -= bytes;
             if self.is_protected(task) {
                 self.protected_bytes -= bytes;
             }
-            if let Some(used_at_ms) = used_at_ms {
-                self.evictable.remove(used_at_ms, task, bytes);
+            if let Some(one) = candidate {
+                self.evictable.remove(one, bytes);
                 if bytes > self.quota {
-                    self.large.remove(used_at_ms, task, bytes);
+                    self.large.remove(one, bytes);
                 }
             }
         }
         let changed = change(self);
-        if let Some((bytes, used_at_ms)) = self.share_of(task) {
+        if let Some((bytes, candidate)) = self.share_of(task) {
             self.used_bytes += bytes;
             if self.is_protected(task) {
                 self.protected_bytes += bytes;
             }
-            if let Some(used_at_ms) = used_at_ms {
-                self.evictable.insert(used_at_ms, task, bytes);
+            if let Some(one) = candidate {
+                self.evictable.insert(one, bytes);
                 if bytes > self.quota {
-                    self.large.insert(used_at_ms, task, bytes);
+                    self.large.insert(one, bytes);
                 }
             }
         }
         changed
     }
 
-    /// Returns a task's charge and, if it is evictable, its last-use time.
-    fn share_of(&self, task: TaskId) -> Option<(u64, Option<u64>)> {
+    /// Returns a task's charge and, if it is evictable, its place in the order.
+    fn share_of(&self, task: TaskId) -> Option<(u64, Option<Candidate>)> {
+        let candidate = |used_at_ms, is_spare| Candidate {
+            used_at_ms,
+            task,
+            is_spare,
+        };
         let is_free = !self.is_protected(task);
         if let Some(newer) = self.newer.get(&task) {
-            return Some((newer.bytes, is_free.then_some(newer.used_at_ms)));
+            return Some((
+                newer.bytes,
+                is_free.then(|| candidate(newer.used_at_ms, false)),
+            ));
         }
         self.slots.peek(&task, |slot| {
             let is_evictable = is_free && slot.admitted && !self.pins.contains_key(&task);
-            let used_at_ms = is_evictable.then(|| slot.entry.used_at_ms());
-            (slot.entry.charge(), used_at_ms)
+            let one = candidate(slot.entry.used_at_ms(), slot.standing.is_spare());
+            (slot.entry.charge(), is_evictable.then_some(one))
         })
     }
 
@@ -235,7 +224,7 @@ impl Catalog {
             let packed = is_idle.then(|| slot.entry.pack())??;
             let url = slot.entry.about().url.unwrap_or_default();
             self.packed_urls.insert(&url);
-            Some(packed)
+            Some((packed, slot.standing))
         });
     }
 
@@ -246,7 +235,11 @@ impl Catalog {
         if entry.grows() {
             self.streams.insert(task);
         }
-        let slot = Slot { entry, admitted };
+        let slot = Slot {
+            entry,
+            admitted,
+            standing: Standing::default(),
+        };
         self.change(task, |catalog| catalog.slots.insert(task, slot));
     }
 
@@ -401,34 +394,17 @@ impl Catalog {
         self.unwritten.bytes()
     }
 
-    /// The next task to evict for space. One that lies only in a caller's output would free nothing.
-    pub(super) fn least_used(&self) -> Option<Candidate> {
-        let is_outside = |entry: &Entry| entry.charge() == 0 && entry.has_outside();
-        let mut order = self.evictable.order.iter();
-        let &(used_at_ms, task) = order.find(|it| self.peek(it.1, is_outside) != Some(true))?;
-        Some(Candidate { used_at_ms, task })
-    }
-
-    /// The least recently used evictable task that exceeds the quota on its own.
-    pub(super) fn least_used_large(&self) -> Option<Candidate> {
-        self.large.least_used()
-    }
-
-    /// Evictable tasks last used before `unix_ms`, oldest first.
-    pub(super) fn unused_since(&self, unix_ms: u64) -> Vec<TaskId> {
-        let order = self.evictable.order.iter();
-        let unused = order.take_while(|(used_at_ms, _)| *used_at_ms < unix_ms);
-        unused.map(|(_, task)| *task).collect()
-    }
-
     /// Shifts future last-use times back after a clock correction; otherwise those tasks would not age. Returns the
     /// changed tasks.
     pub(super) fn follow_clock(&mut self) -> Vec<Arc<Entry>> {
         let now = ambient::unix_millis();
         // Only tasks of a newer release can have a later time, and they are all in `evictable`.
         let known = self.last_use_ms.max(self.opened_ms);
-        let last = self.evictable.order.last();
-        let latest = last.map_or(known, |(used_at_ms, _)| known.max(*used_at_ms));
+        let last = self
+            .evictable
+            .queues()
+            .filter_map(|mut queue| queue.next_back());
+        let latest = last.map(|one| one.used_at_ms).fold(known, u64::max);
         let ahead = latest.saturating_sub(now);
         if ahead <= MAX_AHEAD_MS {
             return Vec::new();
@@ -497,9 +473,15 @@ impl Catalog {
         let slots = slots.map(|(task, slot)| (slot.entry.used_at_ms(), *task, used(slot)));
         let newer = newer().map(|(task, newer)| (newer.used_at_ms, task, newer.bytes));
         for (used_at_ms, task, bytes) in slots.chain(newer).filter(|it| !self.is_protected(it.1)) {
-            evictable.insert(used_at_ms, task, bytes);
+            let is_spare = all.get(&task).is_some_and(|slot| slot.standing.is_spare());
+            let one = Candidate {
+                used_at_ms,
+                task,
+                is_spare,
+            };
+            evictable.insert(one, bytes);
             if bytes > self.quota {
-                large.insert(used_at_ms, task, bytes);
+                large.insert(one, bytes);
             }
         }
         assert_eq!((&self.evictable, &self.large), (&evictable, &large));

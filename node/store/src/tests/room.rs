@@ -9,6 +9,38 @@ use super::*;
 use crate::Wanted;
 
 #[tokio::test]
+async fn a_spare_copy_goes_first_until_its_fourth_use() {
+    let folder = tempfile::tempdir().unwrap();
+    let Opened { store, .. } = open(folder.path());
+    let (original, copy, small) = (task(1), task(2), meta(Some(SIXTEEN), "\"1\""));
+    let set_idle = |task, seconds: u64| {
+        let at_ms = ambient::unix_millis() - seconds * 1000;
+        store.inner().catalog().set_used_at_ms(task, at_ms);
+    };
+    store
+        .reserve(original, &small, About::default())
+        .await
+        .unwrap();
+    store.make_regular(original);
+    store.note_copied(original);
+    set_idle(original, 100);
+    // The second round has two uses.
+    for (round, evicted) in [copy, copy, original].into_iter().enumerate() {
+        store.reserve(copy, &small, About::default()).await.unwrap();
+        store.note_copied(copy);
+        if round == 1 {
+            set_idle(copy, 10);
+            drop(store.pin(copy));
+        }
+        set_idle(copy, 10);
+        let expired = store.inner().catalog().unused_since(ambient::unix_millis());
+        assert_eq!(expired, [original, copy]);
+        assert!(store.inner().evict_one());
+        assert!(store.progress(evicted).is_none(), "round {round}");
+    }
+}
+
+#[tokio::test]
 async fn eviction_takes_the_oldest_unpinned_task() {
     let folder = tempfile::tempdir().unwrap();
     let Opened {
