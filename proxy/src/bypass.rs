@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn only_conditions_and_rewrites_keep_content_unshared() {
         for (name, expected) in [
-            ("x-meta-source-client", Ok(())),
+            ("x-tenant", Ok(())),
             ("x-forwarded-for", Ok(())),
             ("host", Ok(())),
             ("if-range", Err(Bypass::Condition)),

@@ -60,6 +60,8 @@ const NEUTRAL: &[&str] = &[
     "npm-session",
     "snapshot-identifier",
     "x-aliyun-region-id",
+    // containerd names its platform in this on AKS.
+    "x-meta-source-client",
     // Request ids for distributed tracing.
     "amz-sdk-invocation-id",
     "amz-sdk-request",

@@ -11,6 +11,9 @@ const CREDENTIAL_HEADERS: &[HeaderName] = &[AUTHORIZATION, COOKIE];
 /// Headers that mark a request as made on behalf of a third party.
 const FORWARDING_HEADERS: &[&str] = &["forwarded", "x-forwarded-for"];
 
+/// The platform of a container engine. Like `User-Agent` it selects no content, but a registry may count pulls by it.
+const PLATFORM_HEADER: &str = "x-meta-source-client";
+
 /// A keyed hash of a client's credentials. The key is per process, so the hash is useless elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Credential([u8; 32]);
@@ -79,7 +82,9 @@ pub fn remove_login(headers: &mut HeaderMap) -> bool {
 /// Returns the headers that the node may send on this client's behalf.
 pub fn for_source(headers: &HeaderMap) -> Vec<(String, String)> {
     let is_kept = |name: &&HeaderName| {
-        [ACCEPT, ACCEPT_LANGUAGE, USER_AGENT].contains(name) || may_identify(name)
+        [ACCEPT, ACCEPT_LANGUAGE, USER_AGENT].contains(name)
+            || name.as_str() == PLATFORM_HEADER
+            || may_identify(name)
     };
     let kept = headers.keys().filter(is_kept);
     kept.flat_map(|name| headers.get_all(name).iter().map(move |value| (name, value)))

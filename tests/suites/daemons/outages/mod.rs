@@ -73,6 +73,8 @@ fn pins_outlive_their_sources_and_their_asking_host() {
     for node in [restarted, late] {
         for name in [&image.by_tag, &image.by_digest] {
             assert!(node.pull(name, &[]).unwrap() == [layer.clone()]);
+            let on_aks = [("x-meta-source-client", "azure/aks")];
+            assert!(node.pull(name, &on_aks).unwrap() == [layer.clone()]);
         }
         for name in ["model", "team/model"] {
             assert!(node.load_model(name, &[]).unwrap() == model);
