@@ -247,9 +247,23 @@ fn replace(path: &Path, draft: &Path, text: &str, mut mode: u32) -> io::Result<(
 }
 
 fn remedy(error: &io::Error) -> &'static str {
-    if error.kind() == ErrorKind::PermissionDenied {
-        "run this as root"
-    } else {
+    if error.kind() != ErrorKind::PermissionDenied {
         "correct that and run this again"
+    } else if rustix::process::geteuid().is_root() {
+        "even root is refused, so check the owner, and the policy of SELinux or AppArmor; under SELinux a pod needs the type spc_t"
+    } else {
+        "run this as root"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_is_not_told_to_become_root() {
+        let advice = remedy(&ErrorKind::PermissionDenied.into());
+        let is_root = rustix::process::geteuid().is_root();
+        assert_eq!(advice.contains("run this as root"), !is_root);
     }
 }
