@@ -10,6 +10,7 @@ use dfnode_daemon::settings::StatusAddr;
 use dfnode_engines::engine::{Engine, Mode};
 use dfnode_engines::inspect::Survey;
 use dfnode_engines::{Host, Plan, apply, probe, report};
+use dfnode_node::get::HeaderRole;
 use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::SetupArgs;
@@ -110,6 +111,7 @@ pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> Survey {
         has_upstream: file.upstream_proxy.is_some(),
         mirror_upstream: file.mirror_upstream.map(String::from),
         hosts_dir: None,
+        is_credential: |name| HeaderRole::of(name) == HeaderRole::Credential,
     }
 }
 

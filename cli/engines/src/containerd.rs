@@ -8,7 +8,7 @@ mod planner;
 
 use std::path::{Path, PathBuf};
 
-use toml_edit::Value;
+use toml_edit::{Item, Value};
 
 use self::config::File;
 use self::installation::{Installation, SNAP_DATA};
@@ -19,6 +19,14 @@ use crate::host::Host;
 use crate::hosts_dir::HostsDir;
 use crate::plan::{Context, Plan, Scope};
 use crate::proxy_mode;
+
+/// The snapshotters that fetch layers themselves, and the folders of their settings.
+const FETCHING_SNAPSHOTTERS: [(&str, &str); 4] = [
+    ("soci", "/etc/soci-snapshotter-grpc"),
+    ("stargz", "/etc/containerd-stargz-grpc"),
+    ("nydus", "/etc/nydus"),
+    ("overlaybd", "/etc/overlaybd"),
+];
 
 /// Whether a Kubernetes distribution on the host brings its own containerd.
 pub(crate) fn is_bundled(host: &Host) -> bool {
@@ -136,10 +144,14 @@ impl Planner<'_> {
         } else if has_endpoints {
             self.add_endpoints()?;
         } else if let Some(problem) = self.why_no_root() {
-            let mut file = self.config.registry_file().clone();
-            file.set(&["config_path"], root.display().to_string())?;
-            let excerpt = config_path_lines(&file, &root);
-            self.change(file, problem, excerpt);
+            if let Some(remedy) = self.patch_remedy(&root) {
+                self.plan.lacks(Scope::All, problem, remedy);
+            } else {
+                let mut file = self.config.registry_file().clone();
+                file.set(&["config_path"], root.display().to_string())?;
+                let excerpt = config_path_lines(&file, &root);
+                self.change(file, problem, excerpt);
+            }
         }
         if self.plan.has_cri {
             self.check_details();
@@ -194,6 +206,18 @@ impl Planner<'_> {
         }
     }
 
+    /// Says how to set `config_path`, if the distribution takes it from a patch.
+    fn patch_remedy(&self, root: &Path) -> Option<String> {
+        let is_allowed = self.config.excludes_config_path().is_none();
+        let folder = self.installation.patches.filter(|_| is_allowed)?;
+        Some(format!(
+            "put the line `version` of {} and {} in {folder}/dfnode.toml, then: {}",
+            self.installation.config.display(),
+            config_path_lines(self.config.registry_file(), root).replace('\n', " "),
+            self.installation.restart
+        ))
+    }
+
     /// Reports if containerd does not take its mirrors from `folder`.
     fn check_reads(&mut self, folder: &Path) {
         let (host, main) = (&self.context.host, &self.installation.config);
@@ -204,6 +228,9 @@ impl Planner<'_> {
                 "set {lines} and restart containerd, or run `dfnode setup containerd --write` on the host"
             ),
         };
+        let generated = self
+            .patch_remedy(folder)
+            .or_else(|| self.generated_remedy());
         let unread = |why: &str| format!("containerd will not read {}: {why}", folder.display());
         if !host.has(main) {
             let problem = format!(
@@ -218,12 +245,16 @@ impl Planner<'_> {
                 unread("its CRI plugin is disabled"),
                 "remove it from disabled_plugins and restart containerd",
             );
+        } else if folder == Path::new(CONTAINERD_HOSTS_DIR) && self.config.may_read_default_roots()
+        {
+            self.plan.condition = Some("its version is 2.2 or later");
+            self.plan.notes.push(format!(
+                "containerd's version is not visible here; if it is older than 2.2, {}",
+                generated.unwrap_or(remedy)
+            ));
         } else if let Some(why) = self.why_no_root() {
-            self.plan.lacks(
-                Scope::All,
-                unread(&why),
-                self.generated_remedy().unwrap_or(remedy),
-            );
+            self.plan
+                .lacks(Scope::All, unread(&why), generated.unwrap_or(remedy));
         } else if let Some(first) = self
             .roots()
             .first()
@@ -254,10 +285,41 @@ impl Planner<'_> {
             }
         }
         if self.roots().len() > 1 && self.config.may_read_no_list() {
+            self.plan.condition = Some("its version is older than 2.1");
             self.plan.notes.push("config_path names several folders; if this containerd is 2.1 or later, Kubernetes pulls use none of them".into());
         }
         self.check_running();
         self.check_passwords();
+        self.check_headers();
+        self.check_snapshotter();
+    }
+
+    /// Reports the headers by which the node tells containerd's requests from those of a pin. Their values may be secret.
+    fn check_headers(&mut self) {
+        for name in self.config.registries("headers").into_keys() {
+            if (self.context.is_credential)(name) {
+                self.plan.caveats.push((Scope::Layers, format!(
+                    "registry.headers has {name}, which a pin does not send, so pulls of pinned images may fail while their registry is down; remove that header unless a registry needs it"
+                )));
+            }
+        }
+    }
+
+    /// Reports a snapshotter that may not use containerd's mirrors.
+    fn check_snapshotter(&mut self) {
+        let (host, node) = (&self.context.host, self.context.proxy.to_string());
+        let chosen = self
+            .config
+            .image_setting("snapshotter")
+            .and_then(Item::as_str);
+        let names_node = |path: &PathBuf| host.text(path).contains(&node);
+        for (name, folder) in FETCHING_SNAPSHOTTERS {
+            if chosen == Some(name) && !host.list(folder, "").iter().any(names_node) {
+                self.plan.caveats.push((Scope::Some, format!(
+                    "the snapshotter {name} fetches layers itself, and those are shared only if its own settings in {folder} lead to {node}"
+                )));
+            }
+        }
     }
 
     /// Reports a daemon that has not loaded its configuration. It reads `hosts.toml` at each pull.

@@ -35,6 +35,10 @@ pub struct EngineReport {
     pub hosts_dir: Option<PathBuf>,
     /// Empty if all pulls go through the node.
     pub findings: Vec<Finding>,
+    /// Limits that need not be faults.
+    pub caveats: Vec<String>,
+    /// What must hold of the engine for `route` to be right.
+    pub condition: Option<&'static str>,
 }
 
 /// Lists the engines of the surveyed host, except those in `skipped`.
@@ -101,6 +105,8 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
         has_cri: plan.has_cri,
         hosts_dir: plan.hosts_dir,
         findings,
+        caveats: plan.caveats.into_iter().map(|(_, note)| note).collect(),
+        condition: plan.condition,
     }
 }
 
@@ -134,6 +140,8 @@ pub struct Survey {
     pub containerd_root: Option<PathBuf>,
     /// The only folder that may be changed.
     pub hosts_dir: Option<PathBuf>,
+    /// Whether the node takes a header of this name for a credential.
+    pub is_credential: fn(&str) -> bool,
 }
 
 impl Survey {
@@ -172,6 +180,7 @@ impl Survey {
             has_upstream: self.has_upstream,
             mirror_upstream: self.mirror_upstream.as_deref(),
             hosts_dir,
+            is_credential: self.is_credential,
         };
         let mut plans = match engine {
             Engine::Containerd => containerd::plans(&context, mode.unwrap_or(Mode::Mirror))?,

@@ -24,6 +24,8 @@ pub(crate) struct Context<'a> {
     pub(crate) containerd_root: Option<&'a Path>,
     /// The only folder that may be changed.
     pub(crate) hosts_dir: Option<&'a Path>,
+    /// Whether the node takes a header of this name for a credential.
+    pub(crate) is_credential: fn(&str) -> bool,
 }
 
 impl Context<'_> {
@@ -48,7 +50,7 @@ pub(crate) enum Scope {
     Reload,
     /// The pulls of some registries or users bypass the node.
     Some,
-    /// No pull bypasses the node, but the cluster may lack the layers that the engine holds.
+    /// No pull bypasses the node, but the cluster and the engine may not get each other's layers.
     Layers,
 }
 
@@ -85,6 +87,10 @@ pub struct Plan {
     /// The steps that are left to the administrator.
     pub(crate) manual: Vec<(Scope, Finding)>,
     pub(crate) notes: Vec<String>,
+    /// Limits that may be intended, or lifted where setup cannot see it. `doctor` shows them as notes.
+    pub(crate) caveats: Vec<(Scope, String)>,
+    /// What must hold of the engine for any pull to use the node, if its files do not show it.
+    pub(crate) condition: Option<&'static str>,
     /// Whether a test pull has come through the node.
     pub(crate) is_tested: bool,
 }
@@ -105,6 +111,8 @@ impl Plan {
             untrusted: false,
             manual: Vec::new(),
             notes: Vec::new(),
+            caveats: Vec::new(),
+            condition: None,
             is_tested: false,
         }
     }
@@ -146,6 +154,7 @@ impl Plan {
         match outcome {
             Outcome::Pulled | Outcome::Left(_) => {
                 self.manual.retain(|(scope, _)| *scope == Scope::Some);
+                self.condition = None;
                 self.is_tested = true;
             }
             // The error names the test image, which differs each time.

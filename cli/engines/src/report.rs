@@ -35,6 +35,11 @@ pub fn describe(plan: &Plan) -> String {
         ));
     }
     lines.extend(plan.notes.iter().map(|note| format!("Note: {note}.")));
+    lines.extend(
+        plan.caveats
+            .iter()
+            .map(|(_, note)| format!("Note: {note}.")),
+    );
     if plan.is_tested {
         lines.push("Tested: a pull came through the node.".to_owned());
     }
@@ -50,11 +55,14 @@ pub fn describe(plan: &Plan) -> String {
 
 fn verdict(plan: &Plan) -> String {
     let name = &plan.name;
+    let condition = plan.condition.map(|what| format!(" if {what}"));
+    let condition = condition.unwrap_or_default();
+    let may_bypass = plan.caveats.iter().any(|(scope, _)| *scope == Scope::Some);
     if !plan.reaches_node() {
         format!("Not finished: {name} needs the steps above to pull through dfnode.")
-    } else if plan.only.is_some() || plan.misses(Scope::Some) {
-        format!("Partly set up: {name} pulls through dfnode, except as listed above.")
+    } else if plan.only.is_some() || plan.misses(Scope::Some) || may_bypass {
+        format!("Partly set up: {name} pulls through dfnode{condition}, except as listed above.")
     } else {
-        format!("Done: {name} pulls through dfnode.")
+        format!("Done: {name} pulls through dfnode{condition}.")
     }
 }

@@ -112,6 +112,9 @@ async fn check_engine(report: &EngineReport, peer: Result<&str, &str>) -> Vec<Ch
     if is_proven || checks.is_empty() {
         checks.push(pull);
     }
+    for caveat in &report.caveats {
+        checks.push(Check::note(&report.name, caveat.as_str()));
+    }
     checks
 }
 
@@ -196,8 +199,10 @@ fn unavailable(error: &io::Error) -> String {
 }
 
 fn untested(report: &EngineReport, why: &str) -> Check {
+    let condition = report.condition.map(|what| format!(" if {what}"));
+    let condition = condition.unwrap_or_default();
     Check::note(
         &report.name,
-        format!("its files lead to the node, but no pull was tested: {why}"),
+        format!("its files lead to the node{condition}, but no pull was tested: {why}"),
     )
 }

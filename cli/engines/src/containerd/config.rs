@@ -51,6 +51,8 @@ pub(super) struct Config {
     /// containerd's version, or the most likely one.
     pub(super) version: Version,
     is_version_known: bool,
+    /// Whether the last file with plugin settings replaces all earlier ones, as an import does in 1.x.
+    last_replaces: bool,
 }
 
 impl Config {
@@ -78,6 +80,14 @@ impl Config {
             }
             files.push((path, document));
         }
+        // A pod sees the patches, but not the import that is made of them.
+        let patches = installation.patches.filter(|_| files.len() == 1);
+        if let Some(folder) = patches {
+            for path in host.list(folder, ".toml") {
+                let document = read(&path)?;
+                files.push((path, document));
+            }
+        }
         let version = installation
             .version
             .unwrap_or_else(|| likely_version(&files));
@@ -94,12 +104,13 @@ impl Config {
             files: files.iter().map(file).collect(),
             version,
             is_version_known: installation.version.is_some(),
+            last_replaces: version < (2, 0) && patches.is_none(),
         })
     }
 
-    /// Returns the files whose plugin settings count, the strongest first. In 1.x an import replaces all of them.
+    /// Returns the files whose plugin settings count, the strongest first.
     fn deciding(&self) -> impl Iterator<Item = &File> {
-        let count = if self.version < (2, 0) { 1 } else { usize::MAX };
+        let count = if self.last_replaces { 1 } else { usize::MAX };
         self.files
             .iter()
             .rev()
@@ -128,7 +139,7 @@ impl Config {
     pub(super) fn registry_file(&self) -> &File {
         let found = self
             .deciding()
-            .find(|file| self.version < (2, 0) || file.get(&["registry"]).is_some());
+            .find(|file| self.last_replaces || file.get(&["registry"]).is_some());
         found.unwrap_or(&self.files[0])
     }
 
@@ -181,11 +192,22 @@ impl Config {
         !self.is_version_known && self.version < (2, 1) && !self.avoids_transfer_service()
     }
 
+    /// Whether only the guess of the version says that no folder is read. From 2.2 on, `config_path` defaults to a list.
+    pub(super) fn may_read_default_roots(&self) -> bool {
+        !self.is_version_known
+            && self.version < (2, 2)
+            && self.config_path().is_empty()
+            && self.excludes_config_path().is_none()
+            && self.avoids_transfer_service()
+    }
+
+    /// Returns a setting for images, which the older formats keep in the table `containerd`.
+    pub(super) fn image_setting(&self, key: &str) -> Option<&Item> {
+        self.get(&[key]).or_else(|| self.get(&["containerd", key]))
+    }
+
     fn avoids_transfer_service(&self) -> bool {
-        let is = |key, value| {
-            let item = self.get(&[key]).or_else(|| self.get(&["containerd", key]));
-            item.and_then(Item::as_bool) == Some(value)
-        };
+        let is = |key, value| self.image_setting(key).and_then(Item::as_bool) == Some(value);
         let downloads = self
             .get(&["max_concurrent_downloads"])
             .and_then(Item::as_integer);

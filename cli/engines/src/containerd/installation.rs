@@ -10,6 +10,8 @@ use crate::service::Service;
 const CONFIG: &str = "/etc/containerd/config.toml";
 /// The value of `${SNAP_DATA}` in the settings of microk8s.
 pub(super) const SNAP_DATA: &str = "/var/snap/microk8s/current";
+const K0S_CONFIG: &str = "/etc/k0s/containerd.toml";
+const K0S_PATCHES: &str = "/etc/k0s/containerd.d";
 const SOCKET: &str = "/run/containerd/containerd.sock";
 
 /// One containerd.
@@ -19,6 +21,8 @@ pub(super) struct Installation {
     pub(super) config: PathBuf,
     /// Where to name mirrors, if the distribution generates `config`.
     pub(super) generated_from: Option<String>,
+    /// The folder whose files the distribution merges into an import of `config`.
+    pub(super) patches: Option<&'static str>,
     /// The usual `certs.d`.
     pub(super) hosts_dir: PathBuf,
     pub(super) socket: PathBuf,
@@ -33,9 +37,11 @@ impl Installation {
     pub(super) fn all(host: &Host) -> Vec<Self> {
         let mut all = Self::bundled(host);
         let plain = Self::plain(host);
-        // The other containerd of Talos runs only system services.
-        let is_talos = all.iter().any(|found| found.distribution == Some("Talos"));
-        if all.is_empty() || !is_talos && host.has(&plain.config) {
+        // The other containerd of Talos runs only system services, and one beside k0s has the same `certs.d`.
+        let hides_plain = all
+            .iter()
+            .any(|found| matches!(found.distribution, Some("Talos" | "k0s")));
+        if all.is_empty() || !hides_plain && host.has(&plain.config) {
             all.push(plain);
         }
         all
@@ -50,6 +56,7 @@ impl Installation {
             Self::talos(host),
         ];
         all.retain(|found| host.has(&found.config) || host.has(&found.hosts_dir));
+        all.extend(Self::k0s(host));
         all
     }
 
@@ -73,11 +80,11 @@ impl Installation {
             .as_ref()
             .map_or(&service.args, |process| &process.args);
         let config = PathBuf::from(flag(args, &["--config", "-c"]).pop().unwrap_or(CONFIG));
-        let is_of_k0s = host.text(&config).starts_with("# k0s_managed=true");
         Self {
             distribution: None,
-            generated_from: is_of_k0s.then(|| "a file in /etc/k0s/containerd.d".to_owned()),
+            generated_from: None,
             config,
+            patches: None,
             hosts_dir: CONTAINERD_HOSTS_DIR.into(),
             socket: flag(args, &["--address", "-a"])
                 .pop()
@@ -88,6 +95,34 @@ impl Installation {
             service,
             process,
         }
+    }
+
+    fn k0s(host: &Host) -> Option<Self> {
+        let (own, others): (Vec<_>, Vec<_>) = Process::daemons(host, "containerd")
+            .partition(|process| process.args.concat().contains("/k0s/"));
+        let process = own.into_iter().next();
+        // The file may be left over on a host that runs another containerd.
+        if process.is_none() && !(others.is_empty() && host.has(K0S_CONFIG)) {
+            return None;
+        }
+        let args = process.as_ref().map(|process| process.args.as_slice());
+        let args = args.unwrap_or_default();
+        let config = PathBuf::from(flag(args, &["--config"]).pop().unwrap_or(K0S_CONFIG));
+        let socket = flag(args, &["--address"]).pop();
+        let text = host.text(&config);
+        let is_managed = text.trim_start().starts_with("# k0s_managed=true");
+        Some(Self {
+            distribution: Some("k0s"),
+            config,
+            generated_from: is_managed.then(|| format!("a file in {K0S_PATCHES}")),
+            patches: is_managed.then_some(K0S_PATCHES),
+            hosts_dir: CONTAINERD_HOSTS_DIR.into(),
+            socket: socket.unwrap_or("/run/k0s/containerd.sock").into(),
+            restart: "k0s stop && k0s start".to_owned(),
+            service: Service::default(),
+            version: args.first().and_then(|program| host.version(program)),
+            process,
+        })
     }
 
     fn rancher(host: &Host, name: &'static str, server: &str) -> Self {
@@ -108,6 +143,7 @@ impl Installation {
             distribution: Some(name),
             config: data.join("agent/etc/containerd/config.toml"),
             generated_from: Some(format!("/etc/rancher/{name}/registries.yaml")),
+            patches: None,
             hosts_dir: data.join("agent/etc/containerd/certs.d"),
             socket: "/run/k3s/containerd/containerd.sock".into(),
             restart: format!("systemctl restart {unit}"),
@@ -129,6 +165,7 @@ impl Installation {
                 .unwrap_or(&config[0])
                 .clone(),
             generated_from: None,
+            patches: None,
             hosts_dir: Path::new(SNAP_DATA).join("args/certs.d"),
             socket: "/var/snap/microk8s/common/run/containerd.sock".into(),
             restart: "snap restart microk8s".to_owned(),
@@ -151,6 +188,7 @@ impl Installation {
             generated_from: Some(
                 "machine.registries.mirrors of the machine configuration".to_owned(),
             ),
+            patches: None,
             hosts_dir: "/etc/cri/conf.d/hosts".into(),
             socket: SOCKET.into(),
             restart: "talosctl apply-config".to_owned(),
