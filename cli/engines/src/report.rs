@@ -44,9 +44,7 @@ pub fn describe(plan: &Plan) -> String {
         lines.push("Tested: a pull came through the node.".to_owned());
     }
     let when_down = match plan.mode {
-        Mode::Proxy => {
-            "While the node is down, nothing can be pulled: start dfnode before the engine."
-        }
+        Mode::Proxy => "If the node ever stops, the engine cannot pull until the node runs again.",
         Mode::Mirror => "While the node is down, pulls go straight to the registry.",
     };
     lines.extend([when_down.to_owned(), verdict(plan)]);
