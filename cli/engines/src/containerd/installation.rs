@@ -102,7 +102,8 @@ impl Installation {
             .partition(|process| process.args.concat().contains("/k0s/"));
         let process = own.into_iter().next();
         // The file may be left over on a host that runs another containerd.
-        if process.is_none() && !(others.is_empty() && host.has(K0S_CONFIG)) {
+        let is_in_use = process.is_some() || others.is_empty() && host.has(K0S_CONFIG);
+        if !is_in_use {
             return None;
         }
         let args = process.as_ref().map(|process| process.args.as_slice());
