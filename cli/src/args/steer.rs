@@ -298,7 +298,7 @@ pub(crate) enum AccessCommand {
     },
     /// List this host's admin keys and the cluster's roles
     List(SteerArgs),
-    /// After a change of the admin keys, sign again the pins, blocks, settings and roles that have lost their effect
+    /// Sign the pins, blocks, settings and roles with a new admin key: before you set the first, or after a change
     Adopt(SteerArgs),
 }
 

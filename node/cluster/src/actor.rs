@@ -127,6 +127,8 @@ impl Actor {
                 // A refused look is not worth logging.
                 self.check(&store.lock(), Role::Viewer, "")
             }
+            // Root may do everything here, and brings the key that is about to become the first admin key.
+            _ if name == "adopt" && self.is_root() && store.lock().admins().is_empty() => Ok(()),
             _ if PREHEATER_OPERATIONS.contains(&name) && self.only_preheats(store) => {
                 self.require(store, Role::Preheater, name)
             }

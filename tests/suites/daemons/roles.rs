@@ -245,6 +245,19 @@ fn a_preheater_only_preheats() {
 }
 
 #[test]
+fn blocks_adopted_ahead_stay_in_effect() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    node.ok(&["block", "kept.test"]);
+    let (admin, public) = new_key(node, "admin");
+    with_key(node, &admin, &["access", "adopt"]);
+    node.configure(&format!("admin-key = ['{public}']"));
+    node.ok(&["reload"]);
+    assert_eq!(node.run(&["access", "adopt"]).code, REFUSED);
+    assert_eq!(blocked(node), ["kept.test"]);
+}
+
+#[test]
 fn a_new_admin_is_told_what_there_is_to_adopt() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

@@ -228,7 +228,14 @@ pub(crate) async fn adopt(
     actor: Actor,
     _: Adopt,
 ) -> Result<Resigned, Error> {
-    let drafts = resigned(record.lock().dormant());
+    let drafts = {
+        let mut next = dfnode_record::Record::clone(&record.lock());
+        // Hosts without an admin key accept any signer, so signing ahead leaves no time in which a block is off.
+        if let Some(key) = actor.key().filter(|_| next.admins().is_empty()) {
+            next.set_admins(unix_millis(), [key.public()].into());
+        }
+        resigned(next.dormant())
+    };
     Ok(Resigned::of(&actor.write(&record, drafts).await?))
 }
 
