@@ -17,6 +17,7 @@ use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, Remove
 use dfnode_cluster::commands::host::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
 use dfnode_content::Target;
+use dfnode_content::image::{RegistryLogin, StoredLogin};
 
 use self::format::{table_or, time};
 use crate::args::SteerCommand;
@@ -54,7 +55,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
             common,
         } => {
             let (rule, reason) = (Box::pin(located(rule)).await, reason.unwrap_or_default());
-            block(&Steer::of(&common).await?, AddBlock { rule, reason }).await
+            Box::pin(block(&Steer::of(&common).await?, &rule, &reason)).await
         }
         SteerCommand::Block {
             rule: None, common, ..
@@ -80,8 +81,25 @@ async fn located(rule: String) -> String {
 }
 
 /// Fails if a host refuses the block. A host that is down or silent obeys it when it is back.
-async fn block(steer: &Steer, request: AddBlock) -> Result<Exit, Failure> {
-    let change = steer.call(request).await?;
+async fn block(steer: &Steer, rule: &str, reason: &str) -> Result<Exit, Failure> {
+    let mut login = None;
+    if let Ok(Target::Image(image)) = rule.parse()
+        && rule.ends_with(&format!(":{}", image.reference()))
+        && steer.check_trust().is_ok()
+    {
+        login = Some(StoredLogin::find(&image).await.login)
+            .filter(|it| *it != RegistryLogin::Anonymous);
+    }
+    let request = |login| AddBlock {
+        rule: rule.to_owned(),
+        reason: reason.to_owned(),
+        login,
+    };
+    let change = match steer.call(request(login.clone())).await {
+        // The daemon of an older release refuses a request with a login.
+        Err(_) if login.is_some() => steer.call(request(None)).await?,
+        done => done?,
+    };
     let exit = steer.print(&change, block_text)?;
     match change.report.iter().filter(|it| it.has_refused()).count() {
         0 => Ok(exit),

@@ -76,6 +76,15 @@ fn a_blocked_tag_covers_digest_and_layers() {
 }
 
 #[test]
+fn a_tag_that_nobody_pulled_covers_its_digest() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let image = cluster.source.registry.push("team/app:bad", &[b"bad"]);
+    node.ok(&["block", &image.by_tag]);
+    assert_eq!(node.pull(&image.by_digest, &[]), Err(403));
+}
+
+#[test]
 fn names_and_web_urls_block_each_other() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

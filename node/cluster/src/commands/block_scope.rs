@@ -52,6 +52,26 @@ impl Scope {
         })
     }
 
+    /// The image at Docker Hub that has the same name as the host.
+    fn namesake(&self) -> Option<ImageName> {
+        let is_short = !self.rule.contains(['/', '.']) && self.rule.parse::<Digest>().is_err();
+        self.rule.parse().ok().filter(|_| is_short)
+    }
+
+    /// Refuses a host's name that is at least as likely to be an image's.
+    pub(super) fn check_unambiguous(&self) -> Result<(), Error> {
+        let rule = &self.rule;
+        let (host, port) = rule.split_at(rule.find(':').unwrap_or(rule.len()));
+        let number = port.trim_start_matches(':').parse::<u16>();
+        let is_server = host == "localhost" || matches!(number, Ok(80 | 443 | 1024..));
+        match self.namesake() {
+            Some(image) if !is_server => Err(Error::Invalid(format!(
+                "{rule} can be an image or a server; write {image} for the image, or `{host}.{port}` for the server"
+            ))),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// The web URLs of a store's object or folder, if its name has the endpoint.
     pub(super) fn web_rules(&self) -> Vec<String> {
         let url = self.in_store().map(web_urls).unwrap_or_default();
@@ -119,10 +139,7 @@ impl Scope {
             .collect();
         let is_host = !self.rule.contains('/') && self.rule.parse::<Digest>().is_err();
         let is_tag = matches!(&self.target, Some(Target::Image(image)) if image.digest().is_none());
-        if is_host
-            && !self.rule.contains('.')
-            && let Ok(image) = self.rule.parse::<ImageName>()
-        {
+        if let Some(image) = self.namesake() {
             notes.push(format!("if you meant the image, block {image}"));
         }
         if also.is_empty() && (is_tag || self.around_revision().is_some()) {
@@ -154,6 +171,19 @@ impl Scope {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_likely_image_is_no_server() {
+        let check = |text: &str| Scope::of(text).unwrap().check_unambiguous();
+        for (unclear, server) in [("alpine", "alpine."), ("alpine:3", "alpine.:3")] {
+            assert!(check(unclear).unwrap_err().to_string().contains(server));
+            assert!(check(server).is_ok());
+            assert!(dfnode_api::policy::is_same_rule(unclear, server));
+        }
+        for clear in ["minio:9000", "localhost", "[::1]:81", "alpine:3.19"] {
+            assert!(check(clear).is_ok(), "{clear}");
+        }
+    }
 
     #[test]
     fn every_name_has_a_released_rule() {

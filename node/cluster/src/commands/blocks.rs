@@ -1,12 +1,16 @@
 //! Blocks: content that every node removes and refuses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_api::policy::is_same_rule;
+use dfnode_content::Target;
+use dfnode_content::image::{ImageReader, RegistryLogin};
 use dfnode_node::ops::HostReply;
 use dfnode_record::{Entry, MAX_VALUE_BYTES};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::block_scope::Scope;
 use super::host;
@@ -21,6 +25,8 @@ use crate::record::blocks::update_policy;
 use crate::record::removals::Outcome;
 use crate::record::{RecordStore, Written};
 
+/// How long a registry gets to resolve a tag, which is already blocked.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 const TOO_OLD: &str =
     "is too old to report, and at most blocks the name exactly as you wrote it; upgrade it";
 
@@ -33,6 +39,10 @@ pub struct AddBlock {
     /// The reason that clients see when their download is refused.
     #[serde(default)]
     pub reason: String,
+    /// The login with which a tag's registry is asked for its digests.
+    #[schemars(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<RegistryLogin>,
 }
 
 /// Ends a block.
@@ -95,6 +105,16 @@ pub(crate) async fn add(
     actor: Actor,
     request: AddBlock,
 ) -> Result<BlockChange, Error> {
+    new_scope(&request.rule)?.check_unambiguous()?;
+    Box::pin(make(record, actor, request)).await
+}
+
+/// Takes an ambiguous name for a server, so that existing files of `dfnode apply` keep their meaning.
+pub(super) async fn make(
+    record: Arc<RecordStore>,
+    actor: Actor,
+    request: AddBlock,
+) -> Result<BlockChange, Error> {
     let scope = new_scope(&request.rule)?;
     let earlier = blocks(&record.lock())
         .map(|it| it.1)
@@ -111,8 +131,9 @@ pub(crate) async fn add(
         widen(&mut block, vec![Scope::of(&full.key())?.rule]);
     }
     let (entry, mut replies) = write(&record, &actor, &block).await?;
-    // Only the hosts that have something know its other names.
-    let known = replies.iter().flat_map(|host| &host.reply);
+    let current = Box::pin(ask_registry(&record, &actor, &scope, request.login)).await;
+    // The hosts that have something know its earlier versions and its endpoints.
+    let known = replies.iter().flat_map(|host| &host.reply).chain(&current);
     if widen(
         &mut block,
         known.flat_map(|it| scope.further_rules(it)).collect(),
@@ -149,6 +170,30 @@ pub(crate) async fn add(
         ]
         .concat(),
         report,
+    })
+}
+
+/// The digests that a tag has at its registry. An engine that is refused the tag comes back with those.
+async fn ask_registry(
+    record: &RecordStore,
+    actor: &Actor,
+    scope: &Scope,
+    login: Option<RegistryLogin>,
+) -> Option<Outcome> {
+    let Some(Target::Image(image)) = &scope.target else {
+        return None;
+    };
+    if image.digest().is_some() {
+        return None;
+    }
+    let cx = &record.cx;
+    let config = cx.config.borrow().registries.clone();
+    let (allowlist, login) = (actor.allowlist(cx), login.unwrap_or_default());
+    let reader = ImageReader::new(config, cx.node.clone(), allowlist, image.clone(), login).ok()?;
+    let found = timeout(RESOLVE_TIMEOUT, Box::pin(reader.digests())).await;
+    Some(Outcome {
+        versions: found.ok()?.ok()?,
+        ..Outcome::default()
     })
 }
 

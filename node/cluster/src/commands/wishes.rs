@@ -346,6 +346,7 @@ impl Plan {
                 let add = AddBlock {
                     rule: name.clone(),
                     reason: reason.clone(),
+                    login: None,
                 };
                 self.changes
                     .push((format!("block {rule}"), Change::Block(add)));

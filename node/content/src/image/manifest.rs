@@ -158,6 +158,12 @@ pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<Part>, String> {
     Ok(parts)
 }
 
+/// The digests of the manifests that a manifest lists, for all platforms.
+pub(super) fn listed_manifests(bytes: &[u8]) -> Option<Vec<String>> {
+    let manifests = Manifest::parse(bytes)?.manifests.into_iter();
+    Some(manifests.take(MAX_LISTED).map(|it| it.digest).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

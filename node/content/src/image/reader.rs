@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::login::{RegistryLogin, failed, refusal};
-use super::manifest::{Part, by_platform, listed, own_platform};
+use super::manifest::{Part, by_platform, listed, listed_manifests, own_platform};
 use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
 use crate::registry::authorize::{self, Verdict};
@@ -136,6 +136,30 @@ impl ImageReader {
         )))
     }
 
+    /// Asks the registry for the digests of the named manifest and of those that it lists. Nothing is cached.
+    ///
+    /// # Errors
+    /// If the registry fails or refuses.
+    pub async fn digests(&self) -> Result<Vec<String>, GetError> {
+        let target = format!("{}/manifests/{}", self.name.folder, self.name.reference);
+        let mut has_logged_in = false;
+        loop {
+            let request = self.get(&target).await?;
+            let answer = self.send(&request).await?;
+            if answer.status() == StatusCode::OK {
+                let bytes = manifest_in(answer).await?;
+                let mut all =
+                    listed_manifests(&bytes).ok_or_else(|| failed("that is no manifest"))?;
+                all.insert(
+                    0,
+                    format!("sha256:{}", hex::encode(digest(&SHA256, &bytes))),
+                );
+                return Ok(all);
+            }
+            self.log_in(&request, answer, &mut has_logged_in).await?;
+        }
+    }
+
     /// The notes that a job carries for the image, after it has read these `parts`. The named manifest is the first.
     pub(crate) async fn notes(&self, parts: &[&Part]) -> Vec<JobNote> {
         let named = format!("{}/manifests/{}", self.name.folder, self.name.reference);
@@ -246,11 +270,7 @@ impl ImageReader {
                 self.log_in(&request, answer, &mut has_logged_in).await?;
                 continue;
             }
-            let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
-            let reading = body::within(answer.into_body(), limit);
-            let read = timeout(ANSWER_LIMIT, reading).await;
-            let bytes = read.ok().and_then(Result::ok);
-            return bytes.ok_or_else(|| failed("the manifest is too long, or broke off"));
+            return manifest_in(answer).await;
         }
     }
 
@@ -299,4 +319,11 @@ impl ImageReader {
         }
         Ok(())
     }
+}
+
+async fn manifest_in(answer: Response<Body>) -> Result<Bytes, GetError> {
+    let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
+    let read = timeout(ANSWER_LIMIT, body::within(answer.into_body(), limit)).await;
+    let bytes = read.ok().and_then(Result::ok);
+    bytes.ok_or_else(|| failed("the manifest is too long, or broke off"))
 }

@@ -37,7 +37,7 @@ pub(super) async fn add(
     let reason = Some(printable(&request.reason));
     let mut lines = Vec::new();
     if foreign(&record.lock(), owner, &rule).is_none() {
-        let done = blocks::add(Arc::clone(record), actor.clone(), request).await?;
+        let done = blocks::make(Arc::clone(record), actor.clone(), request).await?;
         lines = [vec![done.written.what], done.notes].concat();
     }
     let common: Option<Block> = record.lock().get(&key_of(&rule)).and_then(|it| it.value());
