@@ -211,10 +211,10 @@ impl<'a> Hooks<'a> {
         full.unwrap_or_else(|| url.clone())
     }
 
-    /// `request` at this node's upstream hub and without its credentials, if it names no hub.
-    pub fn at_upstream(self, mut request: Fetch) -> Fetch {
+    /// `request` at this node's upstream hub and without its credentials, if it names no hub and needs none of them.
+    pub async fn at_upstream(self, mut request: Fetch) -> Fetch {
         let settings = self.0.ops.settings.borrow().of_sources();
-        self.0.ops.sources.move_to_upstream(&settings, &mut request);
+        Box::pin(self.0.ops.sources.move_to_upstream(&settings, &mut request)).await;
         request
     }
 

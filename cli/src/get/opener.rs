@@ -235,11 +235,6 @@ impl Opened {
     pub(crate) async fn explain(&self, failure: Failure, reason: Option<String>) -> Failure {
         let said = reason.as_deref().map(quoted).unwrap_or_default();
         let (url, error) = (&self.request.url, &failure.error);
-        let upstream = if self.auth.is_some() && Place::lacks_endpoint(url) {
-            "; if the node has its own upstream hub, your token goes there only if you name it with --endpoint"
-        } else {
-            ""
-        };
         let explained = match (error.downcast_ref(), &self.login) {
             (Some(GetError::SourceRefused { status }), Some(login)) => {
                 // A 401 is about the credential, whatever its reason.
@@ -252,7 +247,7 @@ impl Opened {
                 } else {
                     ""
                 };
-                anyhow!("{error:#}{said}{gap}{advice}{name}{upstream}")
+                anyhow!("{error:#}{said}{gap}{advice}{name}")
             }
             (Some(GetError::SourceFailed { what }), _)
                 if self.auth.is_some() && Place::of(url).is_some() =>
@@ -281,7 +276,7 @@ impl Opened {
                 anyhow!("no peer has the listed version, and the source is down or busy")
             }
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
-                anyhow!("{error:#}{said}; {}{upstream}", not_found_advice(url))
+                anyhow!("{error:#}{said}; {}", not_found_advice(url))
             }
             _ => return failure,
         };

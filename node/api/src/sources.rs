@@ -4,6 +4,7 @@
 //! its content, the version that it has seen, and its URL's one spelling.
 
 mod retries;
+mod upstream;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use url::Url;
 
 pub use self::retries::{RETRY_PAUSES, with_retries};
 use self::retries::{Waiter, ask_or_recall};
+use self::upstream::Refusals;
 use crate::confinement::Confinement;
 use crate::get::{Caller, DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
@@ -54,6 +56,7 @@ pub struct Sources {
     listings: Semaphore,
     confinement: Confinement,
     own: OwnListeners,
+    refusals: Refusals,
     stand_in: OnceLock<Weak<dyn StandIn>>,
 }
 
@@ -70,6 +73,7 @@ impl Sources {
             listings: Semaphore::new(MAX_LISTINGS),
             confinement: Confinement::default(),
             own: OwnListeners::default(),
+            refusals: Refusals::new(),
             stand_in: OnceLock::new(),
         }
     }
@@ -364,14 +368,26 @@ impl Sources {
     }
 
     /// Moves a request that names no hub to this node's upstream, and returns the URL that it had. It loses its
-    /// credentials, which are meant for the vendor's hub.
-    pub fn move_to_upstream(&self, settings: &SourceSettings, request: &mut Fetch) -> Option<Url> {
+    /// credentials, which are meant for the vendor's hub. If it cannot do without them, it names that hub instead.
+    pub async fn move_to_upstream(
+        &self,
+        settings: &SourceSettings,
+        request: &mut Fetch,
+    ) -> Option<Url> {
         // An allowlist was checked against the URL as the caller wrote it.
         let upstream = self
             .upstream(settings, &request.url)
             .filter(|_| request.allowlist().is_none())?;
-        request.drop_credentials();
-        Some(std::mem::replace(&mut request.url, upstream))
+        let mut moved = request.clone();
+        moved.drop_credentials();
+        moved.url = upstream;
+        if request.has_credentials() && self.refusals.covers(&self.source, &moved).await {
+            Place::name_endpoint(&mut request.url);
+            return None;
+        }
+        let bare = request.url.clone();
+        *request = moved;
+        Some(bare)
     }
 
     /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint
@@ -383,7 +399,7 @@ impl Sources {
         request: &mut Fetch,
         waiter: &Waiter,
     ) -> Result<Option<Url>, GetError> {
-        let bare = self.move_to_upstream(settings, request);
+        let bare = Box::pin(self.move_to_upstream(settings, request)).await;
         self.log_in(settings, uid, request).await?;
         let behind = self.own.behind(&request.url).await;
         // An allowlist was checked against the URL as the caller wrote it.

@@ -161,24 +161,28 @@ fn an_unnamed_upstream_hub_gets_no_token() {
     let cluster = Cluster::start(&[""]);
     let ([node], hub) = (cluster.each(), &cluster.source.hub);
     hub.commit("team/open", &[("config.json", b"{}")]);
-    hub.commit("team/secret", &[("config.json", b"[]")]);
-    hub.make_private("team/secret", "right");
+    // With the token, the upstream would give its own content.
+    for model in ["team/secret", "team/listed-but-gated"] {
+        for (server, content) in [(hub, b"[]"), (&cluster.source.vendor, b"{}")] {
+            server.commit(model, &[("config.json", content.as_slice())]);
+            server.make_private(model, "right");
+        }
+    }
     let run = |line: &str| {
         let mut command = node.command(&line.split(' ').collect::<Vec<_>>());
         command.env("HF_TOKEN", "right").env_remove("HF_ENDPOINT");
         Job::new(command).run()
     };
-    for line in [
-        "get hf://team/open",
-        "get hf://team/open --hub-cache -o hub",
-        "pin hf://team/open/config.json --wait",
-    ] {
-        run(line).expect_success(line);
-        let done = run(&line.replace("open", "secret"));
-        assert!(
-            done.stderr.contains("your token goes there only"),
-            "{done:#?}"
-        );
+    for name in ["open", "secret", "listed-but-gated"] {
+        let output = node.path(name);
+        for line in [
+            format!("get hf://team/{name} -o {output}"),
+            format!("has hf://team/{name}"),
+            format!("get hf://team/{name} --hub-cache -o hub"),
+            format!("pin hf://team/{name}/config.json --wait"),
+        ] {
+            run(&line).expect_success(&line);
+        }
+        assert_eq!(fs::read(format!("{output}/config.json")).unwrap(), b"{}");
     }
-    run("has hf://team/open").expect_success("has");
 }

@@ -90,11 +90,13 @@ async fn answer(
         let full = node.hooks().with_owner(url).await;
         found.extend(named(jobs, full.as_str()).await);
         target = Target::of_url(&full, false);
-        if let Some(place) = Target::of_url(&node.hooks().normalized(&full).await, false).place()
-            && jobs
-                .readers
-                .has(&(asker.1, target.family(), place.endpoint.clone()))
-        {
+        let usual = Target::of_url(&node.hooks().normalized(&full).await, false).place();
+        // A model that the node's upstream refuses comes from the vendor's hub.
+        let readable = [usual, target.place()].into_iter().flatten().find(|it| {
+            jobs.readers
+                .has(&(asker.1, target.family(), it.endpoint.clone()))
+        });
+        if let Some(place) = readable {
             asker.0 = Principal::Program;
             found.retain(|job| {
                 !job.is_listed

@@ -36,7 +36,7 @@ pub(crate) async fn try_login(
     jobs: Arc<Jobs>,
     actor: Actor,
     TryLogin {
-        request,
+        mut request,
         is_for_all,
     }: TryLogin,
 ) -> Result<(), Error> {
@@ -49,6 +49,10 @@ pub(crate) async fn try_login(
     // A key of the node may be meant for the named model alone.
     if is_for_all && request.auth().is_none() {
         return Ok(());
+    }
+    // A login is never for a hub that only the node names.
+    if request.auth().is_some() {
+        Place::name_endpoint(&mut request.url);
     }
     let Some(sent) = Box::pin(node.hooks().as_sent(uid, request))
         .await

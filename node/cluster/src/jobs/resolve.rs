@@ -221,9 +221,10 @@ async fn add(
         return Err(Error::Invalid(what.to_owned()));
     }
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
-    let fetch = target.url().map(|url| fetch(request, name, url));
-    // The files' URLs name their hub, so the credential must be settled before it is copied to them.
-    let fetch = fetch.map(|it| jobs.cx.node.hooks().at_upstream(it));
+    let fetch = match target.url() {
+        Some(url) => Some(Box::pin(at_hub(jobs, actor, fetch(request, name, url))).await),
+        None => None,
+    };
     if let Some(fetch) = &fetch {
         target = Target::of_url(&fetch.url, request.recursive);
     }
@@ -294,6 +295,20 @@ async fn add(
     Ok(())
 }
 
+/// Chooses the hub of a request that names none. The files' URLs name their hub, so the credential must be settled
+/// before it is copied to them.
+async fn at_hub(jobs: &Jobs, actor: &Actor, mut fetch: Fetch) -> Fetch {
+    if !Place::lacks_endpoint(&fetch.url) {
+        return fetch;
+    }
+    let usual = jobs.cx.node.hooks().normalized(&fetch.url).await;
+    // An allowlist may admit only the vendor's hub.
+    if matches!(check_source(jobs, actor, &usual), Err(Error::Forbidden(_))) {
+        Place::name_endpoint(&mut fetch.url);
+    }
+    jobs.cx.node.hooks().at_upstream(fetch).await
+}
+
 pub(crate) fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {
     let all: Result<Vec<_>, _> = texts.iter().map(|text| Selection::pattern(text)).collect();
     all.map_err(|error| Error::Invalid(error.to_string()))
@@ -355,13 +370,7 @@ impl Access for JobAccess<'_> {
 
     fn request(&self, url: &Url) -> Result<Fetch, Error> {
         let given = self.fetch.clone();
-        let mut fetch = given.unwrap_or_else(|| {
-            self.jobs
-                .cx
-                .node
-                .hooks()
-                .at_upstream(Fetch::new(url.clone()))
-        });
+        let mut fetch = given.unwrap_or_else(|| Fetch::new(url.clone()));
         if fetch.url.scheme() == FILE_SCHEME || check_scheme(&fetch.url).is_err() {
             let scheme = fetch.url.scheme();
             return Err(Error::Invalid(format!(

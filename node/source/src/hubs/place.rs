@@ -157,6 +157,17 @@ impl Place {
         Hub::of(url).is_some() && !url.query_pairs().any(|(name, _)| name == "endpoint")
     }
 
+    /// Adds the vendor's endpoint to a URL that [lacks one](Self::lacks_endpoint).
+    #[doc(hidden)]
+    pub fn name_endpoint(url: &mut Url) {
+        if Self::lacks_endpoint(url)
+            && let Some(Ok(place)) = Self::of(url)
+        {
+            url.query_pairs_mut()
+                .append_pair("endpoint", &place.endpoint);
+        }
+    }
+
     /// Like [`Self::url`], but without the endpoint if `named` [lacks one](Self::lacks_endpoint).
     ///
     /// # Errors
