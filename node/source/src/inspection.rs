@@ -26,7 +26,12 @@ impl Inspection {
     pub(crate) async fn of(requester: &Requester<'_>) -> Result<Self, SourceFailure> {
         let url = requester.backend.resolve(requester.url())?;
         let range = HeaderMap::from_iter([(RANGE, HeaderValue::from_static("bytes=0-0"))]);
-        let answer = requester.send(Method::GET, url, &range).await?;
+        let mut answer = requester.send(Method::GET, url.clone(), &range).await;
+        // Some web servers refuse only ranges.
+        if crate::is_web(requester.url()) && matches!(answer, Err(SourceFailure::Refused { .. })) {
+            answer = requester.send(Method::GET, url, &HeaderMap::new()).await;
+        }
+        let answer = answer?;
         let headers = answer.response.headers();
         let length = if answer.response.status() == StatusCode::PARTIAL_CONTENT {
             ContentRange::of(headers).and_then(|it| it.total)
