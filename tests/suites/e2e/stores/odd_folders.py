@@ -43,6 +43,7 @@ ROWS: dict[str, tuple[dict, str, str]] = {
     "sign-in": ({"": SIGN_IN, "help": "<p>"}, "", "sign-in"),
     "closed-folder": ({"": links("a.bin s/"), "s/": ">../sso?to=s", "sso?to=s": links("b.bin")}, "a.bin", "no listing"),
     "led-away": ({"": links("a.bin s/"), "s/": ">/views/"}, "a.bin", "no listing"),
+    "gate": ({"": links("a.bin s/"), "s/": ">../sso/", "sso/": links("b.bin")}, "a.bin", "no listing"),
     "closed-file": ({"": links("a.bin b"), "b": ">in", "b/": ">../in", "in": SIGN_IN}, "a.bin", "sign-in"),
     "inner": ({"": links("a.bin s/"), "s/": "<a href=../>..</a><a href=/s/b>b</a>"}, "a.bin", "another path"),
     "inner-base": ({"": links("s/"), "s/": '<base href="/inner/s/">' + links("a.bin")}, "s/a.bin", ""),

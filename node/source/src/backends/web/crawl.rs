@@ -81,7 +81,7 @@ pub(super) async fn entries(
     let first = requester.get(requester.url().clone()).await?;
     let mut page = IndexPage::parse(first.url.clone(), &first.headers, &first.body)?;
     let folder = Folder::new(requester.url(), &page.url, depth);
-    check_is_open(requester.url(), depth, &folder, &page)?;
+    check_is_open(requester.url(), depth, &folder, &page, &first.body)?;
     page.ignore_inner_base(&folder);
     // After a redirect to another server, the further requests go there, and must not carry the caller's credentials.
     let mut request = requester.request.clone();
@@ -160,6 +160,7 @@ fn check_is_open(
     depth: usize,
     folder: &Folder,
     page: &IndexPage,
+    body: &[u8],
 ) -> Result<(), SourceFailure> {
     if page.is_sign_in() {
         return Err(final_(format!(
@@ -178,7 +179,10 @@ fn check_is_open(
     around.truncate(around.len().saturating_sub(depth.max(1)));
     let has_left = asked.host() != folder.url.host() || !names_of(&folder.url).starts_with(&around);
     let is_foreign = has_left && (depth > 0 || page.outline.is_active);
-    if is_elsewhere && (is_application || is_foreign) && !page.shows_files() {
+    if is_elsewhere
+        && !page.shows_files()
+        && (is_application || is_foreign || page.may_be_gate(asked, body))
+    {
         return Err(no_listing(&page.url));
     }
     Ok(())
@@ -348,7 +352,7 @@ impl Crawl {
         }
         let found = requester.document(answer, &url).await?;
         let mut page = IndexPage::parse(found.url, &found.headers, &found.body)?;
-        check_is_open(&self.folder.url, 0, &self.folder, &page)?;
+        check_is_open(&self.folder.url, 0, &self.folder, &page, &found.body)?;
         if !self.folder.is_at(&page.url) && page.url != url && !page.shows_files() {
             return Err(no_listing(&page.url));
         }

@@ -31,6 +31,8 @@ const MARKS: [&str; 3] = [
     "?sort=namedirfirst&order=asc",
 ];
 const SIGN_IN: [&str; 5] = ["sign in", "sign-in", "log in", "login", "sign on"];
+/// Further words in the paths of sign-in pages.
+const SIGN_IN_PATHS: [&str; 5] = ["signin", "logon", "sso", "auth", "oauth2"];
 
 pub(crate) struct IndexPage {
     /// Where it was found, after any redirects.
@@ -148,6 +150,27 @@ impl IndexPage {
             })
     }
 
+    /// Whether a page to which `asked` has redirected wants something of its reader: it has a form that is no search,
+    /// or its title or the new part of its path speaks of signing in. Without a redirect, these signs are too weak.
+    pub(super) fn may_be_gate(&self, asked: &Url, body: &[u8]) -> bool {
+        let says = |text: &str, phrases: &[&str]| {
+            let words = text
+                .to_lowercase()
+                .replace(|it: char| !it.is_alphanumeric(), " ");
+            let words = format!(" {words} ");
+            phrases.iter().any(|it| words.contains(&format!(" {it} ")))
+        };
+        let has = |word: &[u8]| {
+            body.windows(word.len())
+                .any(|it| it.eq_ignore_ascii_case(word))
+        };
+        let known = names_of(asked);
+        let is_named_so = names_of(&self.url)
+            .iter()
+            .any(|it| !known.contains(it) && (says(it, &SIGN_IN) || says(it, &SIGN_IN_PATHS)));
+        is_named_so || says(&self.outline.title, &SIGN_IN) || has(b"<form") && !has(b"search")
+    }
+
     pub(super) fn is_sign_in(&self) -> bool {
         let (title, path) = (&self.outline.title, self.url.path().to_lowercase());
         // A listing may have the name of its folder as its title.
@@ -210,6 +233,26 @@ mod tests {
     #[test]
     fn rclone_is_known_without_a_title() {
         assert!(page("<a href='?sort=namedirfirst&order=asc'></a>").is_standard);
+    }
+
+    #[test]
+    fn a_gate_differs_from_a_manual() {
+        let asked: Url = "http://h/auth/latest/".parse().unwrap();
+        for (target, body, expected) in [
+            ("../door/", "<FORM></FORM>", true),
+            ("../door/", "<title>Sign-in</title>", true),
+            ("../sso/", "<a href=go>Continue</a>", true),
+            ("../1.2/", "<form action=search.html></form>", false),
+            ("../lessons/", "<title>Catalog index</title>", false),
+        ] {
+            let mut found = page(body);
+            found.url = asked.join(target).unwrap();
+            assert_eq!(
+                found.may_be_gate(&asked, body.as_bytes()),
+                expected,
+                "{body}"
+            );
+        }
     }
 
     #[test]
