@@ -85,3 +85,15 @@ impl Backend for Azure {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_may_begin_with_a_dollar() {
+        let url: Url = "abs://$web/a?endpoint=http://h".parse().unwrap();
+        let served = Azure.resolve(&Azure.normalize(&url).unwrap()).unwrap();
+        assert_eq!(served.as_str(), "http://h/$web/a");
+    }
+}

@@ -33,7 +33,9 @@ impl Object {
             parameters: [endpoint, region, version, addressing],
         } = url_parts::parse(url, ["endpoint", "region", "versionId", "addressing"])?;
         let scheme = url.scheme().to_owned();
-        if url.port().is_some() || !url_parts::is_name(&host) {
+        // Azure's own containers have names such as `$web`.
+        let name = host.strip_prefix('$').filter(|_| scheme == "abs");
+        if url.port().is_some() || !url_parts::is_name(name.unwrap_or(&host)) {
             return Err(format!(
                 "write {scheme}://BUCKET/KEY, and name the server with --endpoint URL"
             ));
