@@ -63,7 +63,9 @@ pub(super) async fn command(
             print::note(meaning);
         }
         if !reply.has && matches!(target, Target::File(_)) && stderr().is_terminal() {
-            print::note("a download with --tag does not count, although `dfnode ls` lists it");
+            print::note(
+                "a download with --tag does not count, nor does a private file that you may not see; after a restart of the node, read such a file again",
+            );
         }
     }
     Ok(if reply.has { Exit::Ok } else { Exit::NotFound })

@@ -143,6 +143,19 @@ async fn public_images_outlive_every_kind_of_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_login_is_confirmed_during_an_outage() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), with_tokens(&world).await);
+    let image = Image::push(&registry, "app", 604);
+    image.pull_and_note(host, &registry, ANONYMOUS).await;
+    registry.configure(|kind| kind.fails = Some(StatusCode::SERVICE_UNAVAILABLE));
+    for login in [None, ALICE] {
+        let answer = ask(host, Method::GET, registry.url("/v2/"), login).await;
+        assert_eq!(answer.is_ok(), login.is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_slow_registry_still_decides_a_tag() {
     let world = World::start(1).await;
     let (host, registry) = (world.host(0), world.registry(Kind::default()).await);

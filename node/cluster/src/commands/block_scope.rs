@@ -54,7 +54,7 @@ impl Scope {
 
     /// The image at Docker Hub that has the same name as the host.
     fn namesake(&self) -> Option<ImageName> {
-        let is_short = !self.rule.contains(['/', '.']) && self.rule.parse::<Digest>().is_err();
+        let is_short = !self.rule.contains(['/', '.', '[']) && self.rule.parse::<Digest>().is_err();
         self.rule.parse().ok().filter(|_| is_short)
     }
 

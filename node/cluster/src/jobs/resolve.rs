@@ -203,6 +203,10 @@ impl Found {
                 Target::File(_) | Target::Folder(_) | Target::Model(_) | Target::Share(_) => "",
             };
             self.warnings.push(format!("{key} is not known to be public, so it will not be served during an outage of its source{advice}"));
+        } else if let Some(why) = subject.listing_fault().filter(|_| request.pin) {
+            self.warnings.push(format!(
+                "{key} cannot be listed during an outage of its source: {why}"
+            ));
         }
         self.subjects.push(subject);
         Ok(key)

@@ -273,6 +273,10 @@ async fn noted(
         Topic::of(node, origin.url("/")?)?,
     );
     let Some(path) = ContentPath::of(request.uri().path()) else {
+        // A pull asks for `/v2/` without a login. With one, the client tests that login, which only the registry can do.
+        if request.headers().contains_key(AUTHORIZATION) {
+            return None;
+        }
         return allowed(&topic.find(REGISTRY_NOTE, reach).await, mode, false);
     };
     let place = Place::of(request, path)?;

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use dfnode_tests::servers::counting::Resource;
 use dfnode_tests::wait::wait_until;
 
 use crate::fixture::{Cluster, Node};
@@ -74,5 +75,21 @@ fn ls_calls_only_the_listed_version_pinned() {
             let row = &list["content"][0];
             row["bytes"] == bytes && row["is_pinned"] == is_pinned
         });
+    }
+}
+
+#[test]
+fn a_pin_warns_of_a_folder_that_redirects() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    source.publish("v1/a", b"text");
+    let mut page = Resource::file(b"<a href='a'>a</a>");
+    page.headers.push(("content-type", "text/html".to_owned()));
+    let target = source.put("v1/", &page);
+    let moved = source.put("latest/", &Resource::redirect("/v1/", ("x-any", "1")));
+    for (url, warns) in [(&target, false), (&moved, true)] {
+        let done = node.run(&["pin", "-r", url, "--hosts", "1"]);
+        done.expect_success(url);
+        assert_eq!(done.stderr.contains("pin the target"), warns, "{done:#?}");
     }
 }

@@ -261,7 +261,7 @@ impl<'a> Folder<'a> {
     }
 }
 
-fn is_inside(request: &Fetch, tree: &Tree) -> bool {
+pub(super) fn is_inside(request: &Fetch, tree: &Tree) -> bool {
     tree.items
         .iter()
         .all(|it| url_of(&request.url, it).is_some())

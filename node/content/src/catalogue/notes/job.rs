@@ -7,8 +7,8 @@ use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
-use dfnode_source::Redacted;
 use dfnode_source::hubs::{self, Place, Question, may_be_on_display};
+use dfnode_source::{Redacted, is_web};
 use dfnode_tracker::SourceFailure;
 use tracing::warn;
 
@@ -66,6 +66,18 @@ impl Subject {
     /// See [`File::has_exact_listing`].
     pub fn has_exact_listing(&self) -> bool {
         self.source.has_exact_listing()
+    }
+
+    /// Why the listing of its folder cannot be kept for an outage, with the remedy.
+    pub fn listing_fault(&self) -> Option<&'static str> {
+        let (Source::Listed(..), Some(sent)) = (&self.source, &self.sent) else {
+            return None;
+        };
+        let Some(tree) = &self.tree else {
+            return Some("its listing is too long; pin its subfolders");
+        };
+        (is_web(&sent.url) && !folder::is_inside(sent, tree))
+            .then_some("its listing leads out of the folder; if its URL redirects, pin the target")
     }
 
     /// Whether it may need a login, so that it will not be served during an outage. `None` if that cannot be told yet.
