@@ -50,8 +50,9 @@ impl Refusals {
 
     /// Lists the repository, and asks for the head of one file. Returns `None` if the hub fails.
     async fn probe(&self, source: &Source, request: &Fetch, top: &Place) -> Option<bool> {
-        let mut read = request.for_source(Extent::Probe, Vec::new());
-        read.what.url = top.url().ok()?;
+        let mut request = request.clone();
+        request.url = top.url().ok()?;
+        let read = request.for_source(Extent::Probe, Vec::new());
         let page = match source.list(&read, None).await {
             Ok(page) => page,
             Err(SourceFailure::Refused { .. }) => return Some(true),
@@ -71,7 +72,8 @@ impl Refusals {
             return Some(false);
         };
         let file = Place::of(&entry.url)?.ok()?;
-        read.what.url.clone_from(&entry.url);
+        request.url.clone_from(&entry.url);
+        let read = request.for_source(Extent::Probe, Vec::new());
         let question = Question {
             max_age: Duration::ZERO,
             wants_details: false,
