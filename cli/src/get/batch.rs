@@ -437,10 +437,9 @@ async fn fetch<'a>(
                 fs::create_dir_all(folder)
                     .with_context(|| format!("cannot create {}", folder.display()))?;
             }
-            // If the source is down and the digest shows that the file is empty, create it without waiting for the
-            // source.
-            let is_made =
-                plan.unconfirmed.contains(&item.base) && listed::make_empty(&destination, entry);
+            // If the source is down and the file is known to be empty, create it without waiting for the source.
+            let is_made = plan.unconfirmed.contains(&item.base)
+                && listed::make_empty(&destination, entry, plan.is_bound(item));
             if !is_made && let Err(failure) = session.run_at(path, held).boxed().await {
                 listed::make_if_empty(&destination, entry, failure)?;
             }

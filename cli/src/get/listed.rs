@@ -127,16 +127,16 @@ pub(super) fn make_if_empty(
         failure.error.downcast_ref(),
         Some(GetError::SourceFailed { .. })
     );
-    if (has_failed || failure.exit == Exit::NoSource) && make_empty(destination, entry) {
+    if (has_failed || failure.exit == Exit::NoSource) && make_empty(destination, entry, false) {
         return Ok(());
     }
     Err(failure)
 }
 
-/// Returns whether the file's digest shows that it is empty, and it has been created.
-pub(super) fn make_empty(destination: &Destination, entry: &Entry) -> bool {
+/// Returns whether the file's digest or an exact listing shows that it is empty, and it has been created.
+pub(super) fn make_empty(destination: &Destination, entry: &Entry, is_exact: bool) -> bool {
     entry.length == Some(0)
-        && entry.tag.as_deref().is_some_and(is_of_nothing)
+        && (is_exact || entry.tag.as_deref().is_some_and(is_of_nothing))
         && matches!(destination.hold(), Ok(Some(held)) if fs::File::create_new(held.path()).is_ok())
 }
 
@@ -246,13 +246,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_file_with_the_digest_of_nothing_is_made_without_its_source() {
+    fn an_inexact_listing_needs_the_digest_of_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let destination = Destination::new(folder.path().join("w"), 1);
         let make = |length: Option<u64>, tag: Option<&str>| {
             let mut entry = Entry::new("w", "hf://team/model/w".parse().unwrap());
             (entry.length, entry.tag) = (length, tag.map(str::to_owned));
-            make_empty(&destination, &entry)
+            make_empty(&destination, &entry, false)
         };
         // The id of git's empty blob.
         let nothing = Some("e69de29bb2d1d6434b8b29ae775ad8c2e48c5391");

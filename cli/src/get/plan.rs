@@ -160,14 +160,17 @@ pub(super) fn lasting_name(request: &Fetch, is_pinned: bool) -> TaskId {
 }
 
 impl Plan {
+    /// Whether the cluster has answered for the item's store, with a listing that names each file's version.
+    pub(super) fn is_bound(&self, item: &Item) -> bool {
+        self.meanings
+            .get(&item.base)
+            .is_some_and(|it| it.binds_files)
+    }
+
     /// The request for an item. If the cluster has answered for a store, it is for the version that was listed.
     pub(super) fn bound(&self, item: &Item, request: Fetch) -> Fetch {
-        let binds_files = self
-            .meanings
-            .get(&item.base)
-            .is_some_and(|it| it.binds_files);
         match item.entry.version() {
-            Some(version) if binds_files && item.entry.length != Some(0) => {
+            Some(version) if self.is_bound(item) && item.entry.length != Some(0) => {
                 request.at_version(version)
             }
             Some(_) | None => request,

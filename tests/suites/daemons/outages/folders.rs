@@ -41,6 +41,26 @@ fn another_stores_folder_comes_in_one_version() {
 }
 
 #[test]
+fn an_exact_listing_gives_its_empty_files() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [holder, other] = cluster.each();
+    // This store's tags are no MD5.
+    cluster.source.store.put("bucket/data/a", b"text");
+    cluster.source.store.put("bucket/data/b", b"");
+    holder.ok(&[
+        "pin",
+        "s3://bucket/data/",
+        "--hosts",
+        holder.name(),
+        "--wait",
+    ]);
+    other.wait_for_line(&["jobs"], &["ready"]);
+    cluster.source.store.fail_with(503);
+    other.ok(&["get", "s3://bucket/data/", "-o", "all"]);
+    assert_eq!(contents(other), ["text", ""]);
+}
+
+#[test]
 fn a_listing_with_other_tags_gives_the_newest_files() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
