@@ -105,6 +105,13 @@ impl Login {
         }))
     }
 
+    /// Whether `environment` has the same variables, and its files still name the same server. A file that has become
+    /// malformed changes nothing.
+    pub(crate) fn is_current_in(&self, environment: &Environment) -> bool {
+        let place = providers::place(&self.scheme, &self.options, environment).ok();
+        self.environment.has_variables_of(environment) && place.is_none_or(|it| it == self.place)
+    }
+
     /// Adds the endpoint or region, the bucket's style and the revision to `url`, unless it has its own.
     pub fn locate(&self, url: &Url) -> Url {
         let located = self.at_server(url);

@@ -159,8 +159,8 @@ pub struct NodeKeys {
 #[derive(Debug)]
 struct Loaded {
     key: NodeKey,
-    /// The variables of its file, and when they were read.
-    variables: Option<(Environment, Instant)>,
+    /// When its files were read.
+    read_at: Instant,
     login: Arc<Login>,
 }
 
@@ -265,35 +265,22 @@ impl NodeKeys {
     async fn login(&self, name: &str, key: &NodeKey) -> Result<Arc<Login>, String> {
         let mut logins = self.logins.lock().await;
         let mut loaded = logins.get_mut(name).filter(|loaded| loaded.key == *key);
-        let is_recent = |it: &Loaded| {
-            it.variables
-                .as_ref()
-                .is_none_or(|(_, at)| at.elapsed() < REREAD_AFTER)
+        if let Some(loaded) = loaded.take_if(|it| it.read_at.elapsed() < REREAD_AFTER) {
+            return Ok(Arc::clone(&loaded.login));
+        }
+        let environment = match &key.credentials {
+            Some(path) => self.environment.with_file(path)?,
+            None => self.environment.clone(),
         };
-        if let Some(loaded) = loaded.take_if(|loaded| is_recent(loaded)) {
+        if let Some(loaded) = loaded.filter(|it| it.login.is_current_in(&environment)) {
+            loaded.read_at = Instant::now();
             return Ok(Arc::clone(&loaded.login));
         }
-        let own = key
-            .credentials
-            .as_deref()
-            .map(|path| self.environment.with_file(path));
-        let variables = own.transpose()?.map(|it| (it, Instant::now()));
-        if let Some(loaded) = loaded
-            && let (Some((old, _)), Some((new, _))) = (&loaded.variables, &variables)
-            && old.has_variables_of(new)
-        {
-            loaded.variables = variables;
-            return Ok(Arc::clone(&loaded.login));
-        }
-        let environment = variables
-            .as_ref()
-            .map_or(&self.environment, |(own, _)| own)
-            .clone();
         let login = Login::new(key.url.scheme(), key.options(), environment)?;
         let login = Arc::new(login.ok_or("its scheme has no credentials")?);
         let loaded = Loaded {
             key: key.clone(),
-            variables,
+            read_at: Instant::now(),
             login: Arc::clone(&login),
         };
         logins.insert(name.to_owned(), loaded);

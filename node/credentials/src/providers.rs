@@ -23,7 +23,7 @@ pub(crate) type Found = (Auth, Option<Timestamp>);
 pub(crate) type Roots = Result<Arc<[u8]>, String>;
 
 /// Where a vendor's tools would connect.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) endpoint: Option<String>,
     pub(crate) region: Option<String>,

@@ -148,3 +148,27 @@ fn a_file_of_variables_may_have_comments() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_nodes_key_follows_its_profiles_server() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let node = NodeKeys::new(
+        environment(&[("AWS_CONFIG_FILE", file.path().to_str().unwrap())]),
+        Source::new(&SourceConfig::default()).unwrap(),
+    );
+    let keys: BTreeMap<String, NodeKey> =
+        serde_json::from_str(r#"{"a": {"url": "s3://b", "users": ["*"]}}"#).unwrap();
+    for server in ["old.test", "new.test"] {
+        fs::write(
+            &file,
+            format!("[default]\nendpoint_url = http://{server}\n"),
+        )
+        .unwrap();
+        tokio::time::advance(Duration::from_secs(2)).await;
+        let (url, _) = node
+            .apply(&keys, &"s3://b/k".parse().unwrap(), User::Nobody)
+            .await
+            .unwrap();
+        assert!(url.as_str().contains(server), "{url}");
+    }
+}
