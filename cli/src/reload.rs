@@ -14,10 +14,19 @@ pub(crate) async fn command(args: &ListArgs) -> Result<Exit, Failure> {
         let what = "this is the temporary node of a `dfnode get`; only a node started with `dfnode run` can reload its configuration";
         return Err(Failure::new(Exit::Other, anyhow::anyhow!(what)));
     }
-    let changes = client.call(&Reload).await??.map_err(Failure::usage)?;
+    let reloaded = client.call(&Reload).await??;
+    let changes = reloaded.map_err(with_advice).map_err(Failure::usage)?;
     if args.json {
         return print::json(&changes);
     }
     print::warnings(&changes.warnings);
     print::line(changes.lines().join("\n"))
+}
+
+/// Only the service's own reload has a step that runs as root.
+fn with_advice(mut error: String) -> String {
+    if error.contains("/etc/dfnode/") && error.contains("Permission denied") {
+        error.push_str("; if the node is systemd's service, run `systemctl reload dfnode`, which gives it access to new files in /etc/dfnode");
+    }
+    error
 }
