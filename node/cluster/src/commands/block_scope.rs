@@ -53,19 +53,24 @@ impl Scope {
     }
 
     /// The image at Docker Hub that has the same name as the host.
-    fn namesake(&self) -> Option<ImageName> {
+    pub(super) fn namesake(&self) -> Option<ImageName> {
         let is_short = !self.rule.contains(['/', '.', '[']) && self.rule.parse::<Digest>().is_err();
         self.rule.parse().ok().filter(|_| is_short)
     }
 
-    /// Refuses a host's name that is at least as likely to be an image's.
-    pub(super) fn check_unambiguous(&self) -> Result<(), Error> {
+    /// Refuses a host's name if one of the `cached` URLs belongs to the image of that name.
+    pub(super) fn check_unambiguous<'a>(
+        &self,
+        mut cached: impl Iterator<Item = &'a str>,
+    ) -> Result<(), Error> {
         let rule = &self.rule;
         let (host, port) = rule.split_at(rule.find(':').unwrap_or(rule.len()));
         let number = port.trim_start_matches(':').parse::<u16>();
         let is_server = host == "localhost" || matches!(number, Ok(80 | 443 | 1024..));
+        let folder = self.namesake().and_then(|it| it.url()?.join("..").ok());
+        let is_known = folder.is_some_and(|it| cached.any(|url| url.starts_with(it.as_str())));
         match self.namesake() {
-            Some(image) if !is_server => Err(Error::Invalid(format!(
+            Some(image) if is_known && !is_server => Err(Error::Invalid(format!(
                 "{rule} can be an image or a server; write {image} for the image, or `{host}.{port}` for the server"
             ))),
             Some(_) | None => Ok(()),
@@ -173,14 +178,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_likely_image_is_no_server() {
-        let check = |text: &str| Scope::of(text).unwrap().check_unambiguous();
+    fn a_known_image_is_no_server() {
+        let cached = "alpine:2".parse::<ImageName>().unwrap().url().unwrap();
+        let check = |text: &str| {
+            Scope::of(text)
+                .unwrap()
+                .check_unambiguous(std::iter::once(cached.as_str()))
+        };
         for (unclear, server) in [("alpine", "alpine."), ("alpine:3", "alpine.:3")] {
             assert!(check(unclear).unwrap_err().to_string().contains(server));
             assert!(check(server).is_ok());
             assert!(dfnode_api::policy::is_same_rule(unclear, server));
         }
-        for clear in ["minio:9000", "localhost", "[::1]:81", "alpine:3.19"] {
+        for clear in [
+            "minio",
+            "minio:81",
+            "alpine:9000",
+            "localhost",
+            "[::1]:81",
+            "alpine:3.19",
+        ] {
             assert!(check(clear).is_ok(), "{clear}");
         }
     }

@@ -105,7 +105,11 @@ pub(crate) async fn add(
     actor: Actor,
     request: AddBlock,
 ) -> Result<BlockChange, Error> {
-    new_scope(&request.rule)?.check_unambiguous()?;
+    let scope = new_scope(&request.rule)?;
+    if scope.namesake().is_some() {
+        let cached = record.cx.node.tasks().await;
+        scope.check_unambiguous(cached.iter().map(|it| it.url.as_str()))?;
+    }
     Box::pin(make(record, actor, request)).await
 }
 
