@@ -6,7 +6,6 @@ mod name;
 mod platform;
 mod reader;
 mod stored_logins;
-mod sudo_user;
 
 pub use self::login::RegistryLogin;
 pub use self::manifest::{Part, listed as listed_parts};

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -15,7 +14,6 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::sudo_user::SudoUser;
 use super::{DOCKER_HUB, ImageName, RegistryLogin};
 
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
@@ -67,20 +65,12 @@ struct Search {
 }
 
 impl StoredLogin {
-    /// Takes the login for `image` from the first of the usual files that has one. Under `sudo`, the calling user's
-    /// files follow root's, unless a variable says where the logins are.
+    /// Takes the login for `image` from the first of the usual files that has one.
     pub async fn find(image: &ImageName) -> Self {
-        let mut user = None;
-        if path("DOCKER_CONFIG").is_none() && path("REGISTRY_AUTH_FILE").is_none() {
-            user = Box::pin(SudoUser::find()).await;
-        }
-        Self::find_in(&usual_files(), user.as_ref(), image).await
+        Self::find_in(&usual_files(), image).await
     }
 
-    async fn find_in(own: &[PathBuf], user: Option<&SudoUser>, image: &ImageName) -> Self {
-        let mut files = user.map(SudoUser::login_files).unwrap_or_default();
-        files.retain(|file| !own.contains(file));
-        let files = [own, files.as_slice()].concat();
+    async fn find_in(files: &[PathBuf], image: &ImageName) -> Self {
         let registry = image.registry();
         let mut search = Search {
             registry: registry.clone(),
@@ -88,9 +78,8 @@ impl StoredLogin {
             faults: Vec::new(),
             misses: Vec::new(),
         };
-        for file in &files {
-            let owner = user.filter(|_| !own.contains(file));
-            if let Some((login, place)) = search.in_file(file, owner).await {
+        for file in files {
+            if let Some((login, place)) = search.in_file(file).await {
                 return Self {
                     login,
                     faults: search.faults,
@@ -115,13 +104,12 @@ impl StoredLogin {
     }
 }
 
-fn path(variable: &str) -> Option<PathBuf> {
-    std::env::var_os(variable)
-        .filter(|it| !it.is_empty())
-        .map(PathBuf::from)
-}
-
 fn usual_files() -> Vec<PathBuf> {
+    let path = |name| {
+        std::env::var_os(name)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    };
     let below = |name, rest| Some(path(name)?.join(rest));
     let without_session = format!(
         "/run/containers/{}/auth.json",
@@ -139,17 +127,9 @@ fn usual_files() -> Vec<PathBuf> {
 }
 
 impl Search {
-    fn read(&mut self, file: &Path, owner: Option<&SudoUser>) -> Option<Logins> {
+    fn read(&mut self, file: &Path) -> Option<Logins> {
         let name = file.display();
-        let opened = std::fs::File::open(file);
-        // A link must not make root read somebody else's logins.
-        if let (Ok(opened), Some(owner)) = (&opened, owner)
-            && !opened.metadata().is_ok_and(|it| it.uid() == owner.uid)
-        {
-            self.misses.push(format!("{name} belongs to another user"));
-            return None;
-        }
-        match opened.and_then(|file| text::read(file, MAX_FILE_BYTES)) {
+        match std::fs::File::open(file).and_then(|file| text::read(file, MAX_FILE_BYTES)) {
             Ok(text) if text.trim().is_empty() => self.misses.push(format!("{name} is empty")),
             Ok(text) => match serde_json::from_str(&text) {
                 Ok(logins) => return Some(logins),
@@ -193,12 +173,8 @@ impl Search {
     }
 
     /// The login for the longest path, or else the helper's, or else the one for the registry; and where it is from.
-    async fn in_file(
-        &mut self,
-        file: &Path,
-        owner: Option<&SudoUser>,
-    ) -> Option<(RegistryLogin, String)> {
-        let (logins, name) = (self.read(file, owner)?, file.display());
+    async fn in_file(&mut self, file: &Path) -> Option<(RegistryLogin, String)> {
+        let (logins, name) = (self.read(file)?, file.display());
         let (mut found, mut others) = (Vec::new(), Vec::new());
         for (key, stored) in logins.auths.unwrap_or_default() {
             let place = format!("the entry {key} of {name}");
@@ -218,7 +194,7 @@ impl Search {
             && best.as_ref().is_none_or(|(rank, _)| rank.0 == 0)
         {
             let program = format!("docker-credential-{helper}");
-            match ask_helper(&program, &self.registry, owner).await {
+            match ask_helper(&program, &self.registry).await {
                 Ok(Some(login)) => return Some((login, program)),
                 Ok(None) => self.misses.push(format!("{program} has none")),
                 Err(fault) => self
@@ -280,11 +256,7 @@ fn server_of(registry: &str) -> &str {
 }
 
 /// An error ends a sentence about the program.
-async fn ask_helper(
-    program: &str,
-    registry: &str,
-    user: Option<&SudoUser>,
-) -> Result<Option<RegistryLogin>, String> {
+async fn ask_helper(program: &str, registry: &str) -> Result<Option<RegistryLogin>, String> {
     let server = server_of(registry);
     let asking = async {
         let mut command = Command::new(program);
@@ -293,9 +265,6 @@ async fn ask_helper(
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true);
-        if let Some(user) = user {
-            user.impersonate(&mut command);
-        }
         let mut child = command.spawn()?;
         if let Some(mut input) = child.stdin.take() {
             // A helper need not read it.
@@ -329,22 +298,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.json");
         std::fs::write(&path, file).unwrap();
-        StoredLogin::find_in(&[path], None, &image.parse().unwrap()).await
-    }
-
-    #[tokio::test]
-    async fn sudo_reads_only_its_callers_own_file() {
-        let home = tempfile::tempdir().unwrap();
-        let file = home.path().join(".docker/config.json");
-        std::fs::create_dir(home.path().join(".docker")).unwrap();
-        std::fs::write(&file, r#"{"auths": {"r.lan": {"password": "a"}}}"#).unwrap();
-        let owner = file.metadata().unwrap().uid();
-        let image = "r.lan/a".parse().unwrap();
-        for (uid, is_found) in [(owner, true), (owner + 1, false)] {
-            let user = SudoUser::parse(&format!("a:x:{uid}:1::{}:sh", home.path().display()));
-            let found = StoredLogin::find_in(&[], user.as_ref(), &image).await;
-            assert_eq!(found.login != RegistryLogin::Anonymous, is_found);
-        }
+        StoredLogin::find_in(&[path], &image.parse().unwrap()).await
     }
 
     #[tokio::test]
