@@ -1,6 +1,7 @@
 //! Recognizes names and addresses that mean a different machine on each host.
 
-use std::net::IpAddr;
+use std::io::ErrorKind;
+use std::net::{IpAddr, UdpSocket};
 
 /// Names that resolvers, container engines and virtual machines give to the host that they run on.
 const NAMES: &[&str] = &[
@@ -56,6 +57,10 @@ fn is_link_local(ip: IpAddr) -> bool {
 
 /// Whether `ip` is this host's address on a container or VM bridge. Other hosts may use the same address.
 fn is_bridge_address(ip: IpAddr) -> bool {
+    // This runs for each request, and listing the interfaces takes several system calls for each of them.
+    if UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+        return false;
+    }
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let mut own = interfaces.iter().filter(|interface| interface.ip() == ip);
     own.any(|interface| is_inner_bridge(&interface.name))
