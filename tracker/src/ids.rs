@@ -1,5 +1,6 @@
 //! Identifiers of tasks, versions, pieces and blocks, and digests.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -18,7 +19,7 @@ const AUTHORITY_CONTEXT: &str = "dfnode 1 task authority";
 pub type TaskPrefix = [u8; 8];
 
 /// Identifies a shared file. All hosts that request the same content compute the same id.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TaskId([u8; 32]);
 
 impl TaskId {
@@ -82,10 +83,27 @@ impl TaskId {
 }
 
 /// The first eight bytes of an id.
-pub(crate) fn prefix_of(id: &[u8; 32]) -> [u8; 8] {
-    let mut prefix = [0; 8];
-    prefix.copy_from_slice(&id[..8]);
-    prefix
+#[inline]
+pub(crate) const fn prefix_of(id: &[u8; 32]) -> [u8; 8] {
+    [id[0], id[1], id[2], id[3], id[4], id[5], id[6], id[7]]
+}
+
+/// The order of the bytes. The first eight nearly always decide, which saves a call of `memcmp` for each key of a map.
+impl Ord for TaskId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let head = |id: &Self| u64::from_be_bytes(prefix_of(&id.0));
+        head(self)
+            .cmp(&head(other))
+            .then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for TaskId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl fmt::Display for TaskId {
@@ -303,4 +321,19 @@ fn parse<const N: usize>(digits: &str) -> Result<[u8; N], ParseDigestError> {
     hex::decode_to_slice(digits, &mut bytes)
         .map_err(|_| ParseDigestError::Hex(digits.to_owned()))?;
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_are_ordered_like_their_bytes() {
+        let ids = [0, 1, 7, 8, 31].map(|at| TaskId(std::array::from_fn(|it| u8::from(it == at))));
+        for one in ids {
+            for other in ids {
+                assert_eq!(one.cmp(&other), one.0.cmp(&other.0));
+            }
+        }
+    }
 }

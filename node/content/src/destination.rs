@@ -64,10 +64,9 @@ impl Destination {
         let mut names: Vec<_> = parts.filter_map(Path::file_name).collect();
         let top = self.path.ancestors().nth(self.chosen);
         let top = Path::new(".").join(top.ok_or(ErrorKind::InvalidInput)?);
-        if !top.is_dir() {
-            fs::create_dir_all(&top)?;
-        }
-        let mut held = HeldPath::open(&top, OFlags::empty())?;
+        let open_top = || HeldPath::open(&top, OFlags::empty());
+        let mut held =
+            open_top().or_else(|_| fs::create_dir_all(&top).and_then(|()| open_top()))?;
         while let Some(name) = names.pop() {
             held.path.push(name);
             if !names.is_empty() {

@@ -52,7 +52,7 @@ fn copy_buffered(
     mut to: u64,
     stop: &CancellationToken,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut buffer = vec![0; at_most(run.end - run.start, BUFFER_BYTES)];
     let mut from = run.start;
     while from < run.end {
         check(stop)?;

@@ -14,7 +14,7 @@ const MAX_REDIRECTED_HERE: usize = 4096;
 impl Access {
     /// The credential that names a caller's private task, if the source is known to give it different content.
     pub fn owner_of(&self, request: &GetRequest, credential: Credential) -> Option<Credential> {
-        if request.content.is_some() {
+        if request.content.is_some() || self.private_tasks.is_empty() {
             return None;
         }
         let shared = task_of(request, None);

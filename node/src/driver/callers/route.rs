@@ -76,10 +76,9 @@ impl Callers {
         mut job: DownloadJob,
         moved: Option<(TaskId, Destination)>,
     ) -> Stage {
+        let mut common = task_of(&job.request, None);
         if moved.is_none_or(|(_, to)| to == Destination::ThisHost)
-            && machines
-                .access
-                .is_redirected_here(task_of(&job.request, None))
+            && machines.access.is_redirected_here(common)
         {
             if job.request.allowlist().is_some() {
                 let what = "it redirects to an address of this host, which pods may not reach";
@@ -87,6 +86,7 @@ impl Callers {
                 return Stage::Failed(GetError::Usage { what });
             }
             Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
+            common = task_of(&job.request, None);
         }
         if job.sender.output().has_started() {
             Arc::make_mut(&mut job.request).set_may_offer_draft(false);
@@ -95,7 +95,7 @@ impl Callers {
         let owner = machines.access.owner_of(&job.request, credential);
         let (asked_for, owner) = match moved {
             None | Some((_, Destination::ThisHost)) => {
-                let task = task_of(&job.request, owner);
+                let task = owner.map_or(common, |_| task_of(&job.request, owner));
                 (guests::first_task(tasks, &job.request, task), owner)
             }
             Some((from, Destination::OwnAuthority(why))) => {

@@ -70,12 +70,14 @@ impl Inner {
     }
 
     fn may_get_draft(&self, entry: &Entry) -> bool {
+        let length = entry.whole_bytes();
+        if entry.grows() || length < MIN_DRAFT_BYTES {
+            return false;
+        }
         // The draft's disk is not known yet, and is usually the cache's.
         let evictable = self.catalog().evictable_bytes();
         let room = self.free_bytes().saturating_add(evictable);
-        !entry.grows()
-            && (MIN_DRAFT_BYTES..room).contains(&entry.whole_bytes())
-            && self.takes_draft(entry)
+        length < room && self.takes_draft(entry)
     }
 
     /// Whether second copies of small outputs like this one could take the room of those that begin with it.
