@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::os::fd::RawFd;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -25,6 +25,12 @@ const BLOCKING: &str = "blocking";
 
 /// How far the simulated clock is ahead of the machine's, in milliseconds.
 static AHEAD_MILLIS: AtomicI64 = AtomicI64::new(0);
+static SPAWNED_TASKS: AtomicUsize = AtomicUsize::new(0);
+
+/// How many tasks have held the clock back. Their number depends on the machine's load.
+pub(crate) fn spawned_tasks() -> usize {
+    SPAWNED_TASKS.load(Ordering::Relaxed)
+}
 
 pub(crate) fn ahead_millis() -> i64 {
     AHEAD_MILLIS.load(Ordering::Relaxed)
@@ -54,6 +60,7 @@ pub(crate) fn runtime(host: Arc<dyn simulated::Host>) -> Runtime {
             if watch.lock().is_busy() {
                 // A runtime with a runnable task polls its sockets, and leaves the clock alone.
                 tokio::spawn(yield_now());
+                SPAWNED_TASKS.fetch_add(1, Ordering::Relaxed);
             }
         })
         .on_thread_unpark(note_time)

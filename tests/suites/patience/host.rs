@@ -30,7 +30,7 @@ pub(crate) struct Host {
     network: Network,
     name: String,
     listen: SocketAddr,
-    proxy: SocketAddr,
+    pub(crate) proxy: SocketAddr,
     data: PathBuf,
 }
 
@@ -50,7 +50,7 @@ impl Host {
             private_file::create(&key, Token::generate().to_string().as_bytes()).unwrap();
         }
         let fixed = "--listen=127.0.0.1:0 --proxy=127.0.0.1:0 --status=off --no-mdns --containerd-root=off --max-age=0 \
-            --hub-upstream=https://hub.test";
+            --hub-upstream=https://hub.test --proxy-rule=/counted-";
         let mut flags: Vec<_> = fixed.split(' ').map(String::from).collect();
         flags.push(format!("--host-name={name}"));
         flags.push(format!("--data={}", data.display()));

@@ -14,6 +14,7 @@ mod agent;
 mod clients;
 mod clock;
 mod content;
+mod costs;
 mod host;
 mod judge;
 mod network;
@@ -103,19 +104,26 @@ fn number(variable: &str) -> Option<u64> {
     env::var(variable).ok().map(|text| text.parse().unwrap())
 }
 
-/// Starts a player, and gives it seeds until none is left.
-async fn run_player(seeds: &Mutex<BTreeSet<u64>>) -> Vec<Verdict> {
-    let mut player = Command::new(env::current_exe().unwrap())
-        .arg("--nocapture")
+/// The command that runs `test` as a player.
+fn player(test: &str) -> Command {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command
+        .args(["--nocapture", "--exact", test])
         .env_clear()
         .envs(env::vars_os().filter(|(name, _)| name == LOG || name == "TMPDIR"))
         .env(PLAYER, "1")
         .env("RUST_MIN_STACK", "16000000")
         .env("SSL_CERT_FILE", "/dev/null")
         .env("AWS_EC2_METADATA_DISABLED", "true")
+        .kill_on_drop(true);
+    command
+}
+
+/// Starts a player, and gives it seeds until none is left.
+async fn run_player(seeds: &Mutex<BTreeSet<u64>>) -> Vec<Verdict> {
+    let mut player = player("dfnode_keeps_up_with_the_plain_client")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .kill_on_drop(true)
         .spawn()
         .unwrap();
     let mut input = player.stdin.take().unwrap();

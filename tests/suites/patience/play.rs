@@ -54,7 +54,7 @@ pub(crate) fn play(story: &Story) -> Verdict {
 }
 
 /// A folder in memory if there is room, because waiting for a disk would take most of the time.
-fn folder() -> TempDir {
+pub(crate) fn folder() -> TempDir {
     if rustix::fs::statvfs("/dev/shm").is_ok_and(|it| it.f_bavail * it.f_frsize > 1 << 30)
         && let Ok(folder) = tempfile::tempdir_in("/dev/shm")
     {
