@@ -27,6 +27,7 @@ pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Fai
     let status = client.status().await?;
     let warnings = client.warnings().await?;
     // An older node does not know this question.
+    let (_, mut client) = node(&args.data_dir).await?;
     let from_parent = client
         .call(&ShowParentBytes)
         .await

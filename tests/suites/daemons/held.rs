@@ -263,7 +263,7 @@ fn exec_without_a_daemon_downloads_from_peers() {
     let done = exec.env_remove("HF_ENDPOINT").output().unwrap();
     let said = String::from_utf8_lossy(&done.stderr);
     assert!(said.contains("6.00 MiB from peers"), "{said}");
-    assert!(std::fs::read(bare.path("got")).unwrap() == weights);
+    assert!(fs::read(bare.path("got")).unwrap() == weights);
 }
 
 #[test]
