@@ -3,6 +3,7 @@
 mod authorization;
 mod drain;
 mod layers;
+mod lazy;
 mod one_copy;
 mod pass_through;
 mod pull_faults;
