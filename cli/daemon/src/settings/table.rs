@@ -124,7 +124,7 @@ settings! {
     cache_size: Option<ByteSize>, LiveInCluster;
 
     /// Keep this share (`20%`) or size of the disk free, and shrink the cache when other programs fill the disk
-    /// [default: only stop growing at 2%, at most 1 GiB]
+    /// [default: 2%, at most 1 GiB, and idle files leave only for this host's own downloads]
     #[arg(long, value_name = "SHARE|SIZE", env = "DFNODE_KEEP_FREE")]
     #[serde(deserialize_with = "text_or_number")]
     keep_free: Option<Portion>, LiveInCluster;
