@@ -44,7 +44,7 @@ cluster:
       cpu: 1m
       memory: 16Mi
 
-# Keys of dfnode.toml (docs/guides/configuration.md), such as `cache-size: 50G`. `source` holds the tables [source.NAME].
+# Keys of dfnode.toml (docs/book/configure.md), such as `cache-size: 50G`. `source` holds the tables [source.NAME].
 config: {}
 # Certificate authorities of private registries, in PEM.
 caCertificates: ""

@@ -22,7 +22,7 @@ const COMMANDS: &str = "\
 
 <!-- Written by cli/src/manual/reference.rs. -->
 
-`dfnode COMMAND --help` adds examples. See also [Downloading](../guides/usage.md).
+`dfnode COMMAND --help` adds examples. See also [the chapter on files](../book/files.md).
 
 | command | purpose |
 |---|---|
@@ -33,7 +33,7 @@ const SETTINGS: &str = "\
 
 <!-- Written by cli/src/manual/reference.rs. -->
 
-A flag of `dfnode run` overrides its variable, which overrides the [configuration file](../guides/configuration.md).
+A flag of `dfnode run` overrides its variable, which overrides the [configuration file](../book/configure.md).
 There the key is the flag's name: `total-limit = \"40M\"`. A boolean flag also takes a value, as in `--open=false`.
 ";
 
@@ -120,7 +120,7 @@ fn settings() -> String {
     }
     writeln!(
         page,
-        "\n## Live settings\n\nA [reload](../guides/configuration.md#reloading) applies these keys; the others need a restart:\n`{}`.",
+        "\n## Live settings\n\nA [reload](../book/configure.md#change-a-setting) applies these keys; the others need a restart:\n`{}`.",
         keys_with(Scope::LiveOnHost).join("`, `")
     )
     .unwrap();

@@ -38,6 +38,7 @@ const SILENT_TIMEOUT: Duration = Duration::from_millis(50);
 const SILENT_AGE: Duration = Duration::from_secs(10);
 /// The limit on the tasks in one request, and on those of one search.
 const MAX_TASKS: usize = 192;
+/// Further files of a version count as available if they are pinned.
 const MAX_SEARCHED_TASKS: usize = 4096;
 
 /// The members that have lately left a request unanswered. One answer to a client takes several searches, and the client

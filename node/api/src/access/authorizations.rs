@@ -11,6 +11,7 @@ use super::Credential;
 use crate::get::ContentName;
 
 /// Maximum number of authorized credentials per task.
+/// Beyond it one is dropped, and the source must authorize it again.
 const MAX_AUTHORIZED_CREDENTIALS: usize = 1024;
 /// Maximum number of authorities per task.
 const MAX_AUTHORITIES: usize = 64;

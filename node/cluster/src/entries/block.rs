@@ -20,6 +20,7 @@ use crate::error::printable;
 pub(crate) const PREFIX: &str = "block/";
 const HASH_DIGITS: usize = 32;
 /// The limit on the further rules of a block.
+/// A block with more names covers only those that `dfnode block` prints.
 pub(crate) const MAX_ALSO: usize = 64;
 /// Entries that are further apart than this count as those of two commands.
 const ONE_COMMAND_MS: u64 = 60_000;

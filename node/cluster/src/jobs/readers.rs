@@ -18,6 +18,7 @@ use crate::actor::Actor;
 use crate::error::Error;
 
 /// The limit on the models about which one command asks their hub.
+/// `ls` hides further private models, but `has` tries the one that it is given.
 const MAX_MODELS: usize = 32;
 /// How long the hub may delay a list of all models.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -18,6 +18,7 @@ use super::roster::{Host, MAX_DECLINED};
 
 const FIRST_MARK: u32 = 1 << 31;
 /// The limit on a whole list.
+/// A host stays chosen for further jobs that it would decline, and those become `short`.
 const MAX_LISTED: usize = 8192;
 /// How many members are asked at once. Each of them adds `PAUSE_PER_MEMBER` to the pause that follows.
 const MAX_ASKED: usize = 8;

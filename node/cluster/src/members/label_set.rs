@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// The limit on a set, as JSON. A node with GPUs and feature discovery has about 8 kB.
+/// Beyond it, the longest labels are left out.
 const MAX_SET_BYTES: usize = 24 * 1024;
 /// The longest key that Kubernetes allows.
 const MAX_TEXT_BYTES: usize = 317;

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 /// A report lasts for two of the command's longest pauses.
 const LIFETIME: Duration = Duration::from_mins(1);
+/// The limit on the owners whose problems a host lists. Only the commands' logs have those of further ones.
 const MAX_OWNERS: usize = 16;
 
 /// Each owner's last report, with its time.

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use crate::entries::share::Share;
 
 /// The limit on remembered renewals. The oldest is dropped.
+/// A `share --wait` that began before a dropped renewal fails.
 const MAX_RENEWALS: usize = 4096;
 
 /// Pairs of an old id and a new one, the oldest first.

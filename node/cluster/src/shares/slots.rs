@@ -12,6 +12,7 @@ const MAX_ENDS: usize = 64;
 /// The numbers after an end stay free for other ends of the same share, which operators may have signed elsewhere.
 const NUMBER_GAP: u64 = 16;
 /// The limit on the expired names that a host reserves for one user.
+/// Beyond it, the oldest is released.
 const MAX_RESERVED: usize = 2048;
 
 /// The key, the number and the `until` of a new share's entry.

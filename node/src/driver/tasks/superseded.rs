@@ -15,6 +15,7 @@ use crate::driver::context::Machines;
 /// A superseded version stays for this long after its successor has arrived, or a peer has asked for a delta.
 const KEEP_TIME: Duration = Duration::from_mins(5);
 /// The limit on superseded versions.
+/// A new version whose base has been dropped travels whole.
 const MAX_SUPERSEDED: usize = 1024;
 
 /// A version that only the store knows, so no caller or peer can reach it. Dropping this removes it.

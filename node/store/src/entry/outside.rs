@@ -17,6 +17,7 @@ use crate::outside::Fallback;
 use crate::progress::Progress;
 
 /// The limit on referenced files with the same content.
+/// For a further one, the cache takes a copy, and the share fails if the cache has no room.
 pub(crate) const MAX_TWINS: usize = 16;
 
 /// One of a task's outside files.

@@ -32,6 +32,7 @@ pub use self::reference::{HashedFile, OfferError, ShareName};
 use crate::entry::{Custody, Entry};
 
 /// The limit on outputs. Each takes a descriptor.
+/// `get` copies further ones from the cache, and the metric `large_outputs` counts them as `too-many`.
 pub(crate) const MAX_OUTSIDE_FILES: usize = 128;
 
 /// The tasks that have an outside file.

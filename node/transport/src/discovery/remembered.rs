@@ -19,6 +19,7 @@ pub const MEMBERS_FILE: &str = "members";
 pub const MAX_REMEMBERED: usize = 256;
 /// Join targets kept per cluster.
 const MAX_TARGETS: usize = 8;
+/// How many of this node's latest clusters are kept.
 const MAX_CLUSTERS: usize = 4;
 
 const HEADER: &str = "dfnode members 1";

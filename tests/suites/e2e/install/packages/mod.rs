@@ -1,4 +1,4 @@
-//! The packages, made by `packaging/build` from the binary under test, and installed as docs/guides/install.md says.
+//! The packages, made by `packaging/build` from the binary under test, and installed as docs/book/install.md says.
 
 mod portable;
 mod restarts;
