@@ -1,4 +1,7 @@
 //! `dfnode status`, `peers`, `tasks` and `rm`.
+//!
+//! If a web URL is not cached, `rm` also tries the other ways to escape it, such as `a%2Bb` for `a+b`. `get` does not,
+//! because a server may treat those as different files.
 
 mod removal;
 pub(crate) mod table;

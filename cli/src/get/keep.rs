@@ -1,4 +1,6 @@
 //! Decides whether a file of a folder or list must be written.
+//!
+//! With `--source-only` every file is written again, except those whose digest a hub lists.
 
 use std::path::PathBuf;
 

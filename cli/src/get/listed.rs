@@ -1,4 +1,7 @@
 //! Compares the files of a folder with what its listing says of them.
+//!
+//! If the source gives neither the listing nor the file, the user gets the cluster's newest version even if its length
+//! differs, with a warning that names both lengths.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,7 @@
 //! Selects the node for a download: the one running on this host, else an embedded one.
+//!
+//! An embedded node uses a temporary folder if another host is using the data folder, if its disk is full, or if its
+//! file system has no locks or links. One that joins other hosts also avoids a default folder on a network file system.
 
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Parses published checksum files such as `SHA256SUMS` and `FILE.sha256`.
+//!
+//! A name such as `B3SUMS` or `FILE.blake3` marks the digests as BLAKE3. If several lines fit the end of the URL's
+//! path, the one with the longest path counts.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! The cache layout of Hugging Face's libraries: `blobs/DIGEST`, links to those in `snapshots/COMMIT/`, `refs/`, and
 //! the list of all files of a commit in `trees/COMMIT.json`.
+//!
+//! A program that saves into a snapshot overwrites the blobs. To restore them, `get --hub-cache` reads each large blob
+//! that is newer than its link, or that has no link yet.
 
 use std::fs;
 use std::io::{self, Write as _};

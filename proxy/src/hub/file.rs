@@ -1,4 +1,7 @@
 //! Serves a HEAD or GET of a hub's file. The hub's redirect never reaches the client, which would follow it past the node.
+//!
+//! A GET that follows a HEAD within a minute gets the commit that the HEAD named, even if the branch has moved, unless
+//! it asks for a range with an end.
 
 use std::sync::Arc;
 use std::time::Duration;

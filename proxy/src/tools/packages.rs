@@ -1,4 +1,7 @@
 //! Recognizes the files of package managers, by the table in `packages.txt`.
+//!
+//! The proxy follows a package server's redirect and shares its target. The client gets the redirect itself if that
+//! leads to an error or a web page, or if the request had a login and the target has no signature.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,7 @@
 //! Chooses the source of the key in botocore's order. A source that is configured and fails ends the search.
+//!
+//! The order is: the variables, `role_arn` with a source, web identity, SSO, a key in `~/.aws/credentials`,
+//! `credential_process`, a key in `~/.aws/config`, the files of older tools, a container's role, and the host's role.
 
 use reqsign_aws_v4::{Credential, ECSCredentialProvider, IMDSv2CredentialProvider};
 use reqsign_core::ProvideCredential as _;

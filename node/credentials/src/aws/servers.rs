@@ -1,4 +1,8 @@
 //! Which server the configuration selects for S3, and for the services that issue keys.
+//!
+//! The first endpoint that is set counts: `--endpoint`, `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, `S3_ENDPOINT_URL`,
+//! the profile's `services` section, and its `endpoint_url`. The general ones apply to STS and SSO too. Without any,
+//! the settings for FIPS, dual stack and acceleration choose among Amazon's servers.
 
 use std::fs::File;
 use std::path::Path;
