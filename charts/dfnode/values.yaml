@@ -1,4 +1,4 @@
-# docs/guides/kubernetes.md is the manual of this chart. The folder platforms/ has the values that some platforms need.
+# docs/book/kubernetes.md is the manual of this chart. The folder platforms/ has the values that some platforms need.
 
 image:
   # Where you pushed the image. The default is never pulled; it is for an image that you imported on every host.
@@ -104,7 +104,7 @@ ports:
   peers: 65000
   proxy: 65001
   status: 65002
-# Where the status page and metrics listen: 127.0.0.1, 0.0.0.0 or "::". Anyone who can reach them can read them.
+# Where the console and metrics listen: 127.0.0.1, 0.0.0.0 or "::". Anyone who can reach them can read them.
 # Default: 127.0.0.1, or 0.0.0.0 with a ServiceMonitor.
 statusAddress: ""
 
@@ -136,6 +136,7 @@ resources:
 # shared. Your autoscaler or node pool must give new hosts the taint. That pod has the right to change Kubernetes nodes.
 startupTaint:
   enabled: false
+  # The prefix tells the Cluster Autoscaler that the taint is temporary.
   key: startup-taint.cluster-autoscaler.kubernetes.io/dfnode
   # After this time the taint is removed even if dfnode is not ready.
   deadline: 3m
@@ -210,11 +211,12 @@ podAnnotations: {}
 # Additions to the container `dfnode`, and to the check before an upgrade. The pod of `cluster` gets all but extraArgs.
 extraArgs: []
 extraEnv: []
+# For secret settings, such as DFNODE_UPSTREAM_PROXY or the key of a `source`: [{secretRef: {name: NAME}}].
 extraEnvFrom: []
 extraVolumeMounts: []
 extraVolumes: []
 
-# Models, folders and shares as read-only volumes of pods: docs/guides/volumes.md.
+# Models, folders and shares as read-only volumes of pods: docs/reference/volumes.md.
 volumes:
   # Adds the CSI driver to each pod, as the privileged container `volumes`. The other containers get no further right.
   enabled: false

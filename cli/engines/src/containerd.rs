@@ -1,4 +1,10 @@
 //! Plans for containerd.
+//!
+//! - A missing `config_path` is set in `config.toml`, or in the imported file that takes precedence.
+//! - Of a list of folders, which is the default from 2.2, the first is used. From 2.1 on the others are removed from
+//!   the list if containerd pulls with its transfer service, because that service cannot read a list.
+//! - containerd does not allow `config_path` together with `registry.mirrors` or `registry.configs.*.tls`. The node is
+//!   then added to the end of each list of mirrors, and to `"*"`.
 
 mod config;
 mod endpoints;

@@ -1,4 +1,16 @@
 //! Relays requests and responses unchanged, streaming both ways without caching.
+//!
+//! Client and server see the same as they would without the proxy, including trailers, `Expect`, and a refusal that
+//! comes before the end of the request's body. These are the exceptions:
+//!
+//! - Some headers belong to a single connection, and are not passed on. They are `Connection` and the headers that it
+//!   names, `Keep-Alive`, `Proxy-Authorization`, `Proxy-Connection`, `TE` and `Transfer-Encoding`.
+//! - The proxy may add `Via` and a missing `Date`, and may join several cookie headers into one.
+//! - Requests for paths below `/v2/`, and requests for tokens, reach the server as HTTP/1.1.
+//! - The proxy drops informational responses other than 100 and 101.
+//! - If a response without a length breaks off, a client that speaks HTTP/1.0 sees an ordinary end of the connection,
+//!   and cannot tell that bytes are missing.
+//! - A client that closes its sending side gets a response only in the cases that `accept::half_close` names.
 
 use std::sync::Arc;
 

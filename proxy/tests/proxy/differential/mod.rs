@@ -1,6 +1,6 @@
 //! Seeded random exchanges look the same to client and server, whether they pass the proxy or not.
 //!
-//! `DFNODE_EXCHANGES` sets their number. The exceptions are those of docs/reference/engines.md.
+//! `DFNODE_EXCHANGES` sets their number. The exceptions are listed in `proxy/src/serve/relay.rs`.
 
 mod exchange;
 mod server;
