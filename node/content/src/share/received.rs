@@ -1,4 +1,7 @@
 //! Tells what downloads of a shared folder have written from what belongs to the user.
+//!
+//! A received file is known by the nanoseconds of its time of modification. On a file system with coarser times, it is
+//! read and its digest is compared.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry};

@@ -1,4 +1,8 @@
 //! The rule for keeping: a hold ends only on positive evidence. This file does no I/O and reads no clock.
+//!
+//! The evidence is a signed end, a block, the chosen hosts' copies, or two of the three witnesses of an expiry. A revoked
+//! key counts once the host has compared its record with the members'. A damaged record is no evidence. A host without
+//! other members keeps a share's files longer by the time for which it was switched off.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Gives the [rule] the commits that a branch has had, and records further ones.
+//!
+//! A caller that asks file by file wants what is cached of the pinned commit, or else of the fullest. If that commit is
+//! whole, it also wants the files that were added since. Any whole commit qualifies. A README, a licence or a picture
+//! counts only for a client that lists the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
