@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. They take each scrape job for one cluster. See docs/guides/monitoring.md.
+# Alert rules for Prometheus. They take each scrape job for one cluster. See docs/book/monitor.md.
 groups:
   - name: dfnode
     rules:

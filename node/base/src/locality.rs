@@ -1,4 +1,8 @@
 //! Recognizes names and addresses that mean a different machine on each host.
+//!
+//! Only nodes with the same boot id and network namespace share what a URL with such an address gives. The same holds,
+//! until the node restarts, for a name that has resolved to one and for a URL that has redirected to one. The node
+//! waits 2 s for a name to resolve, or 0.5 s behind a proxy on another host.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};

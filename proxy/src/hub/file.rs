@@ -2,6 +2,9 @@
 //!
 //! A GET that follows a HEAD within a minute gets the commit that the HEAD named, even if the branch has moved, unless
 //! it asks for a range with an end.
+//!
+//! A hub judges each request for a file with the client's own token, never with a key of the node. If the hub has
+//! answered a HEAD, that authorizes one GET with the same login within a minute.
 
 use std::sync::Arc;
 use std::time::Duration;

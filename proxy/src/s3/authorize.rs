@@ -3,6 +3,8 @@
 //! A range that is not signed is replaced with the first byte. A signed one is sent as it is, and the response is cut
 //! off. That gives a grant, under which later requests go with `If-None-Match`: the 304 proves their signature. A 304
 //! alone proves no right, because some stores check conditions first.
+//!
+//! `MinIO` before May 2024 is such a store. A grant lasts a minute, so a revocation can take that long there.
 
 use std::sync::Arc;
 

@@ -1,4 +1,12 @@
 //! Blob GETs: the registry authorizes the client, and the node supplies the bytes.
+//!
+//! The proxy sends a GET for one byte of the same path, with the client's headers. It requires a 200 or 206 that states
+//! the length of the node's copy. It follows redirects without the credential, so a login page does not authorize. If a
+//! response neither authorizes nor refuses, the proxy forwards it unchanged.
+//!
+//! The proxy caches an authorization for as long as the node does. It applies only to requests with the same
+//! credential, unknown headers, origin, path and query. The proxy relays a request with a header that may rewrite it,
+//! like `X-Original-URL`, because the registry might authorize another blob than the path names.
 
 use std::ops::Range;
 use std::sync::Arc;

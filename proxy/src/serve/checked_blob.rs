@@ -1,4 +1,7 @@
 //! Compares a whole blob with its digest where the node cannot: if it is relayed, or named by sha512.
+//!
+//! The proxy cannot check a relayed file if the response is compressed, or if the client follows a redirect to it. Nor
+//! can it if the request names another target, logs in its connection, or sends a hub a condition such as `If-Range`.
 
 use dfnode_http::{Body, BodyError};
 use dfnode_node::source::held;

@@ -1,4 +1,8 @@
 //! Serves URLs that match a rule. They are shared like downloads of `dfnode get`.
+//!
+//! A `--proxy-rule` file may have only a date as its validator. A client with credentials then gets the cached copy
+//! only if the response to its own request has the same date and length. Two users' files can have both in common, so
+//! the node also validates the copy with that client's credentials, and compares any checksum.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

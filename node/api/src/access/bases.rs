@@ -2,6 +2,17 @@
 //!
 //! A caller never gets the base's bytes. But a download's time and traffic tell how similar both versions are, and a
 //! caller that chooses the newer one could thus guess the other bit by bit.
+//!
+//! Every caller of the download must therefore be allowed to read the base. That is so if the base is public, came from
+//! the same repository of a hub, or was given to the caller's credential since the node started and not refused since.
+//! When a host copies a file for a preheat or a pin, there is no caller to check. The host then uses a private base
+//! only if the new file is private too.
+//!
+//! `get` tells a caller only how much was saved since that caller joined the download. Any local user can see the total
+//! that deltas have saved, and an outsider on the network can see the length of each delta.
+//!
+//! If a delta that the node requested gives a wrong block, nobody is isolated, because either host may have a damaged
+//! base. The node then fetches the whole block, and checks it as usual.
 
 use std::time::Duration;
 

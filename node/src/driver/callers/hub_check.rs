@@ -2,6 +2,13 @@
 //!
 //! The task of such a file is named by its URL, and older releases fill it with whatever they receive. Every caller
 //! therefore checks for itself, and a wrong copy is removed and fetched again.
+//!
+//! Only the `oid` in a listing counts as a git digest, because a mirror's `ETag` may be anything. For a single file,
+//! the node lists the file's folder if the response's headers are unlike the hub's own, or if the content does not
+//! match the `ETag`. If no listing names the file within 8 s and 10,000 entries, as during an outage, the node compares
+//! only the length. It remembers 16 such folders.
+//!
+//! A range is checked against the git digest only if it comes from the cache and the file has at most 16 MiB.
 
 use std::sync::Arc;
 use std::time::Duration;
