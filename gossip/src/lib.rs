@@ -6,7 +6,7 @@
 //!
 //! `swim` wraps foca and reconciles conflicting views of which members are down. `roster` lists the live members.
 //! `slots` stores the latest events, `broadcast` relays them, and `outbox` rate-limits our own. `wire` does all
-//! encoding. `gossip` only connects these modules. `docs/internals/protocol-gossip.md` has the format and the rules.
+//! encoding. `gossip` only connects these modules. `docs/internals/protocol-gossip.md` has the format.
 
 mod broadcast;
 mod config;

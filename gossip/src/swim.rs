@@ -2,7 +2,28 @@
 //!
 //! foca's timers are relative and its callbacks immediate; here they become absolute deadlines and a queue. Events do
 //! not travel in foca's packets: its custom broadcasts starve behind membership updates, have no cap, and wait behind
-//! the slowest item (see `docs/internals/protocol-gossip.md`).
+//! the slowest item (see `gossip/events.rs`).
+//!
+//! # Behaviour
+//!
+//! Membership is foca's SWIM, configured for the cluster size N. A node probes a random member every 1.5 s, asks three
+//! others after 500 ms, and suspects it after 1.5 s. A suspect is down after 4 s × max(1, log10 N). Each node forwards
+//! an update 4·⌈log10(N+1)⌉ times. dfnode differs from plain foca:
+//!
+//! - **Timers of refuted suspicions are dropped.** They cause 22 needless rejoins in five minutes, with 100 nodes and
+//!   5 % loss.
+//! - **Suspicions that expired during a suspension restart.** A node that is suspected, or whose timers are a second
+//!   late, probes and times out up to three times more slowly for a while (Lifeguard).
+//! - **A changed record is announced directly**, not the old one as down.
+//! - **foca never sees the node's other generations.** The node moves above a higher one, after a lost disk or a clock
+//!   step.
+//! - **Down is not final**, so partitions heal. A push/pull's "down" only raises a suspicion, and a higher incarnation
+//!   revives. A node that has lost all members discards its verdicts and renews its record. A leaving node uses the
+//!   highest incarnation, by which the members tell its goodbye from a crash.
+//! - **A verdict that is 1.5 s overdue is fetched** by push/pull, because in foca only the suspecting node resolves it.
+//! - **Dead members are remembered for 24 h.** Two are retried every 30 s, by push/pull if none is alive. A push/pull's
+//!   "down" for an unknown member is ignored, or it would circulate forever.
+//! - **Unknown probe targets get no packets** when a third party names them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

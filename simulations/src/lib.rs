@@ -2,6 +2,27 @@
 //!
 //! It contains no swarm logic. Each node is a `Gossip` and a `LocalTracker`, as in a real node, and the simulator only
 //! delivers their messages and advances the clock. Runs are deterministic for a given seed.
+//!
+//! # The model
+//!
+//! - **Bandwidth** is shared with max-min fairness, to within 1 %. Packet loss and disks are not modelled.
+//! - **Messages** cost their size plus 40 bytes, and take 0.25 ms, or `--latency`. The source responds after 20 ms.
+//! - **Blocks** take only the time of their bytes. With `--tcp` they travel one by one on each lane, and also pay for
+//!   the latency, the lane's answer, its handshakes, and slow start after an idle time. Use it for distant hosts.
+//! - **Queues** on links and the short way of small files are not modelled.
+//! - **Zones**: see `--zones`, `--zone-blind`, `--zone-latency` and `--trunk-mbit`. A transfer between zones uses both
+//!   trunks. The source is outside, and every byte that enters a zone counts as its copy.
+//! - **Rate limits** apply to every host in the scenarios `limit-*`, with files of up to 100 GB. An upload limit is a
+//!   slower uplink. Source reads share the download limit with the tracker's payments for blocks.
+//! - **Partitions** lose blocks in flight. Messages on surviving links arrive later.
+//! - **Compression** between hosts is off without `--compressed-percent`.
+//! - **CPU time** is free without `--machine-mbit M`. For two processors, M is 17,180 divided by the measured CPU
+//!   s/GiB; that is 4 to 10 % optimistic.
+//! - **Membership** is static, with deaths known after ten seconds, unless `--gossip` or the scenario asks for the real
+//!   one.
+//!
+//! Each signature is verified once for all nodes. With `--sampled K`, the default above 3,000 hosts, a node knows only
+//! 16 ranks and K others, and messages are not encoded; a test shows that this changes nothing.
 
 mod case;
 mod catalogue;

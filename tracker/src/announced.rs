@@ -3,6 +3,9 @@
 //! An announcement costs every member a few packets, and gossip keeps a limited number per node. A node therefore
 //! announces the files that others are most likely to want: large and recent ones. Any other file is found through its
 //! coordinator.
+//!
+//! A file is announced only if it has `BYTES_PER_MEMBER` per member, by at most `MAX_ANNOUNCERS` holders, and each
+//! announces its `MAX_ANNOUNCED` largest and most recent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

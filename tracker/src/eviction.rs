@@ -3,6 +3,15 @@
 //! If every host evicted its least recently used file, all would drop a rollout at about the same time. So the host that
 //! read a file from the source keeps it as usual, while the *spare* copies that others took from peers age faster. Each
 //! host knows where its blocks came from, so the rule needs neither a message nor the list of members.
+//!
+//! The file that has been idle for longest goes first, but after its first second a *spare copy* ages 64 times as fast.
+//! A copy is spare if peers supplied it. The host that read the last block from the source, or more than seven eighths
+//! of the file, keeps it as usual. So one copy of a rollout outlasts the others, and peers find it like any idle file.
+//! If that host leaves, no other takes its place.
+//!
+//! A copy is no longer spare from its fourth use on its own host. Uses before a recent eviction count, so files that
+//! are read only once cannot keep pushing out those of every day. What a preheat or pin has brought is not spare, and
+//! neither is what a node finds in its cache when it starts. `cache-ttl` goes by the real idle time.
 
 use std::collections::BTreeMap;
 

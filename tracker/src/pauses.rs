@@ -2,6 +2,10 @@
 //!
 //! Both are silent. But if a process is stopped or starved of processor time, its kernel still accepts TCP connections
 //! on its port. Shortly before a timeout, the driver therefore makes a *host check*: it connects to the peer.
+//!
+//! If the host check succeeds, the coordinator waits three seconds in all, or twice the node's last pause, up to ten.
+//! Pauses do not count against a reader's rate, and a silent reader's lease is not split. A suspended virtual machine,
+//! or a node without TCP, counts as dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

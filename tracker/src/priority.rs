@@ -3,6 +3,27 @@
 //! A node counts the *hops* to the nearest caller that waits for a task: 0 if it has one, otherwise one more than the
 //! least of its downloading neighbours. A waiting caller thus brings everybody who may supply it into the foreground.
 //! When it leaves, the counts rise to [`NOBODY_WAITS`].
+//!
+//! The swarm returns to the background within a second. A preheat's callers do not count as waiting.
+//!
+//! A node with hops sends `Priority` before each `Hello` and `Register`, and repeats `Hello` when they change. Without
+//! it, as from a released node, the sender counts as waiting. An upload has the class of its receiver.
+//!
+//! - **Slots.** Each class has its own, so the foreground never waits for a slot.
+//! - **Links.** During a foreground transfer and for half a second after it, the background *yields* in that direction:
+//!   one transfer at a time, at a fortieth of the best rate that the node has measured, and at least 64 KiB/s. A
+//!   download that yields reports a stall only after `BACKGROUND_PATIENCE`. Otherwise the background runs at full
+//!   speed.
+//! - **The source.** A host's background reads share the same rate while it downloads or reads in the foreground. A
+//!   coordinator leases to a background registrant only if no foreground one can read the whole file.
+//!
+//! # Limits
+//!
+//! - A read does not yield to other hosts' reads of the same source, because no node knows of them. Nor does a transfer
+//!   yield to others on a zone's trunk, to direct downloads, or to requests that the proxy passes through.
+//! - The background yields even to a foreground that leaves most of the link unused.
+//! - A response that cannot be resumed does not yield, nor does a small file outside a session.
+//! - A released node serves and leases to both classes alike.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,6 +6,25 @@
 //!
 //! This module has the message, and what a host knows about its link. `task/races.rs` runs a race, and
 //! `coordinator/races.rs` lets one host at a time begin one.
+//!
+//! # The steps of a race
+//!
+//! 1. A host asks for the turn if, by the best of its last three seconds, it will wait over ten seconds in all. It does
+//!    not ask if it uses over half of its limit, if its processors are overloaded, or if it trails three equally fast
+//!    neighbours. If deltas have saved over four fifths of its bytes and its neighbours have the rest, it asks only if
+//!    that rest will take over a minute.
+//! 2. The coordinator gives the turn to one host at a time, and only if nothing is left to lease. It gives none to a
+//!    crowd that spans zones. Coordinators up to 0.3.0 do not answer, so no race begins.
+//! 3. The host reads the last 0.5 % of the file that it lacks. The read wins if it is 1.5 times as fast as all other
+//!    traffic of the host. The host then goes on towards the beginning with growing reads, until one loses. The other
+//!    hosts get those blocks from it.
+//! 4. After lost races have cost 0.6 % of the file, for five minutes only a host with half the losers' rate gets a
+//!    turn.
+//!
+//! A source that is slow to respond is asked for all the rest at once, and that read is stopped if it loses. A source
+//! without ranges is raced from the first byte. The race for a single response keeps no bytes. If it wins, and its
+//! length and first blocks match, the coordinator drops the version and the winner reads a new one for all. A response
+//! of unknown length is not raced. The failure of a race concerns no caller.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The state of one local source read: its progress, unsigned digests and report timer.
+//!
+//! Readers sign their blocks every `SIGN_BLOCKS` or `SIGN_DELAY`, and send `Batches` and `Have`. Among many reads, one
+//! without neighbours waits for `SIGN_BLOCKS`.
 
 use std::ops::Range;
 use std::time::Duration;

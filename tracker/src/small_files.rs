@@ -1,5 +1,10 @@
 //! Passes a small file in one exchange, without a session: a node asks one holder, which sends content and signed digests
 //! in one transfer. If that fails in any way, the node opens a session.
+//!
+//! A file of up to `MAX_SMALL_FILE_BYTES` has one signature and needs no session. The coordinator names a holder or the
+//! reader first. If that peer is in the same zone and has sent `Supported`, a node sends it `Ask`. It responds with one
+//! transfer, of block 2³²−1: the content, then a `Batches` message. After `Decline`, a failed check or `IDLE_TIMEOUT`,
+//! the node opens a session. A holder declines beyond `MAX_RECEIVERS`, so a crowd still forms a swarm.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! Divides the record's room, so that no kind of entry can crowd out another.
+//!
+//! Grants, blocks, jobs, settings, shares and removals each have a budget. A host refuses its own commands at a
+//! budget's limit, but takes its members' entries up to three times as much, because each side of a partition may have
+//! used the limit. Beyond that, an entry is valid only if those with earlier keys leave room. All hosts therefore leave
+//! out the same entries, and take them back when there is room.
 
 use std::fmt;
 

@@ -1,4 +1,7 @@
 //! Spreads the record: members tell each other its hash, and pull from those whose hash differs.
+//!
+//! A node sends such a *hint* to a random daemon every 8 s, and five rounds of three after a change. If the hashes
+//! still differ after a pull, the receiver replies with its own hint.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

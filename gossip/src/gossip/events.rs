@@ -1,4 +1,16 @@
 //! Receiving, publishing and relaying events.
+//!
+//! An *item* is an event on the wire. Items spread by these rules:
+//!
+//! - Local writes wait 200 ms for a newer one, and are limited to 5 a second, with a burst of 20. Unchanged values send
+//!   nothing.
+//! - Items go to three members after 50 ms and then every 200 ms, 4·⌈log10(N+1)⌉ times, signed and local ones first.
+//! - Items use their own packets. foca's queue (see `gossip/src/swim.rs`) delays an event by 16 s while a third of
+//!   3,000 nodes restart.
+//! - Items older than 10 minutes spread only by push/pull, because datagrams carry no age.
+//! - Withdrawn slots and removals are kept for 24 h, which forwarding does not extend.
+//! - A dead origin's slots, except removals, are dropped after 5 minutes and rejected for an hour.
+//! - A node withdraws an evicted file's announcement, and claims that it does not repeat within a minute of a restart.
 
 use std::time::Duration;
 

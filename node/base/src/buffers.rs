@@ -1,6 +1,8 @@
 //! Reusable buffers for blocks.
 //!
 //! The allocator returns large allocations to the kernel, so a fresh one costs a page fault for every 4 KiB.
+//!
+//! The pool keeps at most 32 MiB spare, and none in an idle node. A plain block needs only small allocations besides.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};

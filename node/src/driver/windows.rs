@@ -1,6 +1,10 @@
 //! The verified blocks of files that the store has no room for. They stay in memory while a reader is near them.
 //!
 //! Each reader has a [`Cursor`]. The loop divides one budget among the cursors, and tells the tracker what to fetch.
+//!
+//! All windows share 64 MiB, half of it for blocks that the callers have passed. Hosts that stream the same part divide
+//! its blocks by a hash, and pass them to each other; they stop waiting for one that lags. A host with a window returns
+//! its leases, and tells the coordinator only of stored blocks (`tracker/src/session/window.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

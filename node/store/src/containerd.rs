@@ -1,6 +1,9 @@
 //! Finds the layers in containerd's content store that the node does not offer yet, and hashes them.
 //!
 //! The store is a folder of files that are named by their SHA-256 and never change. The node only reads them.
+//!
+//! The node lists up to 65,536 files every 5 s. It takes those that have over 256 KiB and are at least a minute old. It
+//! hashes one at a time at 100 MB/s, the largest first, and tries the same file again only after an hour.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, File};

@@ -1,4 +1,7 @@
 //! Keeps idle files out of the way of clients that write their own copies, at any speed.
+//!
+//! The proxy has the disk measured by the bytes that it serves, at least every 64 MiB, and waits for the eviction, so a
+//! fast client cannot outrun it. A file that a client is still reading does not give way.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,21 @@
 //! The policy for reserving space and evicting tasks.
+//!
+//! A file in use may exceed the default quota, a tenth of the disk, because every host would otherwise read a large
+//! file from the source, provided that a tenth of the disk stays free after the callers' copies of all files in use. It
+//! is evicted a minute after its last use, or sooner if less than that tenth is free. A file is in use for as long as
+//! the proxy reads it.
+//!
+//! What callers write comes before the cache, also within the quota. Idle files leave if an output of `get` needs their
+//! room, or if less than 1 GiB is free while the proxy serves a client. That margin is smaller on a small disk. With
+//! the default quota, a file is cached only if its caller's copy fits too, and a small output gets a second copy only
+//! if 64 such pairs would fit.
+//!
+//! Held files do not count against the default quota (`node/store/src/budget.rs`). `--cache-size` is a hard limit
+//! instead, with two exceptions. Held files stay if it shrinks. And if shares exceed their budget, because their files
+//! were deleted, then pins and running downloads may exceed it by that much.
+//!
+//! The store evicts only files that are neither held nor in use. It checks `--keep-free` every 5 s, and ten times a
+//! second on a full disk of the chart. A caller that wants parts needs space only for those.
 
 use dfnode_base::ambient;
 use dfnode_base::disk::largest_file;

@@ -1,4 +1,9 @@
 //! Keeps a complete version under another task id, so that its successor can take its place.
+//!
+//! For a file that is named by its URL, a pin's hold lists the version id beside the task. The version therefore stays
+//! held when another takes its place. Its file gets the new name as a hard link, and loses the old one after the
+//! commit. After a crash in between, the start removes the name that the index does not list. If no link can be made,
+//! the file is renamed, and such a crash loses this host's copy.
 
 use std::{fs, io};
 

@@ -1,5 +1,8 @@
 //! Sends a block within an upload limit. Its bytes leave in small slices, so the receiver sees a slow link instead of
 //! silence, and a cancelled block costs only what was sent.
+//!
+//! A lane carries one block at a time, so at the limit a smaller block passes larger ones on a QUIC stream. Deltas stay
+//! on the lane.
 
 use std::fmt;
 use std::sync::Arc;

@@ -3,6 +3,11 @@
 //! The flash crowd simulation models one file on shaped links to the millisecond. This one covers hours of tasks, churn
 //! and evictions, so blocks move at a fixed rate and do not compete for bandwidth. Both run the production state
 //! machines.
+//!
+//! Tasks start, recur and are cancelled all day, while nodes crash, leave and return. Idle periods before and after
+//! must end with equal counts of every kind of state, and at most 10 % more heap. No unsigned block may be kept, no
+//! request wait two minutes, no queue exceed its bound, and no honest peer be blamed. Gossip's index dominates memory,
+//! at 700 bytes per slot and node.
 
 mod callers;
 mod checks;

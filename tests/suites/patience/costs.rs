@@ -2,6 +2,9 @@
 //!
 //! The [`clock`] keeps a busy machine from causing retries and timeouts. Only the store's commits follow the machine's
 //! clock, so each file is counted by itself, and one of the cheapest stands for all.
+//!
+//! The test counts a small file, one through the proxy, and a GB. It does not count system calls, the index's commits
+//! or the code of `dfnode get`.
 
 use std::alloc::System;
 use std::collections::BTreeMap;

@@ -1,7 +1,28 @@
 //! Compares dfnode with the plain client, when sources, links and peers are slow.
 //!
 //! A seed gives a [`story`]. Whole daemons [`play`] it on a simulated [`clock`], and a [`judge`] compares them with the
-//! plain [`clients`]. tests/README.md lists the commands and variables.
+//! plain [`clients`].
+//!
+//! With `DFNODE_FULL=1` the test plays 5,000 stories, and about 100 without the variable. Each costs a third of a
+//! second of processor time, and none needs root. A story delays names, connections, handshakes, heads, bodies or
+//! tokens by up to 25 s, interrupts the source for up to two minutes, or has a limit or a slow peer. A model of curl,
+//! containerd, docker or `hf` plays it alone, in a time T. Then `get`, a pin, or that client through the proxy must get
+//! the same version within 2 T + 10 s.
+//!
+//! Up to three whole daemons share one thread. Their clock jumps to the next timer when all sockets and threads are
+//! quiet. The kernel's timers are not simulated: TCP keepalive never fires, and the clock does not wait for bytes that
+//! the kernel holds back. Files have at most 5 MB, and the rates are low to match. `get` and `pin` are requests on the
+//! control socket, without the commands' own code.
+//!
+//! A violation prints its seed, its story and the command that replays it. The seed does not fix the nodes' own random
+//! choices, so a story with several hosts may need several replays.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `DFNODE_PATIENCE_SEED=7` | only this story, or the first of several |
+//! | `DFNODE_PATIENCE_RUNS=500` | the number of stories |
+//! | `DFNODE_PATIENCE_AT_ONCE=8` | the number of processes that play them; default 2 |
+//! | `DFNODE_E2E_LOG=info` | every request, fault and line of the nodes' logs, with its simulated time |
 #![expect(
     clippy::unwrap_used,
     clippy::disallowed_methods,

@@ -2,6 +2,19 @@
 //!
 //! A file needs a table only while somebody waits for it. Without one, its holders are found through the index of
 //! [inventories](crate::inventory).
+//!
+//! A table expires after 15 silent minutes, so registrations and rank 2's copy are renewed every five. At `MAX_TABLES`
+//! or `MAX_TABLE_BYTES`, a registrant that wants blocks evicts idle tables, and so does the copy of a file that is not
+//! small. The node examines the `EVICTION_CANDIDATES` least recently used, then as many others. Idle is a backup's
+//! copy, or a table without a lease where nobody wants blocks or has spoken for `ABANDONED_AFTER`. If none is idle, the
+//! registrant gets `Busy` and asks the next rank, to which the full node redirects the holders.
+//!
+//! A holder needs no table. A full coordinator welcomes it, and enters it in the index of cached files; an older
+//! release answers `Busy`, which the holder takes for the same. If no holder is known when a table is evicted, the
+//! three registrants with the most blocks are indexed.
+//!
+//! A node that has been full searches before a new table leases the rest of a partial file with indexed holders. One
+//! whose index has overflowed also searches for a registrant that cannot read the source.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,8 @@
 //! Detects lost blocks by asking the registrants which blocks they hold.
+//!
+//! The coordinator does not track blocks. It takes a census when a registrant stalls, or misses a block for two
+//! `CHECK_PERIOD`s although all was read. It drops the registrants that stay silent, and leases the missing blocks
+//! again.
 
 use std::time::Duration;
 

@@ -4,6 +4,20 @@
 //! respond. A lease is therefore as long as possible without delaying other hosts: a single reader gets everything,
 //! several readers get shares that shrink towards the end, and a host that finds no unread blocks takes over part of a
 //! long lease.
+//!
+//! - A single reader gets the whole remainder after half of the first piece or one second, when simultaneous callers
+//!   have registered.
+//! - Several readers each get a quarter of an equal share of the unread part, at least one piece, lowest offset first.
+//!   During the first piece, for at most a second, each gets one piece.
+//! - For each second that the source took to answer the probe, a lease may have eight pieces, up to an equal share.
+//! - Content named by digest is divided immediately if the shares are large, so that all requests start while tokens
+//!   are valid.
+//!
+//! A host that finds nothing unleased takes over the second half of the longest lease, if four pieces remain or the
+//! rest would take long. The first reader is not told, and stops when its neighbours have the following blocks, or else
+//! by `LeaseGone`. Nothing is lost if the second fails. Both would read the same blocks of a lease that ends within two
+//! seconds, so such a lease stays whole. Nothing is taken over until some read has run for a second, and in its own
+//! first second a read counts as being as fast as the fastest.
 
 use std::ops::Range;
 use std::time::Duration;

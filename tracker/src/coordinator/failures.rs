@@ -1,4 +1,25 @@
 //! Handles failed and unresponsive readers: retries, backoff, and giving up on a task.
+//!
+//! # A slow source
+//!
+//! A read resumes at the next byte after a disconnect. After ten seconds of silence, plus the time that the probe
+//! waited, a second host reads the same blocks, and after 90 s more a third. The first to receive data continues. A
+//! task fails after five minutes without a byte, or five failures with no byte between them. Five retries take only
+//! 3.75 s, so a source that has served the file gets 15 s.
+//!
+//! A node that finds no way to the source marks its failure as a *gap*, by the end of its text. A node whose callers
+//! have got a block within the last five minutes ignores the coordinator's word of such a failure, and registers again.
+//! If a body stalls for 15 s, its reader also asks for the rest on another connection, and keeps whichever goes on
+//! first. Only the parts in which a store's or hub's file is read are cut off instead.
+//!
+//! # A changed source
+//!
+//! Each later read sends `If-Match` or `If-Unmodified-Since`, and checks the response's validator. Another one ends the
+//! lease as `Changed`; the next reader probes, and sessions restart. The task fails after `MAX_VERSIONS` changes in a
+//! row before the wanted blocks were read. A reader that never received the version, and gets another with every
+//! response, reports `Final`, and the version stays. If the proxy thus loses the version of a whole file that it has
+//! begun to send, it reads the file again in one response. It goes on only if the date, the length and the bytes
+//! already sent are the same.
 
 use std::time::Duration;
 

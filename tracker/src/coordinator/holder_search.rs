@@ -3,6 +3,12 @@
 //! Only a task's first ranks know who holds it. If they are silent or have just left, or if the known holders are, a
 //! survivor's copy would go unnoticed. The coordinator then sends `Report` to other members before it leases any block.
 //! A holder responds with `Register`, and any other node with `Leave`.
+//!
+//! The coordinator first asks the 32 best ranks. While a quarter are silent, it asks 128 and 512, for 300 ms each,
+//! until it finds a holder or a running download.
+//!
+//! A download that may not read the source, such as that of a share, fails when no registrant has a block that it needs
+//! and none can read it. If gossip or the index still lists holders, they first get five seconds to show that block.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Decides which registrant gets a lease on the source, and when.
+//!
+//! A reader that finishes its lease gets another, unless its blocks have not spread and another reader is free.
 
 use std::time::Duration;
 

@@ -1,6 +1,10 @@
 //! Keeps one host's rate limit from binding the others: a faster host takes over its leases.
 //!
 //! The limit stays in force. The limited host gets the blocks from peers, and reads again when no faster host does.
+//!
+//! `RateLimit` follows each `Register` and `LeaseReport` of a limited node; released coordinators ignore it. At the
+//! limit, a lease with over a second left moves to a host with twice the limit that waits for the same blocks and may
+//! read. A response that cannot be resumed starts over, unless four fifths are read.
 
 use dfnode_gossip::PeerId;
 

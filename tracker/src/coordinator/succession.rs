@@ -1,4 +1,15 @@
 //! Coordinator failover: when this node becomes active for a task, and how it hands over.
+//!
+//! 1. If the coordinator is silent or `Busy`, the registrant asks the next rank. Isolated peers have no rank.
+//! 2. That rank confirms that rank 1 is gone, waits `RECOVERY_TIME` for registrants, or longer if rank 1 has paused,
+//!    and assigns leases. It ends a lease known only from a copied table if the holder registers without it.
+//! 3. It probes the better ranks every second, and keeps accepting rank 1's copies. When one responds, however late, it
+//!    sends its table and redirects registrants there for a second without probing.
+//! 4. If no rank responds for `ALONE_AFTER`, nodes coordinate for themselves at random: about three in the first
+//!    second, doubling each second. They try rank 1 every second, and bring their reads along. Before one fails at the
+//!    source, it asks the ranks once more.
+//!
+//! A new or inactive coordinator answers an unknown lease with `Report` instead of `LeaseGone`.
 
 use std::time::Duration;
 

@@ -2,6 +2,27 @@
 //!
 //! This only saves requests. Each node applies the [rule for versions](crate::version_rule) itself, and asks the source
 //! if it gets the version without sufficient evidence.
+//!
+//! A cluster thus validates once per `max-age`, and after a restart:
+//!
+//! 1. A node without sufficient evidence registers with the `max-age` that its callers need.
+//! 2. If the coordinator's evidence is too old too, or it resumes a file that nobody is reading, it withholds the
+//!    version and leases a validation, and another every two seconds, up to three. The first reply serves all who came
+//!    before the grant. A small file that nobody holds is probed instead, which also reads it.
+//! 3. A `Confirmation` precedes the `Welcome`. Its times count from the registration's arrival, and the registrant
+//!    counts them from its sending, so no delay makes a version look fresher.
+//! 4. A node that still lacks evidence validates by itself: with an older coordinator, or when leased validations fail
+//!    or are all overdue.
+//!
+//! # While the source is down
+//!
+//! The source is down for a node only if its own validation fails, or the source stays silent. Before the coordinator
+//! gives out an unconfirmed version, it surveys up to `MAX_SURVEYED` registrants, holders and members for up to 500 ms,
+//! and takes the last confirmed. It asks twice if one is silent or versions differ. `validated_ms` in `Register`
+//! carries that age; bit 62 keeps older coordinators from taking it for freshness. A node replaces its version by a
+//! certainly newer one, and otherwise asks the source; if that is down, probably newer suffices. A message that was
+//! held up during a cut-off can be taken for an answer to the survey. After a restart, the stored time of confirmation
+//! orders versions but admits no caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

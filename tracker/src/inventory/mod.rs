@@ -3,6 +3,16 @@
 //! A node may hold a hundred thousand idle files. It lists them to their coordinators in batches (`outbox`), both
 //! periodically and when their ranks change (`rounds`, `churn`). Coordinators index the holders (`index`), so that a
 //! host that wants such a file is directed to a holder instead of the source.
+//!
+//! Every five minutes a node lists each idle file to its first two ranks, one `Inventory` at a time; a new or restarted
+//! rank gets them within 5 s. Entries last 10 to 20 minutes. A coordinator that does not acknowledge them, like the
+//! first 0.1.0, gets one `Register` per file.
+//!
+//! After a node has used one or two thousand other files, it packs an idle one, and sends its neighbours `Bye`.
+//!
+//! For a file without a table, the coordinator sends `Report` to up to three listed holders before it uses the source.
+//! A new rank 1 has no inventories, so the ranks that it probes `Redirect` up to three holders to it. Without a table
+//! they leave the probe unanswered, so that it waits.
 
 mod churn;
 mod index;

@@ -1,4 +1,7 @@
 //! Advertises new blocks to neighbours with `Have` messages.
+//!
+//! `Have` goes immediately to at most `URGENT_FANOUT` neighbours, if the blocks are rare or they have little else to
+//! request. Otherwise it waits for `LAZY_HAVE_DELAY`, or an offer that suggests one of its blocks.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,14 @@
 //! Measures the round trip to the neighbours, and adds transfers for the time that blocks and messages spend on the way.
+//!
+//! A host has twelve slots for each direction, and a task uses four to twelve of them
+//! (`tracker/src/session/concurrency.rs`). An upload holds its slot from the `Offer` until the lane's answer, which
+//! takes two round trips besides its bytes, and more while TCP's window opens.
+//!
+//! If the round trip is 8 ms or more, a node therefore adds as many transfers as hold what it moves in four round
+//! trips, up to 36 in all. At 100 Mbit/s and 40 ms, that is about eight blocks of 256 KiB. The round trip is the
+//! shortest time from an `Offer` to its `Want`, or from a `Want` to its block, so queues do not count. A node that has
+//! not uploaded yet also times its `Hello`. The nearest neighbour decides, and the limit on a gateway's transfers
+//! between zones does not grow.
 
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //! A peer sends a requested block as fast as it can, so a download limit acts on the requests. The driver *pays* for
 //! the requested bytes at the limit's rate, while they travel. A block is accepted once it is paid for, and further
 //! requests wait until little is unpaid. The payment for a cancelled request counts for the next one.
+//!
+//! The receiver declines offers while more than a quarter of a second is unpaid. Under an upload limit, a neighbour
+//! gets as many offers at once as the limit lets blocks through in a second.
 
 use dfnode_gossip::{Now, PeerId};
 

@@ -2,6 +2,8 @@
 //!
 //! Only the receiver knows which blocks are in flight to it. If holders retried on their own, about 95% of offers would
 //! be declined when the source is slow.
+//!
+//! After a `Decline`, the holder waits for `Room`, `FULL_BACKOFF` or `NOTHING_BACKOFF`.
 
 use std::time::Duration;
 

@@ -2,6 +2,17 @@
 //!
 //! The first timeout is short, so that other neighbours soon replace a dead one. It follows the round trip and grows
 //! whenever it expires, so that a slow neighbour still delivers.
+//!
+//! | observation | reaction |
+//! |---|---|
+//! | no byte of a block for the neighbour's timeout | The block is requested again, from any neighbour. This one gets one request at a time until it delivers. |
+//! | a silent neighbour | It is not relied on after `QUIET`; if it wants no blocks, after an `AskDigests` unanswered for `IDLE_TIMEOUT` or four round trips. |
+//!
+//! A neighbour's timeout is `IDLE_TIMEOUT` or four round trips of its link. Each expiry multiplies it by four, up to
+//! 16 s, and a quick transfer shortens it again. A transfer may also pause for a quarter of the time that it has run. A
+//! receiver whose blocks do not come repeats `Room`, so that the holder keeps the uploads. Within a zone, a holder that
+//! has two requests and whose last block took `SLOW_BLOCK_TIME` does not get a receiver's last two slots while a holder
+//! that was over four times as fast has useful blocks and no request.
 
 use std::time::Duration;
 

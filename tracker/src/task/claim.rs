@@ -1,6 +1,11 @@
 //! A claim registers for a file before its caller has asked the source, to learn whether this node may probe.
 //!
 //! If so, the caller's own request can bring the file. It is made after the grant, as the rule for versions demands.
+//!
+//! The proxy asks the source for each client of a `--proxy-rule` file. If its node does not know the file, it first
+//! *claims* it: the node registers, and waits up to `CLAIM_TIMEOUT` for a `Welcome`. With the probe lease, the proxy
+//! asks for `MAX_SMALL_FILE_BYTES`, and the node reads that response; the beginning of a longer file counts only if the
+//! rest has the same strong validator. Without the lease, the node sends `Leave`, and the proxy asks for one byte.
 
 use std::time::Duration;
 

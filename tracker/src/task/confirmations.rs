@@ -1,5 +1,10 @@
 //! Gets the [rule for versions](crate::version_rule) the evidence that local callers need: from the coordinator if it
 //! has any, and otherwise from the source.
+//!
+//! A single response, without a strong validator or a length, cannot be validated and is read again when too old. While
+//! other hosts still download it, the caller reads by itself, because a new version would restart them. If the reader
+//! reports no lifetime, like the first 0.1.0, only callers that came before the request share it. In an outage, `get`
+//! receives the newest such response only on a host that has had one; the proxy does on any.
 
 use std::collections::VecDeque;
 use std::time::Duration;

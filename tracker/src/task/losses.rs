@@ -1,4 +1,18 @@
 //! Recovery from lost neighbours, lost blocks and unreachable holders.
+//!
+//! # Reading without a lease
+//!
+//! `Welcome` counts the open leases, at least one while anything wanted is unread. If there are none, and every named
+//! peer is unreachable, isolated or useless, a node reads by itself: after 5 to 8 s, 15 to 18 s across zones, or
+//! `ALL_ISOLATED_AFTER` if it has isolated them all. If all are reachable but none has a missing block, it starts after
+//! 20 to 40 s, because the first 0.1.0 can report a block that it never signed.
+//!
+//! It reads one piece, then doubles up to `MAX_UNLEASED_PIECES`, until a peer helps. It obeys the source's pauses, up
+//! to `MAX_BACKOFF`. For a single response it keeps waiting instead.
+//!
+//! A caller that may not read the source fails after `STRANDED_TIMEOUT` in which no lease is open and no neighbour
+//! sends anything, of this file or another. Waiting for its own limit does not count. A job's copies are exempt,
+//! because they yield.
 
 use std::time::Duration;
 

@@ -3,6 +3,10 @@
 //! Reports travel faster than blocks, so a reader can die as the only holder of blocks that it has reported. The
 //! coordinator would notice only seconds later, when neighbours miss them. It therefore keeps the lease open until the
 //! blocks have spread.
+//!
+//! A reader reports a finished lease until its blocks reach a peer, or for `SPREAD_TIMEOUT`. After `LEASE_TIMEOUT`
+//! without a report, the unread part is leased again, with the blocks that no neighbour had. A reassigned lease
+//! excludes reported blocks, and skips leading ones that the new reader or a live neighbour has.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! One transfer's share of a limit.
+//!
+//! Transfers take turns at a limit, each with the bytes of 5 ms. A source read has one share of the download limit, and
+//! so do all blocks of one task from peers.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -2,6 +2,10 @@
 //!
 //! Each rule has a *common* entry, which is all that releases up to b56eb0df obey. Each owner of a file for `dfnode apply`
 //! that lists the rule has an entry of its own too, and the block ends with the last entry.
+//!
+//! `apply` writes the common entry too, and passes it to the next owner when its own file drops the rule. Releases up
+//! to 0.3.0 also end only that entry, so its end overrules the entry of the owner who wrote it, or those of all owners
+//! if a person did.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

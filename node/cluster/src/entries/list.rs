@@ -2,6 +2,10 @@
 //!
 //! A long list is a chain of pages, each of which names the one before it. So the list can grow while the asking host
 //! reads, and each page can be checked when it arrives, from whichever member.
+//!
+//! At the end the asking host sorts the list, so that jobs of the same files have one list, in memory and on disk. The
+//! states of a growing list share their files in memory, because the allocator would keep the room of a whole copy for
+//! each thread that has made one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

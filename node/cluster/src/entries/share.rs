@@ -1,4 +1,11 @@
 //! A share's entry in the record, and the rule for which shares are in effect.
+//!
+//! The entry of a named share lasts 90 days longer than the share. A name's owner is the user with the earliest claim
+//! among these entries, and that user's three newest unexpired versions are in effect. The host signs a version even if
+//! an operator has moved the name, because an entry that an admin signs again would lose its children. It adds the
+//! operator's key as `moved_by`, which release 0.2.0 ignores, and `access revoke --discard` signs an end for each such
+//! version. Before a node resolves a name, it pulls the record from the host of the newest version that it knows, for
+//! at most a second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,9 @@
 //! Copies a job's files from peers to this host.
+//!
+//! The asking host, on which the job was started, downloads as an ordinary caller, and lists each file's task when it
+//! begins. Each host ranks the matching cards by a hash of host and name. A chosen one registers for the listed tasks
+//! without a caller and without leave to read the source (`node/src/driver/callers/replica.rs`). Later callers are
+//! authorized as ever.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! Surveys pins whose hosts have changed, until they come to rest, even if no user looks.
 //!
 //! The question makes a host decline a job that it cannot accept, and the replies let a pin replace the earlier ones.
+//!
+//! A host that is asked about an unknown job pulls the asker's record, and declines the job if it is still not in
+//! effect. The asking host and a pin's first two hosts ask whenever the chosen hosts change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

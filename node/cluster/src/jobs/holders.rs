@@ -2,6 +2,11 @@
 //!
 //! Peers exchange only one version under a task. So a holder moves its copy to the version's own id, and the host that
 //! has asked fetches it under that id like any other file.
+//!
+//! The host sends `offer-version` to up to 17 of the pin's hosts in turn. A holder signs the digests for the new id,
+//! and replies with the version and the age of its confirmation. The host also asks before it gives out an unconfirmed
+//! version that the pin does not list, in case the held one is newer. For a version that a folder's listing names and
+//! no pin holds, it asks up to 64 members in turn. Releases up to 0.3.0 neither ask nor offer.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,8 @@
 //! Asks the chosen hosts how far they are.
+//!
+//! Progress is not stored. The node that a user asks sends `jobs-here` to the chosen hosts, and the asking host does so
+//! until it writes a preheat's end. A listing thus costs one request to each host that has a part in any job. The
+//! forecast extends each host's rate of the last 20 s.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The members with their names and labels, which each publishes on its gossip card.
+//!
+//! A card arrives later than its member, so a new job first waits up to `CARD_TIMEOUT` for the cards and labels of
+//! newcomers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

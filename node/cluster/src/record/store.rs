@@ -1,4 +1,9 @@
 //! Owns this host's copy of the record. Every change passes here, and so reaches the audit log and the disk.
+//!
+//! `RecordStore::commit` writes a command's entries to the disk before they take effect, so a command that cannot be
+//! saved fails and changes nothing. Removals and the ends of pins and shares take effect anyway, because they make room
+//! on the disk; their error says so. Members' entries are saved within a second, and before a host reports a replica as
+//! ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

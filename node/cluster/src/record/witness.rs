@@ -1,4 +1,8 @@
 //! A second opinion on the time, so that a wrong clock makes the record forget nothing. It does no I/O and reads no clock.
+//!
+//! An entry whose `until` has passed has no effect and does not spread. It stays on the disk, and returns if the clock
+//! goes back. The node forgets it when a second time has passed `until` too. That time is saved with the record, and
+//! follows the wall clock at no more than 9/8 of the monotonic clock's speed.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Asks the members before a user claims a name, so that no single clock decides who owns it.
+//!
+//! Before a host claims a name, it pulls the records of up to four members and reads their clocks. Unless most hosts
+//! are up and agree, it adds 2^52 to the claim's time, so that the claim loses against a witnessed one in every
+//! release. The next version asks again, and takes that mark off unless another user has claimed the name.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
 //! Chooses the key of a new share, and the shares that it ends. It does no I/O and reads no clock.
+//!
+//! A share's key begins with a random name for the daemon's run, so a host that was restored from a backup cannot
+//! overwrite a share that it has forgotten. A new version comes with the ends of those that it displaces. Once a run
+//! has written 64 ends, new shares take the keys of the oldest, so frequent versions do not fill the record. An end has
+//! its share's number plus one, and so cannot hit a later share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

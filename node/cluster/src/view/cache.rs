@@ -1,4 +1,6 @@
 //! Keeps costly lists and the cluster's replies for a few seconds, and bounds the questions that run at once.
+//!
+//! Replies to HTTP clients are kept for 2 s, above 250 hosts for 5 s, and above 2,500 for 10 s.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,16 @@
 //! What members are asked, and the reply that merges.
+//!
+//! A summary has sums, and lists of which a merge keeps the first rows. One for the overview has at most 56 kB, and any
+//! other 200 kB; a node drops rows until that holds. A text has at most 400 bytes, and loses its control characters
+//! when it is read.
+//!
+//! | question | rows | exact |
+//! |---|---|---|
+//! | overview | 32 problems, 8 downloads, 16 hosts that are down | the sums; a row lacks the hosts whose own lists cut it |
+//! | loads | one for each host of a page, which the asker takes from its roster | yes |
+//! | content | the first names after a cursor | yes: a page ends where the shortest one does |
+//! | downloads | those that have run longest, then the latest | as the overview |
+//! | download | 48 hosts with a map of 96 slices | the sums, and the copies of each slice |
 
 use dfnode_gossip::PeerId;
 use serde::{Deserialize, Serialize};

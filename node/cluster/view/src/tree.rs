@@ -5,6 +5,11 @@
 //!
 //! A slow reply may mean a dead member or a dead descendant, but only a running member completes a handshake. The node
 //! therefore dials further members of a range until one has, and asks only that one.
+//!
+//! Without a handshake after 200 ms, the node dials two more members of the range, then four, and asks the first that
+//! connects. It does so at once after a refusal. The root waits 1.8 s, and each level a fifth less. A member that dies
+//! between its handshake and its reply takes its range along, and the reply names those hosts as silent. A host that
+//! its parent does not know yet is missing. Members whose card has no version are too old, and are not asked.
 
 use std::collections::VecDeque;
 use std::time::Duration;

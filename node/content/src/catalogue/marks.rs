@@ -1,6 +1,9 @@
 //! Marks the names of images and models that were removed or only asked about, until a download or a job wants them.
 //!
 //! A marked name is not listed and needs no file. Its entry stays, so that a block still finds the digest of a tag.
+//!
+//! A job that has ended does not bring back what was removed after its start. A branch that was only asked about does
+//! count if its cached files have no other name.
 
 use std::io;
 

@@ -10,6 +10,33 @@
 //! - `rule` decides what a name means while its source is down.
 //! - `groups` lists the cached files by target.
 //! - [`notes`] is the part that members share. Unlike the entries, it answers callers while a source is down.
+//!
+//! # What writes an entry
+//!
+//! | route | what the node records |
+//! |---|---|
+//! | `get` of a folder or model | each page that the node lists for the command, before any filter applies |
+//! | `get` or the proxy, for a hub's file | the commit of the branch, and the file's task |
+//! | a hub's client | a repository's description, and a recursive list of its files |
+//! | an S3 client | each page of a listing that leaves out no file, with root as its witness |
+//! | an engine, or a job that reads an image | the digest of the tag, and the parts of each manifest |
+//! | a job, on each host that holds it | the version of each name, from the field `resolved` of the job's feed, and its files |
+//! | the start of a daemon | cached manifests that have no entry, with their tags from the notes |
+//!
+//! A single file of a web server or store needs no entry, because its name leads to its task and the cache keeps its
+//! URL. Shares are in the record. `ls` groups any other file by its URL. That covers folders that the node did not
+//! list: those of `file://` and helpers, of S3 clients without a node key, and of a `get` without a daemon. A search of
+//! the cache for such a URL looks at every task, unless a Bloom filter in the store rules the URL out.
+//!
+//! # Whose entry counts
+//!
+//! No request can write an entry. The node records only what a source has told it, and a page of a listing only if the
+//! page before it named its cursor. Each entry has a *witness*: the endpoint, the user who chose it, and whether the
+//! request had credentials. Entries of different witnesses never replace each other.
+//!
+//! `has` uses the newest entry that the asker may see and that comes from the endpoint which the asker's own download
+//! would use. If the asker names no endpoint, its own entries count too, and so do those of root, the proxy and jobs.
+//! The name of an image contains its registry, so images have only one witness.
 
 mod entry;
 mod groups;

@@ -1,4 +1,7 @@
 //! Remembers the versions that callers got past the cache, so that an outage does not bring older ones back.
+//!
+//! A direct download is not cached, so the node remembers its version and time, for 4,096 files, and gives out no
+//! unconfirmed version that may be older. A crash loses the entries since its start.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

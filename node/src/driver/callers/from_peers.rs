@@ -1,5 +1,18 @@
 //! Streams a version that the cache has no room for: from this host's blocks and its peers', and from the source only
 //! where those are missing or slow.
+//!
+//! Each block comes from this host's files if they have it, and otherwise from a peer of any release. The last bytes
+//! follow only after any digest of the whole file has matched. After a mismatch, the host reads that version from the
+//! source.
+//!
+//! | a stream that has begun | reads the source |
+//! |---|---|
+//! | the coordinator knows nobody with the next block, or no neighbour has it or downloads for 3 s | from the next byte, until a neighbour can supply it or the cache has room |
+//! | the host gets less than 25 MB/s from peers, and the rest would take over 7 s | a 400th of the rest as a trial, and all of it if growing trials are twice as fast |
+//! | a neighbour offers the next block, but sends nothing for 30 s | from the next byte |
+//!
+//! The peers go on beside such a read, which ends if they get 16 MiB ahead. If the source cannot continue the version,
+//! the caller starts over with the source alone; slow peers cause that only below 1 MB/s.
 
 use std::ops::Range;
 use std::time::Duration;

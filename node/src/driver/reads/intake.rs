@@ -2,6 +2,9 @@
 //!
 //! Each open response costs memory. If this host is the limit, further ones gain nothing, so new files wait in line. If
 //! the sources are the limit, the line moves on.
+//!
+//! While 128 reads are open and the host's disk or processors are the limit, a probe waits in line, for up to four
+//! minutes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

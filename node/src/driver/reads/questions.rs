@@ -2,6 +2,10 @@
 //!
 //! One request serves as both authorization and validation: a validation lease that arrives just after an authorization
 //! request reuses it ([`SharedCheck`]).
+//!
+//! A validation is a GET of one byte, or a HEAD for a public file without ranges; the node compares validator and
+//! length. It has no condition, because some stores answer 304 before they check rights, and a 304 to a date means only
+//! "not newer". Every hop of a redirect counts, with its lifetime (`Cache-Control`, `Expires`, `Age`) and `Vary`.
 
 use std::time::Duration;
 

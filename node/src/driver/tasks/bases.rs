@@ -1,4 +1,15 @@
 //! Chooses the earlier version against which a download asks for deltas, and finds the one that a peer names.
+//!
+//! The base is the first of these that is complete on the host, has over 256 KiB, and that all of the task's callers
+//! may read:
+//!
+//! 1. The task that all callers name as the predecessor (`Fetch::after`), such as a share's last version.
+//! 2. The version that the same task had before.
+//! 3. The last content of the same file at a hub, in any revision.
+//!
+//! A base counts as just used, but is evicted if a download needs its room; blocks then travel whole. After the
+//! download, a task's own earlier version stays as *superseded*, out of every caller's reach, until no peer has asked
+//! for a delta for five minutes. If it lies in a replaced output, the node holds that file open for so long.
 
 use std::collections::BTreeMap;
 

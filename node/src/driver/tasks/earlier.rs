@@ -1,4 +1,9 @@
 //! Records when a version was confirmed, and keeps an earlier one while it is held or its successor is not whole.
+//!
+//! The previous version, if complete and public, stays until its successor is complete. It is the first to be evicted,
+//! unless it is the base of deltas. A caller gets it, unconfirmed, if the successor cannot be had and the source has
+//! named none since the caller came. A refusal of a caller without credentials removes both from that node, or makes
+//! them private if they are held.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,10 @@
 //!
 //! The index lists its signed blocks anyway, so a killed node keeps them. That is safe after a power cut too, because
 //! every block is compared with its digest after a restart.
+//!
+//! A new file of at least 64 MiB is *fresh* and not synced for 3 s, plus up to 17 s in proportion to its progress. A
+//! whole, signed file of at most 256 KiB is written back by the kernel, usually within 30 s. It is synced if it is
+//! held, is still in use at its commit, or has no validator, like a share.
 
 use std::time::Duration;
 

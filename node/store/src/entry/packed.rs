@@ -1,4 +1,7 @@
 //! The packed form of a whole file that nothing is using.
+//!
+//! Any access opens such a file again, without reading the disk. It keeps its verification, digests and freshness
+//! evidence. A partly cached file stays open.
 
 use std::path::PathBuf;
 use std::sync::Arc;

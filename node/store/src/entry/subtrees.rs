@@ -2,6 +2,8 @@
 //!
 //! BLAKE3 is a tree over the file. The writer hashes each block's subtrees from memory, so only their merging is left
 //! when the last block arrives.
+//!
+//! Idle writers help when the writer is behind. Only after a restart is the digest computed from the file.
 
 use std::collections::BTreeMap;
 

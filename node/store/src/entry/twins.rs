@@ -1,4 +1,11 @@
 //! The outside files of one task. A reference has several if users share equal files, and any of them can give a block.
+//!
+//! If users share equal files, the task refers to up to 16 of them, and reads each block from one in which it is
+//! intact. They all stay open for as long as the task is a reference. The log names a changed file once. When one of
+//! them is deleted, the cache takes the content, and a node that stops finishes that first, unless its service manager
+//! kills it. If the cache has no room, the deleted file stays open until the node stops. One that is larger than the
+//! cache gives way to an equal file that only its own owner can write to. A held task never gives up its copy in the
+//! cache for a reference.
 
 use std::fs::File;
 use std::ops::Range;

@@ -4,6 +4,17 @@
 //! file's [`Stamp`] is checked before each write and each use. Blocks from before a restart are verified against their
 //! signed digests on first use. Verifications also expire, because a disk can corrupt data silently. A block without a
 //! digest is accepted: only the digest of the whole file, if there is one, can check it.
+//!
+//! A verification lasts an hour. For a small file the limit is 20 s, because no sync reports a failed write. Blocks are
+//! verified 8 MiB ahead of the caller. A damaged or unreadable block is fetched again. So is a file that the node
+//! cannot open even after restoring its mode; that file moves to `unreadable/TASK`, and is deleted within a minute
+//! unless a hold still lacks its content. An unreadable index is a disk error.
+//!
+//! A held file keeps its unreadable blocks, because it may be the only copy. It is not ready until they can be read
+//! again.
+//!
+//! Only a whole-file digest, a receiving peer or the next verification finds a foreign write at the same instant as the
+//! node's.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};

@@ -1,4 +1,6 @@
 //! Gives a held file a further name, so that a volume needs no second copy of it.
+//!
+//! The store therefore never reuses a file for another version.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

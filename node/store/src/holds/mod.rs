@@ -2,6 +2,25 @@
 //!
 //! The store reads them before it evicts anything, so they count in every process that opens it. It never ends one by
 //! itself. A hold only keeps what is there; `secure.rs` makes sure that the content itself is on the disk.
+//!
+//! A task stays until its last hold has ended. It is closed and packed like any idle file, and holds of the same tasks
+//! share one list in memory.
+//!
+//! | event | a held task |
+//! |---|---|
+//! | the quota shrinks, `--cache-ttl` passes, the disk fills, or somebody runs `rm` | stays |
+//! | the source has a newer version | stays held under its version id, where every host can fetch it |
+//! | the newer version is whole on this host | stays if it belongs to a pinned folder with an exact listing; any other pin secures the newer version, and then saves a hold that names it |
+//! | the source has other content for the headers that a user gave to `get` | is unchanged if it is public, and that user gets a private task |
+//! | the newer version is private | stays held, if it is public |
+//! | somebody deletes or shortens its file in the cache's folder | is copied again within 30 s, if its job has at most 1,000 files; otherwise when it is read |
+//! | its bytes change in any other way | is copied again when it is read, or before the host acknowledges another job that needs it |
+//! | the source refuses a caller without credentials | stays, and that version is private on this host from then on; a coordinator that is newer than 0.2.0 then calls it private too |
+//! | the source refuses only a request with the caller's own headers | is unchanged |
+//! | a caller expects another digest | is unchanged |
+//! | the index is damaged | is restored from the spare index |
+//! | both indexes are damaged | keeps its file, but is not served until it is copied or shared again |
+//! | its referenced file cannot be opened at a start | is not served, and the next start tries again |
 
 mod changes;
 mod file;

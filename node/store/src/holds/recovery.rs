@@ -1,4 +1,9 @@
 //! Reads the holds at a start. Whatever may have been promised, but has no readable hold, becomes [`UNCLAIMED`].
+//!
+//! Sometimes the store cannot know what was promised: a hold's file is damaged, or a release without holds has used a
+//! data folder that has a cluster's record. It then puts all of its tasks under the hold `unclaimed`. It does the same
+//! for tasks that are in the spare index but have lost their hold. The next daemon ends that hold, once it has made the
+//! holds that the record demands. Until then, a `get` without a daemon cannot evict those files.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,9 @@
 //! Makes held content fit to be acknowledged: out of users' reach, verified, synced, and listed in two indexes.
+//!
+//! Before a holder acknowledges anything, it calls `secure`. That copies callers' outputs into the cache, and
+//! references too if the holder asks for it. It then verifies the cached blocks, syncs the files, commits the index,
+//! and copies the tasks' rows to the spare index. For a reference it syncs the user's file and the record of its path.
+//! On a full disk it fails after one attempt.
 
 use std::fs::File;
 use std::io;

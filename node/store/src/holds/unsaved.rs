@@ -1,4 +1,8 @@
 //! A hold that exists only in memory.
+//!
+//! A pin that is still being read, a share that is being offered and a volume that is being downloaded have an *unsaved
+//! hold*. It prevents eviction and `rm` alike. Only root and operators see an offered file in listings, because its
+//! address lets anybody read it, and the command may still fail.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -5,6 +5,10 @@
 //! notes with one name, the one with the higher [number](Note::numbered) counts, and else the younger.
 //! Notes are hints: they are lost when their writers and keepers are.
 //! Only the notes that a job carries are on every member, for as long as the job is.
+//!
+//! A topic has four keepers. If an outage needs a note that they lack, a node asks up to 60 further members. A member
+//! that has left a request unanswered gets only 50 ms for those of the next 10 s. A node keeps 16,384 notes of its own,
+//! and as many for others.
 
 pub mod book;
 

@@ -2,6 +2,11 @@
 //!
 //! The digests cannot decide that. A user could share a guess of a file that only the node may read, make the path lead
 //! there, and learn from the next download whether the guess was right.
+//!
+//! After a restart, the file at a recorded path must have the same owner, and must not be on FUSE. It must also have
+//! the same inode, or else, as after a restore, the same mode and time and no user's link in its path. Release 0.2.0
+//! records only the path. That path must have no link, and must not lead to a private file that another user may have
+//! moved there since.
 
 use std::fs::{self, File, Metadata};
 use std::io;

@@ -1,4 +1,21 @@
 //! Writes a task's blocks into a caller's draft instead of the cache.
+//!
+//! A daemon writes a whole file of at least 64 MiB straight into the nameless draft of its only caller, if that is on
+//! the cache's file system (ext4, XFS or tmpfs). `large_outputs` counts why it did not. `node/api/src/get/output.rs`
+//! describes the exchange. Before `get` names the draft, it flushes any holes that the kernel has left on disk.
+//!
+//! A draft on another ext4, XFS or tmpfs is written only if the cache cannot make room, and the file is smaller than
+//! the free space of the cache's disk. The store forgets such an output five minutes after its last use, and at a
+//! restart.
+//!
+//! | event | the store |
+//! |---|---|
+//! | `get` succeeds | releases the reservation, and within a second the blocks that arrived before the draft; holds at most 128 outputs, and evicts the least recently used |
+//! | another local caller comes | copies the blocks that it wants into the cache |
+//! | the output is deleted, or `get` fails | copies all blocks, within the quota, and closes the file |
+//! | the node stops | copies from drafts for at most 10 s |
+//! | the node is killed | loses the blocks in drafts |
+//! | the node starts | opens the outputs that its user can read, and forgets the others |
 
 use std::fs::File;
 use std::ops::Range;

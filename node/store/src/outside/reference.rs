@@ -1,4 +1,19 @@
 //! Turns a file that exists already into a task that its digest names, without a copy.
+//!
+//! `HashedFile::of` reads it once, and `offer_file` in `node/src/ops/layers.rs` makes it the task that its SHA-256
+//! names. A whole copy in the cache with the same blocks keeps its version, and frees its space once nobody reads it.
+//! Otherwise the node signs the blocks as a version without a source. A reference takes no quota, is not evicted, and
+//! is opened again after a restart without hashing.
+//!
+//! Within a second of the file's deletion or a damaged block, the store closes it. It first copies the content into the
+//! cache if that is held or in use, was used within an hour, or was ever used and fits the free quota.
+//!
+//! A share is a reference too, under the task of its address (`node/src/ops/shares.rs`). Shares leave a quarter of the
+//! references free, and are copied beyond that. A local caller gets the verified blocks of such a share through a pipe,
+//! or in an unlinked file if it accepts no pipe (`node/src/driver/callers/referenced.rs`). Only for jobs, volumes and a
+//! range with a digest are they copied into the cache.
+//!
+//! References may use a quarter of the process's descriptors, and at most 1024.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -2,6 +2,12 @@
 //!
 //! The first blocks wait in memory until the caller has answered. If a block must go into the cache after all, the writer
 //! reserves the space then, and fails the task if there is none.
+//!
+//! A large output takes a reservation only if that evicts nothing. Otherwise its first blocks wait in memory for the
+//! draft, for at most 10 s, and the store reserves the space only if a block must go into the cache after all. A file
+//! of at least 1 MiB is written in the same way if the cache cannot make room for it. An output that takes no space is
+//! not evicted for space. While a download has no reservation, further callers get a stream of the draft's verified
+//! blocks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

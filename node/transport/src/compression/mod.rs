@@ -3,6 +3,35 @@
 //! The first node that sends a block compresses it into a zstd *frame*. Receivers keep the frame and pass it on as it
 //! is. Digests are always those of the plain bytes. A [delta](DeltaRequest) is a frame too. A small one is used on
 //! any link, and large ones only while they save more time on the link than it takes to make them.
+//!
+//! # Compression
+//!
+//! Blocks are compressed with zstd at level 1. Digests, cache, output and rate limits use the plain bytes, so all nodes
+//! share one copy.
+//!
+//! - **When.** A node compresses while its uploads together run below about 1.3 Gbit/s, counting only time on the wire.
+//!   The first blocks travel plain, as does one that is under 32 KiB or shrinks by less than a tenth.
+//! - **Sampling.** After six blocks of a file in a row do not shrink, only one in 24 is tried, until one does.
+//! - **Passing on.** Receivers pass on the first sender's frame. A node keeps frames for its latest 64 MiB of plain
+//!   bytes, under the digest of what they decode to, so a wrong one never spreads.
+//! - **Cost.** Compressing and decoding each add a pooled buffer, a zstd context and a trip to a blocking thread, on up
+//!   to half of the processors. The compressor copies its result once.
+//! - **Always plain** are blocks over QUIC or `dfnode-lane/1`. A node with `--no-compression` still accepts compressed
+//!   blocks, so set it everywhere.
+//!
+//! # Deltas
+//!
+//! A delta is made once, passed on without a read of either version, and checked against the signed digest of the plain
+//! bytes. An unchanged block takes under 100 bytes.
+//!
+//! - **When.** A delta *pays* if it has at most a quarter of its block's length, or if the link would need longer for
+//!   the saved bytes than one processor needed to make it. After six blocks in a row whose deltas do not pay, the
+//!   sender tries only one in 24, and those that match the base at four short places. A delta of over a sixteenth of
+//!   its block must be a tenth shorter than the compressed block. The first blocks wait for the lane. Whatever rules
+//!   out compression rules out deltas.
+//! - **A wrong base.** The sender verifies the old bytes; the receiver verifies only the result. After a mismatch of a
+//!   delta that it asked for, it blames nobody and asks for the whole block, and after 32 it asks for no more deltas.
+//! - **Memory.** A kept delta counts with twice its length, and at least 32 KiB, among the 64 MiB of frames.
 
 pub(crate) mod delta;
 mod frames;

@@ -6,6 +6,10 @@
 //! needs no admission of its own. A lane ends with its link.
 //!
 //! The TLS handshake selects the protocol: [`framed`], or [`v1`] with the first release and for standard TLS.
+//!
+//! The receiver discards an unwanted block's bytes. A sender that hears nothing on the link for 150 ms sends a
+//! keep-alive. A link's first blocks wait 300 ms for a lane. QUIC streams carry the blocks in flight on a broken lane,
+//! and all for a minute after a lane fails.
 
 mod cipher;
 mod connection;

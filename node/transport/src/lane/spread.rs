@@ -2,6 +2,11 @@
 //!
 //! One lane keeps one processor busy at each end, which carries about 1.3 GB/s. On a slower path further lanes would only
 //! delay each other's blocks, so they exist only while the first one is fast.
+//!
+//! While a link's first lane carries more than 500 MB/s, the sender opens another, and each free lane takes the next
+//! block. A host uses one lane for every four of its processors, and at most four. A further lane closes when it
+//! carries less than 70 MB/s, because on a slow path lanes only delay each other's blocks. If one breaks, its blocks
+//! are sent again over the link.
 
 use std::thread::available_parallelism;
 use std::time::Duration;

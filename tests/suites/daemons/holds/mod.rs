@@ -2,6 +2,23 @@
 //!
 //! A seed makes a [`story`], which is [played](play) on a cluster of its own with the commands of users. The
 //! [`ledger`] notes what those have acknowledged, and the [`judge`] compares the healed cluster with it.
+//!
+//! With `DFNODE_FULL=1` the test plays 300 histories, and 12 without the variable. Each has three or four daemons of
+//! the cluster in one process. Users share, move names, pin, unpin, edit, delete and download, and an operator changes
+//! the size of the caches. Trainers publish with `--keep`, with too little room, and while a replica is away. Meanwhile
+//! hosts are killed, cut off, restored from old folders and filled up, and get wrong clocks and damaged records. Then
+//! all faults end, and `suites/daemons/holds/judge.rs` applies the four rules in its first lines. It knows only what
+//! the commands have printed, and which versions the logs say have made room.
+//!
+//! A violation prints its seed, and names a folder with the history and the hosts' logs. The seed fixes the steps, but
+//! neither their timing nor the hosts that are chosen for a copy. All commands run as one user and one after another,
+//! the files are small, and only one clock is wrong at a time.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `DFNODE_HOLDS_SEED=7` | only this history, or the first of several |
+//! | `DFNODE_HOLDS_HISTORIES=50` | the number of histories |
+//! | `DFNODE_HOLDS_AT_ONCE=20` | the number that run side by side |
 
 mod judge;
 mod ledger;

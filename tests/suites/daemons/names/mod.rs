@@ -2,6 +2,23 @@
 //!
 //! A seed makes a [`story`], which is [played](play) on a cluster of its own with the commands and clients of users.
 //! The [`ledger`] notes what those have acknowledged, and the [`judge`] compares each outage with it.
+//!
+//! With `DFNODE_FULL=1` the test plays 300 histories, and 10 without the variable. Each has one tag, branch or folder,
+//! and three daemons of the cluster in one process. The name moves and rolls back. Users load all of it or a part, with
+//! `get` or through the proxy. Operators pin, filter, pin again, preheat, unpin and remove, and some pins fail halfway.
+//! Hosts restart, are killed or cut off, and get wrong clocks. Twice the source fails, and every host is asked for the
+//! name. `suites/daemons/names/judge.rs` applies the rules in its first lines to the bytes that the callers got.
+//!
+//! A violation prints its seed and its steps, and names a folder with the commands and the hosts' logs. The seed fixes
+//! the steps, but not their timing. All content is public, the name never moves during a download, only one host is
+//! away at a time, and that host makes no jobs.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `DFNODE_NAMES_SEED=7` | only this history, or the first of several |
+//! | `DFNODE_NAMES_HISTORIES=50` | the number of histories |
+//! | `DFNODE_NAMES_AT_ONCE=20` | the number that run side by side |
+//! | `DFNODE_NAMES_PROGRAM=PROGRAM` | another dfnode binary, by its absolute path; its clocks stay right, and a cut stops it |
 
 mod content;
 mod judge;

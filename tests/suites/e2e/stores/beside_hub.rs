@@ -1,4 +1,10 @@
 //! dfnode beside `huggingface_hub`. The scripts in `beside_hub/` run a hub, nodes and clients on one host's loopback.
+//!
+//! One test compares `/hf` and `get --hub-cache` with `huggingface_hub` 0.36 and the current version, on 5,000 random
+//! repositories and behaviours of the hub. Each repository has its seed in its name, and `DFNODE_RANDOM_SEED` sets the
+//! first. Another counts the hub's requests for a model of 2 GB on four nodes, and needs 16 GB of disk. The third meets
+//! a rate limit of five minutes at each step of a download. Without `DFNODE_FULL=1` they have 100 inputs, 12 MB and
+//! 9 s.
 
 use std::time::Duration;
 

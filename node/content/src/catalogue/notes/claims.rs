@@ -1,6 +1,9 @@
 //! Stores the [claims](Claim) of a tag, branch or folder, which are all that the rule reads about its versions.
 //!
 //! Each claim has a *plain* note beside it, without a number, which is all that releases up to b56eb0df read and write.
+//!
+//! A host that sees a version reads the keepers' claims in the background, and gives that version a higher number than
+//! any other. A job adds 2^24, so only a host that knew of the job can outrank it.
 
 use std::cmp::Reverse;
 use std::time::Duration;

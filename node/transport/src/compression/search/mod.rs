@@ -1,9 +1,23 @@
 //! Finds where the bytes of a block lay in the base, without knowing any file format.
 //!
-//! A *shift* is a byte's offset in the base minus its offset in the new version. The search first looks around likely
-//! shifts: those of the nearest blocks, none, and the difference of the two lengths. For what is left, it asks the
-//! [`Samples`] of the whole base. Bytes count as found if most of them are equal, because retrained weights have no long
-//! equal runs.
+//! A *shift* is a byte's offset in the base minus its offset in the new version. The search tries likely shifts,
+//! and then the [`Samples`] of the whole base. Bytes count as found if most of them are equal.
+//!
+//! A longer header or file name moves all later bytes of a checkpoint, and `torch.save` may move each tensor by another
+//! shift. Hashes of chunks would not help, because with 2 % of the values changed, equal runs have about 100 bytes.
+//!
+//! 1. The sender tries the likely shifts: those of the nearest blocks that it has found, zero, and the difference of
+//!    the two lengths. It follows a shift while three bytes in four are equal. Where many differ, it looks up keys
+//!    of eight bytes within 32 KiB of that place, and changes to a shift that fits much better.
+//! 2. It compares what is left with samples of 64 bytes from all over the base. There are about two for each block, but
+//!    at most 4096, so in a file of over 16 GiB only some blocks contain one. A sample that it finds gives another
+//!    shift to try. One search reads samples for at most 20 ms, and later searches reuse them.
+//! 3. A range without a match takes the likely shift with the most equal bytes, if those are over a fifth. This
+//!    serves values that have all changed a little. Otherwise the range counts as new.
+//!
+//! If less than a sixteenth of the block is found, the sender gives up before it verifies any old byte or compresses a
+//! difference. A range that has moved far by itself and contains no sample travels as new bytes. The search reads
+//! unverified bytes, but the delta is made of verified ones.
 
 mod index;
 mod samples;

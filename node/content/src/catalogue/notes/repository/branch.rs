@@ -3,6 +3,10 @@
 //! A caller that asks file by file wants what is cached of the pinned commit, or else of the fullest. If that commit is
 //! whole, it also wants the files that were added since. Any whole commit qualifies. A README, a licence or a picture
 //! counts only for a client that lists the model.
+//!
+//! When a branch moves, the node lists its commits once, unless a member has done so. Clients do not ask again for
+//! unchanged files, so a host that notes a listing also copies the `file` notes with the same path and digest to the
+//! new commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
