@@ -3,7 +3,7 @@
 //! The store serializes its own types, defined in [`v1`]. Changing a tracker type therefore cannot alter stored bytes;
 //! it causes a compile error in the conversions instead.
 //!
-//! There are two ways to store something new; docs/reference/compatibility.md says when to take which:
+//! There are two ways to store something new; docs/internals/compatibility.md says when to take which:
 //! - A record of a new [`Kind`], in a table of its own, as [`BegunRecord`] is. Older releases ignore the table, and
 //!   everything else stays as it is.
 //! - The next version of a kind: raise its [`Record::VERSION`], and let [`Record::from_body`] read both. Releases that
