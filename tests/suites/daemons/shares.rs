@@ -343,7 +343,7 @@ fn a_version_on_another_host_needs_an_operator_to_end() {
     let (_, token) = start_with_operator(&cluster);
     let [own, _] = move_name(owner, other, &token);
     let refused = owner.run(&["unshare", NAME]);
-    let is_told = refused.stderr.contains("shared a version on another host");
+    let is_told = refused.stderr.contains("was shared on another host");
     assert!(refused.code == REFUSED && is_told, "{refused:#?}");
     owner.ok(&["unshare", &own]);
     owner.ok(&["unshare", NAME, "--access-key", &token]);

@@ -179,7 +179,7 @@ fn an_unnamed_upstream_hub_gets_no_token() {
             format!("get hf://team/{name} -o {output}"),
             format!("has hf://team/{name}"),
             format!("get hf://team/{name} --hub-cache -o hub"),
-            format!("pin hf://team/{name}/config.json --wait"),
+            format!("pin hf://team/{name}/config.json --hosts=1 --wait"),
         ] {
             run(&line).expect_success(&line);
         }

@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn a_forgotten_unit_is_reported() {
         for (text, count) in [
-            ("cache-size = 500\nkeep-free = '20'\ntotal-limit = 100", 3),
+            ("cache-size = 500\nkeep-free = 200\ntotal-limit = 100", 3),
             ("cache-size = 5000000\nkeep-free = 0\nshare-space = '5%'", 0),
         ] {
             let values: NodeArgs = toml::from_str(text).unwrap();

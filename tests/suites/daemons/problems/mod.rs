@@ -58,6 +58,8 @@ fn every_kind_has_a_row_and_an_alert() {
 fn a_host_that_leaves_is_no_problem() {
     let cluster = Cluster::start(&[""; 2]);
     let [node, leaving] = cluster.each();
+    // The log compares the members from time to time.
+    wait_until("the arrival", || node.log().contains("a host is up"));
     leaving.stop();
     wait_until("the goodbye", || node.log().contains("a host has left"));
     let file = cluster.source.publish("file", b"data");
