@@ -68,6 +68,12 @@ pub(super) async fn find(
     }
 }
 
+/// Whether this is a pod of the chart, and the cluster's DNS does not work.
+pub async fn lacks_cluster_dns() -> bool {
+    static NAMES: LazyLock<Names> = LazyLock::new(Names::default);
+    *IS_IN_POD && is_cluster_dns_down(&NAMES).await
+}
+
 async fn is_cluster_dns_down(names: &Names) -> bool {
     let down_at = *DOWN_AT.lock();
     if down_at.is_some_and(|at| at.elapsed() < DOWN_TIME) {

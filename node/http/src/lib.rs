@@ -29,7 +29,7 @@ mod direct_rule;
 mod drain;
 mod engine_certificates;
 mod health;
-mod host_dns;
+pub mod host_dns;
 mod host_pattern;
 mod http2;
 mod http_proxy;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use dfnode_api::get::PeerView;
 use dfnode_http::Body;
+use dfnode_http::host_dns::lacks_cluster_dns;
 use http_body_util::{BodyExt as _, Full};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode, Uri};
@@ -62,7 +63,10 @@ pub(crate) async fn health(_: Arc<Operations>, _: Uri) -> Answer {
 pub(crate) async fn readiness(node: Arc<Operations>, _: Uri) -> Answer {
     let why_not = if node.stopping.is_cancelled() {
         "stopping"
-    } else if !node.joined.is_cancelled() && has_failed_to_join(&node).await {
+    } else if !node.joined.is_cancelled() && has_failed_to_join(&node).await
+        // The pods of the cluster's DNS may be waiting for this one.
+        && !lacks_cluster_dns().await
+    {
         "cannot join the cluster; `dfnode status` says why"
     } else if node.view(Viewer, ShowStatus).await.ready {
         return line(StatusCode::OK, "ready");

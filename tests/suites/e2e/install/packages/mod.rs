@@ -46,7 +46,12 @@ impl Scene {
 
     /// Runs `packaging/build` with `args`.
     fn with_packages(args: &[&str]) -> Self {
-        let mut lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+        Self::on_link(Shape::Unshaped, args)
+    }
+
+    /// Like [`Self::with_packages`]. Only a shaped link can be reshaped.
+    fn on_link(link: Shape, args: &[&str]) -> Self {
+        let mut lab = Lab::new(1, link, Shape::Unshaped);
         let registries = Registries::open(&mut lab);
         let storage = registries.storage();
         let image = storage.image("test/one", storage.layers(1, &[1 << 20]));

@@ -25,7 +25,7 @@ fn ten_restarts_break_no_download() {
     let Some(_turn) = share_turn(&Scene::programs(&["dpkg-deb", "python3"])) else {
         return;
     };
-    let scene = Scene::with_packages(&["deb"]);
+    let scene = Scene::on_link(SLOW, &["deb"]);
     let hub = Store::start(&scene.lab, Kind::StandIn("hf"));
     let host = Systemd::boot(&scene);
     host.sh(&format!(
