@@ -25,7 +25,7 @@ cluster:
   blocks: []
   # Live settings, such as `total-limit: 100M`.
   settings: {}
-  # A Secret of the type docker-registry, with the logins for the pins' images.
+  # A Secret of the type docker-registry, with the logins for pinned and blocked images.
   pullSecret: ""
   # A Secret with variables, such as HF_TOKEN, AWS_SECRET_ACCESS_KEY or DFNODE_ACCESS_KEY. Its entries are also files
   # in /etc/dfnode-env.

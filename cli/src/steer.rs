@@ -80,16 +80,24 @@ async fn located(rule: String) -> String {
     located.filter(|it| *it != url).map_or(rule, String::from)
 }
 
+/// This user's login for the registry, if the rule names an image's tag.
+async fn login_for_tag(rule: &str) -> Option<RegistryLogin> {
+    let Ok(Target::Image(image)) = rule.parse() else {
+        return None;
+    };
+    if !rule.ends_with(&format!(":{}", image.reference())) {
+        return None;
+    }
+    Some(StoredLogin::find(&image).await.login).filter(|it| *it != RegistryLogin::Anonymous)
+}
+
 /// Fails if a host refuses the block. A host that is down or silent obeys it when it is back.
 async fn block(steer: &Steer, rule: &str, reason: &str) -> Result<Exit, Failure> {
-    let mut login = None;
-    if let Ok(Target::Image(image)) = rule.parse()
-        && rule.ends_with(&format!(":{}", image.reference()))
-        && steer.check_trust().is_ok()
-    {
-        login = Some(StoredLogin::find(&image).await.login)
-            .filter(|it| *it != RegistryLogin::Anonymous);
-    }
+    let login = if steer.check_trust().is_ok() {
+        login_for_tag(rule).await
+    } else {
+        None
+    };
     let request = |login| AddBlock {
         rule: rule.to_owned(),
         reason: reason.to_owned(),

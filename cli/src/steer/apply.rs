@@ -20,7 +20,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::{jobs, located, progress};
+use super::{jobs, located, login_for_tag, progress};
 use crate::args::{ApplyArgs, JobArgs};
 use crate::client::{self, Steer};
 use crate::exit::{Exit, Failure};
@@ -39,6 +39,8 @@ const MAX_STARTING: usize = 8;
 const START_TIMEOUT: Duration = Duration::from_mins(10);
 /// A node that is alone may still be joining for this long, and lack the cluster's record.
 const JOIN_TIME: Duration = Duration::from_secs(20);
+/// How long credential helpers may delay the blocks.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often `--watch` looks whether a Secret has changed.
 const SECRET_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -70,6 +72,20 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
     request.is_dry_run = args.dry_run;
     for (rule, _) in &mut request.blocks {
         *rule = Box::pin(located(rule.clone())).await;
+    }
+    if !args.dry_run {
+        let finding = async {
+            for (rule, _) in &request.blocks {
+                if let Some(login) = login_for_tag(rule).await {
+                    request.logins.insert(rule.clone(), login);
+                }
+            }
+        };
+        if timeout(LOGIN_TIMEOUT, Box::pin(finding)).await.is_err() {
+            print::warnings([
+                "a credential helper is too slow, so some blocked tags are looked up without a login",
+            ]);
+        }
     }
     let turns = Semaphore::new(MAX_STARTING);
     let mut applier = Applier {

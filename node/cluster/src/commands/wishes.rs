@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_base::ambient::seed;
+use dfnode_content::image::RegistryLogin;
 use dfnode_node::WarningKind;
 use dfnode_node::control::Service as _;
 use dfnode_node::ops::Principal;
@@ -46,6 +47,10 @@ pub struct Apply {
     pub pins: Vec<(String, StartJob)>,
     /// Each rule with its reason.
     pub blocks: Vec<(String, String)>,
+    /// The logins with which registries are asked for the digests of blocked tags, by rule. Older daemons ignore them.
+    #[schemars(skip)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub logins: BTreeMap<String, RegistryLogin>,
     /// The settings for all hosts.
     pub settings: BTreeMap<String, String>,
     /// Whether to change nothing.
@@ -346,7 +351,7 @@ impl Plan {
                 let add = AddBlock {
                     rule: name.clone(),
                     reason: reason.clone(),
-                    login: None,
+                    login: request.logins.get(name).cloned(),
                 };
                 self.changes
                     .push((format!("block {rule}"), Change::Block(add)));
