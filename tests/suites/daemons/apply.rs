@@ -48,6 +48,22 @@ fn a_wrong_token_is_not_called_missing() {
 }
 
 #[test]
+fn a_blocked_private_tag_covers_its_digest() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    let image = registry.push("team/app:bad", &[b"bad"]);
+    registry.make_private("team/app", "robot:dummy");
+    let login = r#"{"auths": {"registry.test": {"username": "robot", "password": "dummy"}}}"#;
+    fs::create_dir(node.path(".docker")).unwrap();
+    fs::write(node.path(".docker/config.json"), login).unwrap();
+    let wishes = file(node, "team", json!({"blocks": [{"name": image.by_tag}]}));
+    node.ok(&["apply", &wishes]);
+    let blocks = node.ok(&["block", "--json"]);
+    let (_, digest) = image.by_digest.rsplit_once(':').unwrap();
+    assert!(blocks.contains(digest), "{blocks}");
+}
+
+#[test]
 fn a_changed_secret_ends_the_watch() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();

@@ -135,7 +135,12 @@ pub(super) async fn make(
         widen(&mut block, vec![Scope::of(&full.key())?.rule]);
     }
     let (entry, mut replies) = write(&record, &actor, &block).await?;
-    let current = Box::pin(ask_registry(&record, &actor, &scope, request.login)).await;
+    let has_login = request.login.is_some();
+    let mut current = Box::pin(ask_registry(&record, &actor, &scope, request.login)).await;
+    // A registry refuses an expired login even for a public image.
+    if has_login && current.is_none() {
+        current = Box::pin(ask_registry(&record, &actor, &scope, None)).await;
+    }
     // The hosts that have something know its earlier versions and its endpoints.
     let known = replies.iter().flat_map(|host| &host.reply).chain(&current);
     if widen(
