@@ -170,6 +170,11 @@ impl Begun {
             }
             Outcome::Done => log!(info, no_error, "download done"),
             Outcome::Abandoned => log!(info, no_error, "download left by its caller"),
+            Outcome::Failed(GetError::Cancelled) => log!(
+                info,
+                no_error,
+                "download interrupted, because the node stops"
+            ),
             Outcome::Failed(error) => log!(warn, shorten(error), "download failed"),
         }
     }

@@ -77,6 +77,11 @@ impl Departures {
         self.down.iter().any(|it| it.has_left && it.addr == addr)
     }
 
+    /// Whether all other members have gone, and the last one said goodbye.
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.alive.is_empty() && self.down.front().is_some_and(|it| it.has_left)
+    }
+
     /// The members that have lately vanished.
     pub(super) fn list(&self, now: Now) -> Vec<DownMember> {
         let is_shown = |it: &&Departure| !it.has_left && now - it.since < DownMember::SHOWN_FOR;

@@ -274,6 +274,7 @@ impl Mesh {
         }
         self.check_rival(now);
         discovery.set_alone(self.is_alone());
+        discovery.set_left_behind(self.departures.is_left_behind());
     }
 
     /// Does the periodic cleanup.

@@ -194,6 +194,12 @@ impl Discovery {
             .warnings(members, is_ready && members.is_empty())
     }
 
+    /// Records whether this node is alone because the last other member has said goodbye.
+    #[doc(hidden)]
+    pub const fn set_left_behind(&mut self, is_left_behind: bool) {
+        self.outcomes.is_left_behind = is_left_behind;
+    }
+
     /// Records whether this node has no other member. A node starts alone.
     pub fn set_alone(&mut self, alone: bool) {
         if alone && !self.alone {

@@ -26,6 +26,8 @@ pub(super) struct Outcomes {
     file: Option<Warning>,
     logged: BTreeSet<String>,
     repeat_at: Now,
+    /// Whether the last other member has said goodbye, so that silence is to be expected.
+    pub(super) is_left_behind: bool,
 }
 
 #[derive(Debug, Default)]
@@ -116,7 +118,8 @@ impl Outcomes {
             .map(|(target, entry)| entry.outcome.fail(target, addr, error))
             .collect();
         // A list of targets may name hosts that have gone, which is harmless once another has answered.
-        let is_harmless = matches!(error, ConnectError::Unreachable(_)) && self.has_joined();
+        let is_harmless = matches!(error, ConnectError::Unreachable(_))
+            && (self.has_joined() || self.is_left_behind);
         for warning in warnings.iter().flatten().filter(|_| !is_harmless) {
             self.log(warning);
         }
@@ -147,6 +150,7 @@ impl Outcomes {
         }
         let targets = self.targets.iter();
         let failures = targets.filter_map(|(target, entry)| match &entry.outcome {
+            Outcome::NotFound(_) | Outcome::Pending if self.is_left_behind => None,
             Outcome::NotFound(warning) | Outcome::Rejected(_, warning) => Some(warning.clone()),
             Outcome::Pending if is_overdue => {
                 Some(warning(target, "it does not answer", CHECK_PORT))

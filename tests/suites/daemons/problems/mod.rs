@@ -57,7 +57,8 @@ fn every_kind_has_a_row_and_an_alert() {
 #[test]
 fn a_host_that_leaves_is_no_problem() {
     let cluster = Cluster::start(&[""; 2]);
-    let [node, leaving] = cluster.each();
+    // The host that stays has joined through the other.
+    let [leaving, node] = cluster.each();
     // The log compares the members from time to time.
     wait_until("the arrival", || node.log().contains("a host is up"));
     leaving.stop();
@@ -74,7 +75,7 @@ fn a_host_that_leaves_is_no_problem() {
     node.wait_until_idle();
     for (name, code) in [("s3://bucket/data/", 1), (other.as_str(), 0)] {
         let done = node.run(&["rm", "--cluster", name]);
-        let is_named = done.stdout.contains("host-1: is down, and may still");
+        let is_named = done.stdout.contains("host-0: is down, and may still");
         assert!(is_named && done.code == Some(code), "{done:#?}");
     }
     views::expect_health(node);
