@@ -63,7 +63,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
         SteerCommand::Unblock { rule, common } => {
             Steer::of(&common)
                 .await?
-                .show(RemoveBlock { rule }, change_text)
+                .show(RemoveBlock { rule }, unblock_text)
                 .await
         }
         SteerCommand::Apply(args) => Box::pin(apply::command(&args)).await,
@@ -131,6 +131,10 @@ fn change_text(change: &BlockChange) -> String {
     warn_of_old_hosts(&change.written.too_old);
     let lines = [&change.written.what].into_iter().chain(&change.notes);
     lines.flat_map(|line| [line, "\n"]).collect()
+}
+
+fn unblock_text(change: &BlockChange) -> String {
+    change_text(change) + "if the block has ended a pin or removed its files, make that pin again\n"
 }
 
 async fn blocks(steer: &Steer) -> Result<Exit, Failure> {

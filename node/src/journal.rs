@@ -153,7 +153,7 @@ fn without_names(error: &GetError) -> String {
         | GetError::Cancelled => return error.to_string(),
         GetError::DigestMismatch { .. } => "the content does not match its digest",
         GetError::SourceFailed { .. } => "the source cannot be reached, or has sent an error",
-        GetError::Cluster { .. } => "it is blocked, or the node cannot join its cluster",
+        GetError::Cluster { .. } => "it is blocked",
         GetError::Usage { .. } => "the request is invalid or not allowed",
         GetError::Internal { .. } => "the node or its disk has failed",
     };

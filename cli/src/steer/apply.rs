@@ -110,10 +110,19 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
     }
     done.faults.extend(applier.faults());
     print::warnings(&done.warnings);
+    if done.missing.len() < pins.len() {
+        print::note(
+            "existing pins keep their versions even if a tag, branch or folder has changed; to update one, name the new version in the file, or run `dfnode unpin NAME` and apply the file again",
+        );
+    }
     if !done.faults.is_empty() {
         Err(anyhow!(done.faults.join("\n")).into())
     } else if done.changes.is_empty() && done.missing.is_empty() {
-        print::line("nothing has to change")
+        print::line(if done.warnings.is_empty() {
+            "nothing has to change"
+        } else {
+            "nothing was changed; see the warnings"
+        })
     } else if args.dry_run {
         Ok(Exit::Other)
     } else {

@@ -111,7 +111,10 @@ fn only_the_owners_unlisted_entries_are_removed() {
     one.ok(&["jobs", &url, "--wait"]);
     assert_eq!(record(one).map(|it| it.len()), [2, 4, 3]);
     for node in [other, one] {
-        assert_eq!(node.ok(&["apply", &path]), "nothing has to change\n");
+        let done = node.run(&["apply", &path]);
+        done.expect_success("apply");
+        assert_eq!(done.stdout, "nothing was changed; see the warnings\n");
+        assert!(done.stderr.contains("keep their versions"), "{done:#?}");
     }
 
     one.ok(&["config", "set", "--cluster", "total-limit=2G"]);

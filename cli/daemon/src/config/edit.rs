@@ -1,11 +1,11 @@
 //! Changes settings in the text of a configuration file, and keeps its other lines and its comments.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dfnode_gossip::Zone;
 use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
 
-use super::cluster::{check_level, read_value};
+use super::cluster::{check, check_level, read_value};
 use super::parse::parse;
 use super::warnings;
 use crate::settings::{NodeArgs, keys};
@@ -40,6 +40,7 @@ pub fn edit(file: &Path, text: &str, changes: &[(&str, Option<&str>)]) -> Result
     let mut notes = Vec::new();
     for &(key, value) in changes {
         notes.extend(change(document.as_table_mut(), key, value, &mut edited)?);
+        notes.extend(value.and_then(|it| doubt(key, it)));
     }
     edited.push_str(&document.to_string());
     let (values, mistakes) = parse(&edited);
@@ -55,6 +56,19 @@ pub fn edit(file: &Path, text: &str, changes: &[(&str, Option<&str>)]) -> Result
         text: edited,
         warnings: notes,
     })
+}
+
+/// Warns of a short lifetime, and of a missing file. The path is not quoted, because it may be a pasted secret.
+fn doubt(key: &str, text: &str) -> Option<String> {
+    match key {
+        "cache-ttl" => check(key, text).ok()?.map(|risk| format!("{key}: {risk}")),
+        "cluster-key" | "cacert" | "get.cacert" | "join-file" | "status-cert" | "status-key"
+        | "parent-token-file" => {
+            let path = PathBuf::from(value_of(key, text).ok()?.as_str()?);
+            matches!(path.try_exists(), Ok(false)).then(|| format!("{key} names a file that does not exist; create it, then run `dfnode config check`"))
+        }
+        _ => None,
+    }
 }
 
 /// Returns a warning if a list loses items. The comments above a removed key are added to `comments`.

@@ -31,7 +31,10 @@ const FLAGS: [(&str, &str); 12] = [
 ];
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "a map with the keys owner, pins, blocks and settings"
+)]
 struct File {
     owner: String,
     #[serde(default)]
@@ -43,6 +46,7 @@ struct File {
 }
 
 #[derive(Deserialize)]
+#[serde(expecting = "a pin with keys, such as `name: NAME`")]
 struct Pin {
     name: String,
     #[serde(default)]
@@ -52,7 +56,10 @@ struct Pin {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "a block with keys, such as `name: NAME`"
+)]
 struct Block {
     name: String,
     #[serde(default)]
@@ -64,8 +71,31 @@ pub(super) fn read(path: &Path) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
     parse(&text_file::read(path)?).with_context(|| path.display().to_string())
 }
 
+/// The first document with its `<<` keys resolved, if it has any and is valid.
+fn merged(yaml: &str) -> Option<yaml_serde::Value> {
+    let document = yaml_serde::Deserializer::from_str(yaml).next()?;
+    let written = yaml_serde::Value::deserialize(document).ok()?;
+    let mut value = written.clone();
+    // A merged map may bring a `<<` of its own.
+    loop {
+        let before = value.clone();
+        value.apply_merge().ok()?;
+        if value == before {
+            return (value != written).then_some(value);
+        }
+    }
+}
+
 fn from_yaml(yaml: &str) -> anyhow::Result<File> {
-    let file: File = yaml_serde::from_str(yaml)?;
+    let mut documents = yaml_serde::Deserializer::from_str(yaml);
+    let first = documents.next().context("the file is empty")?;
+    // Only errors that come straight from the text have line numbers.
+    let file = merged(yaml).map_or_else(|| File::deserialize(first), File::deserialize)?;
+    for document in documents {
+        if !Value::deserialize(document)?.is_null() {
+            bail!("the file has more than one YAML document; put each in a file of its own");
+        }
+    }
     for (number, pin) in (1..).zip(&file.pins) {
         if let Some((key, _)) = pin.flags.iter().find(|it| has_lost_text(it.1)) {
             bail!(
@@ -179,6 +209,9 @@ mod tests {
         let yaml =
             "owner: git # ours\nblocks:\npins:\n- name: hf://a/b\n  hosts: 2\n  revision: '1.10'\n";
         assert_eq!(hash(yaml).unwrap(), hash(json).unwrap());
+        let merging = yaml.replace("hosts: 2", "<<: {<<: {hosts: 2}}") + "---\n";
+        assert_eq!(hash(&merging).unwrap(), hash(json).unwrap());
+        assert!(hash(&(merging + yaml)).is_err());
         let error = hash(&yaml.replace('\'', "")).unwrap_err();
         assert!(error.to_string().contains("put it in quotes"), "{error}");
     }

@@ -366,12 +366,12 @@ impl Runs {
     }
 }
 
-/// Whether a failure is a lack of room, which is a problem of its own, or the caller's own matter, such as a wrong URL.
-/// Status 407 is about the node's own proxy.
+/// Whether a failure is a lack of room, which is a problem of its own, or the caller's own matter, such as a wrong or
+/// blocked URL. Status 407 is about the node's own proxy.
 const fn is_left_out(error: &GetError) -> bool {
     matches!(
         error,
-        GetError::NotFound | GetError::SourceRefused { status: ..=406 | 408.. } | GetError::Usage { .. } | GetError::NoSource | GetError::NoSpace | GetError::Unproved | GetError::Cancelled
+        GetError::NotFound | GetError::SourceRefused { status: ..=406 | 408.. } | GetError::Cluster { .. } | GetError::Usage { .. } | GetError::NoSource | GetError::NoSpace | GetError::Unproved | GetError::Cancelled
     )
 }
 

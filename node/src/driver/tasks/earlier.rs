@@ -52,7 +52,7 @@ impl Tasks {
         } else if is_public.is_some() {
             self.supersede(now, machines, task, task);
         }
-        info!(url = %self.url(task), task = %task.short(), "the cached version is out of date; starting over");
+        info!(url = %self.url(task), task = %task.short(), "the cached version has expired or the file has changed; starting over");
         if let Some(entry) = self.entries.get_mut(&task) {
             entry.restart();
             machines.access.restart(task);

@@ -76,7 +76,8 @@ impl Tasks {
         machines: &mut Machines,
         task: TaskId,
     ) {
-        info!(url = %self.url(task), task = %task.short(), "evicted a file from the cache");
+        let url = self.known_url(task).map(tracing::field::display);
+        info!(url, task = %task.short(), "evicted a file from the cache");
         self.superseded.remove(&task);
         self.forget(now, machines, task);
         if let Some(entry) = self.entries.get_mut(&task) {

@@ -20,10 +20,14 @@ const TASKS_PER_PAGE: usize = 256;
 impl Tasks {
     /// A task's URL for the log, if this node knows it.
     pub(in crate::driver) fn url(&self, task: TaskId) -> String {
+        self.known_url(task).unwrap_or_else(|| "unknown".to_owned())
+    }
+
+    pub(in crate::driver) fn known_url(&self, task: TaskId) -> Option<String> {
         let url = self
             .entries
             .peek(&task, |entry| entry.url.for_node().map(shorten));
-        url.flatten().unwrap_or_else(|| "unknown".to_owned())
+        url.flatten()
     }
 
     /// The next page of tasks after `last`, in id order.
