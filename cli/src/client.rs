@@ -132,10 +132,15 @@ impl Steer {
 }
 
 pub(crate) fn refusal(error: OpError) -> Failure {
+    // An older node knows the operation, but not all that a request may contain by now.
+    let signs = ["malformed: unknown variant", "malformed: unknown field"];
+    if signs.iter().any(|it| error.message.contains(it)) {
+        return anyhow!("this host's node runs another version of dfnode than this command, and one is too old for the request; upgrade dfnode and restart the node").into();
+    }
     if error.kind != OpErrorKind::TooOld {
         return error.into();
     }
-    anyhow!("this host's node cannot do that: it is too old, or is the temporary node of a `dfnode get`; start a current one with `dfnode run`").into()
+    anyhow!("this host's node cannot do that: it is too old, or is the temporary node of a `dfnode get` or `dfnode exec`, which ends with its command; first start a current one with `dfnode run &`, and leave it running").into()
 }
 
 fn failure(error: Error) -> Failure {

@@ -235,6 +235,12 @@ impl Opened {
     pub(crate) async fn explain(&self, failure: Failure, reason: Option<String>) -> Failure {
         let said = reason.as_deref().map(quoted).unwrap_or_default();
         let (url, error) = (&self.request.url, &failure.error);
+        let upstream = if self.auth.is_some() && url.scheme() == "hf" && Place::lacks_endpoint(url)
+        {
+            "; if your token is for the node's hub-upstream, set HF_ENDPOINT to that hub"
+        } else {
+            ""
+        };
         let explained = match (error.downcast_ref(), &self.login) {
             (Some(GetError::SourceRefused { status }), Some(login)) => {
                 // A 401 is about the credential, whatever its reason.
@@ -247,13 +253,13 @@ impl Opened {
                 } else {
                     ""
                 };
-                anyhow!("{error:#}{said}{gap}{advice}{name}")
+                anyhow!("{error:#}{said}{gap}{advice}{name}{upstream}")
             }
             (Some(GetError::SourceFailed { what }), _)
                 if self.auth.is_some() && Place::of(url).is_some() =>
             {
                 let what = format!(
-                    "{what}{said}; if the model is gated or private, not even a pin serves it during an outage"
+                    "{what}{said}; if the model is gated or private, not even a pin serves it during an outage{upstream}"
                 );
                 GetError::SourceFailed { what }.into()
             }
@@ -276,7 +282,7 @@ impl Opened {
                 anyhow!("no peer has the listed version, and the source is down or busy")
             }
             (Some(GetError::NotFound), _) if !is_web(url) && url.scheme() != FILE_SCHEME => {
-                anyhow!("{error:#}{said}; {}", not_found_advice(url))
+                anyhow!("{error:#}{said}; {}{upstream}", not_found_advice(url))
             }
             _ => return failure,
         };

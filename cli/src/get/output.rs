@@ -300,7 +300,7 @@ fn part_of(range: Option<(u64, Option<u64>)>) -> (u64, u64) {
 }
 
 /// Whether the path's syntax implies a folder.
-fn names_a_folder(path: &Path) -> bool {
+pub(super) fn names_a_folder(path: &Path) -> bool {
     let bytes = path.as_os_str().as_bytes();
     path.file_name().is_none() || bytes.ends_with(b"/") || bytes.ends_with(b"/.")
 }

@@ -126,6 +126,7 @@ pub(super) async fn make(
         );
         return Err(anyhow!("found no matching file; {advice}").into());
     }
+    crate::print::warnings(selection.warnings());
     Ok(plan)
 }
 

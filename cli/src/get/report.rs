@@ -14,7 +14,7 @@ use crate::exit::{Exit, Failure};
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Report {
     url: String,
-    output: String,
+    pub(super) output: String,
     bytes: u64,
     seconds: f64,
     from_peers: u64,

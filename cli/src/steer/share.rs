@@ -67,6 +67,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     };
     let tree = is_folder.then(|| Tree::scan(&args.path, args.follow_links, &selection));
     let tree = tree.transpose().map_err(unreadable)?;
+    check_patterns(&selection, &args.path)?;
     let all_bytes = tree.as_ref().map_or_else(|| found.len(), Tree::bytes);
     let sharer = Sharer {
         steer: &steer,
@@ -112,6 +113,25 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         problem.map(|it| format!("the share may be evicted here, because this host {it}")),
     );
     Box::pin(report(&steer, args, address, published.id, is_fragile)).await
+}
+
+/// Warns of the patterns that have matched nothing in `folder`. An exclusion that also looks mistyped is an error,
+/// because a warning would come too late for the file that it means.
+fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
+    for pattern in selection.unmatched(&selection.exclude) {
+        let text = pattern.as_str();
+        let starts_outside = text
+            .rsplit('/')
+            .skip(1)
+            .any(|part| matches!(part, "" | "." | ".." | "~") || folder.ends_with(part));
+        if starts_outside || text.contains(['{', '}', ',', ' ']) {
+            return Err(Failure::usage(format!(
+                "nothing was shared, because --exclude {text:?} matches no file; write the path from inside the folder, and alternatives as in '*.{{pt,bin}}'"
+            )));
+        }
+    }
+    print::warnings(selection.warnings());
+    Ok(())
 }
 
 /// Fails unless the user may move the name. Returns its newest version, and the owner key.

@@ -1,7 +1,11 @@
 //! Which files of a folder or an image are downloaded.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use dfnode_api::stand_in::Filters;
 use glob::{Pattern, PatternError};
+use parking_lot::Mutex;
 use regex::Regex;
 use url::Url;
 
@@ -23,6 +27,8 @@ pub struct Selection {
     pub reject: Option<Regex>,
     /// Of an image, only these platforms. Without any, that of this host.
     pub platforms: Vec<String>,
+    /// The patterns and alternatives that have matched a path so far. Clones share them.
+    pub matched: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Selection {
@@ -59,8 +65,43 @@ impl Selection {
             levels: filters.levels,
             accept: filters.accept.as_deref().map(Regex::new).transpose().ok()?,
             reject: filters.reject.as_deref().map(Regex::new).transpose().ok()?,
-            platforms: Vec::new(),
+            ..Self::default()
         })
+    }
+
+    /// The alternatives of `patterns` that have matched none of the paths that it was asked about.
+    pub fn unmatched(&self, patterns: &[Pattern]) -> Vec<Pattern> {
+        let is_open = |it: &Pattern| !self.matched.lock().contains(it.as_str());
+        let open = patterns.iter().filter(|it| is_open(it));
+        open.flat_map(|it| alternatives(it.as_str()).unwrap_or_default())
+            .filter(is_open)
+            .collect()
+    }
+
+    /// A warning for each flag that has [unmatched](Self::unmatched) alternatives.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (flag, patterns) in [("--include", &self.include), ("--exclude", &self.exclude)] {
+            let open = self.unmatched(patterns);
+            let texts: Vec<_> = open.iter().map(|it| format!("{:?}", it.as_str())).collect();
+            if !texts.is_empty() {
+                warnings.push(format!(
+                    "no listed file matches {flag} {}",
+                    texts.join(" or ")
+                ));
+            }
+        }
+        warnings
+    }
+
+    fn note_matches(&self, path: &str) {
+        for patterns in [&self.include, &self.exclude] {
+            for pattern in patterns.iter().chain(&self.unmatched(patterns)) {
+                if with_folders(path).any(|it| pattern.matches(it)) {
+                    self.matched.lock().insert(pattern.to_string());
+                }
+            }
+        }
     }
 
     /// Whether it enters the folder `path`, or takes the file.
@@ -74,6 +115,7 @@ impl Selection {
 
     /// Whether to look into the folder `path`, which ends in `/`.
     pub fn enters(&self, path: &str, url: &Url) -> bool {
+        self.note_matches(path);
         self.levels
             .is_none_or(|levels| path.matches('/').count() < levels)
             && !matches_any(&self.exclude, path)
@@ -94,17 +136,20 @@ impl Selection {
     }
 }
 
-fn matches_any(patterns: &[Pattern], path: &str) -> bool {
+fn with_folders(path: &str) -> impl Iterator<Item = &str> {
     let folders = path
         .match_indices('/')
-        .flat_map(|(at, _)| [&path[..at], &path[..=at]]);
-    let mut paths = folders.chain([path]);
+        .flat_map(move |(at, _)| [&path[..at], &path[..=at]]);
+    folders.chain([path])
+}
+
+fn matches_any(patterns: &[Pattern], path: &str) -> bool {
     // A name may have braces too, so each pattern also counts as it is written.
     let braced = patterns.iter().filter(|it| it.as_str().contains('{'));
     let further: Vec<_> = braced
         .flat_map(|it| alternatives(it.as_str()).unwrap_or_default())
         .collect();
-    paths.any(|path| patterns.iter().chain(&further).any(|it| it.matches(path)))
+    with_folders(path).any(|path| patterns.iter().chain(&further).any(|it| it.matches(path)))
 }
 
 /// The patterns that `text` stands for.
@@ -160,6 +205,27 @@ fn first_choice(text: &str) -> Option<Vec<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_alternative_without_a_match_is_named() {
+        let url = Url::parse("file:///").unwrap();
+        for (pattern, expected) in [
+            ("*.{json,md}", None),
+            ("*.{json, md}", Some("*. md")),
+            ("*.{json", Some("*.{json")),
+            ("{1..2}*", Some("{1..2}*")),
+        ] {
+            let selection = Selection {
+                exclude: vec![Selection::pattern(pattern).unwrap()],
+                ..Selection::default()
+            };
+            for path in ["1.json", "2.md"] {
+                let _ = selection.takes(path, &url);
+            }
+            let expected = expected.map(|it| format!("no listed file matches --exclude {it:?}"));
+            assert_eq!(selection.warnings().pop(), expected);
+        }
+    }
 
     #[test]
     fn braces_stand_for_alternatives() {

@@ -105,6 +105,10 @@ fn a_label_means_its_version() {
             listed.contains("run@b (earlier)") && !listed.contains("run@a"),
             "{listed}"
         );
+        std::fs::write(node.path("file"), "three").unwrap();
+        node.ok(&["share", "file", "--copy", "--name", name, "--label", "b"]);
+        node.ok(&["unshare", &second]);
+        assert_eq!(node.get(&second), b"two");
     }
 }
 

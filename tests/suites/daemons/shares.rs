@@ -401,6 +401,20 @@ fn patterns_select_what_is_shared() {
     let found = ["got/a/b/model.pt", "got/a/optimizer.pt", "got/logs"]
         .map(|it| fs::exists(node.path(it)).unwrap());
     assert_eq!(found, [true, false, false]);
+    node.ok(&[
+        "get",
+        &format!("{}a/b/model.pt", address.trim()),
+        "-o",
+        "one/",
+    ]);
+    assert_eq!(fs::read(node.path("one/model.pt")).unwrap(), b"model.pt");
+    for flag in [
+        "--exclude=in/logs/out",
+        "--exclude=./logs",
+        "--exclude={a, logs}",
+    ] {
+        assert_eq!(node.run(&["share", "in", flag]).code, Some(2), "{flag}");
+    }
     for path in ["in", "in/logs/out"] {
         assert_eq!(node.run(&["share", path, "--include=none"]).code, Some(2));
     }

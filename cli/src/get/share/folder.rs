@@ -227,6 +227,7 @@ impl Version<'_> {
         let url = self.address.url();
         let takes = |path: &str| selection.takes(&on_disk(path).to_string_lossy(), &url);
         retain(&mut list, takes);
+        print::warnings(selection.warnings());
         list
     }
 

@@ -50,6 +50,9 @@ impl FirstOwner {
     /// Why a version of `owner` must not reach the user's command, if it must not.
     pub(super) fn refusal(&self, owner: &ShareOwner) -> Option<String> {
         let first = self.owner.as_ref().filter(|it| it.id != owner.id)?;
+        if first.key.is_some() && first.key == owner.key {
+            return None;
+        }
         Some(format!(
             "the owner of {} has changed from {} to {}, so the output stays and the command does not run; if you trust the new owner, delete {} and start this command again, or add --any-owner",
             self.url,
@@ -59,9 +62,13 @@ impl FirstOwner {
         ))
     }
 
-    /// Saves `owner`, if it is the first.
+    /// Saves an `owner` who was not refused, so that a replaced owner key no longer counts.
     pub(super) fn remember(&mut self, owner: &ShareOwner) {
-        if self.owner.is_some() {
+        if self
+            .owner
+            .as_ref()
+            .is_some_and(|it| it.id == owner.id && it.key == owner.key)
+        {
             return;
         }
         self.owner = Some(owner.clone());
@@ -92,4 +99,32 @@ fn read(path: &Path) -> io::Result<Option<Saved>> {
     }
     let bytes = text::read_bytes(file, MAX_FILE_BYTES)?;
     Ok(Some(serde_json::from_slice(&bytes)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_latest_owner_key_counts_on_another_host() {
+        let owner = |id: &str, key: Option<&str>| ShareOwner {
+            id: id.to_owned(),
+            name: String::new(),
+            key: key.map(str::to_owned),
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let mut guard = FirstOwner {
+            file: folder.path().join("owner"),
+            url: String::new(),
+            owner: None,
+        };
+        let keys = [None, Some("old"), Some("new")];
+        for saved in keys {
+            guard.remember(&owner("a", saved));
+            for key in keys {
+                let is_accepted = guard.refusal(&owner("b", key)).is_none();
+                assert_eq!(is_accepted, key.is_some() && key == saved);
+            }
+        }
+    }
 }

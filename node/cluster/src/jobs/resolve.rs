@@ -284,6 +284,9 @@ async fn add(
         }
     }
     found.skipped.extend(skipped);
+    for warning in selection.warnings() {
+        found.warnings.push(format!("in {folder}/, {warning}"));
+    }
     if found.files.is_empty() {
         found.files = files;
     } else {

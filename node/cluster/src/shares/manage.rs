@@ -70,6 +70,10 @@ pub struct ShareOwner {
     pub id: String,
     /// The same for people.
     pub name: String,
+    /// The public half of the name's owner key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub key: Option<String>,
 }
 
 /// Lists the shares, the newest first. Only its owner and viewers see a secret one, and nobody its key.
@@ -209,6 +213,7 @@ pub(crate) async fn find(
         owner: share.name.is_some().then(|| ShareOwner {
             id: format!("{}@{}", share.owner.uid, share.owner.host),
             name: share.owner.describe(),
+            key: share.owner_key.as_ref().map(ToString::to_string),
         }),
         is_here: has(share.address.task()),
         is_reusable: (job.asking_host, share.uid) == (jobs.cx.node.peer(), actor.caller().uid)

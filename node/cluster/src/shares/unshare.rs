@@ -128,6 +128,11 @@ fn choose(
     found.retain(|(_, share)| {
         is_meant(jobs, share, target) && name.is_none_or(|name| share.name.as_ref() == Some(name))
     });
+    if matches!(target, Target::Labelled(..)) {
+        // As in `get`, a label means the newest version that has it.
+        let newest = found.iter().map(|(_, share)| share.created).max();
+        found.retain(|(_, share)| Some(share.created) == newest);
+    }
     prefer(&mut found, |share| is_owner(jobs, actor, share));
     // Root counts as the owner of every user's share.
     prefer(&mut found, |share| {

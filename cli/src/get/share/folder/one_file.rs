@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 
 use super::{Version, read_list};
 use crate::exit::{Exit, Failure};
-use crate::get::output::{Output, hold, is_stdout};
+use crate::get::output::{Output, hold, is_stdout, names_a_folder};
 use crate::get::session::{Session, unwritable};
 use crate::print;
 
@@ -25,6 +25,14 @@ impl Version<'_> {
         destination: &Destination,
         previous: Option<Address>,
     ) -> Result<Option<(usize, usize)>, Failure> {
+        let named = &destination.path;
+        let is_folder = self.args.output.is_some()
+            && !is_stdout(named)
+            && (names_a_folder(named) || named.is_dir());
+        let name = self.inside.file_name().filter(|_| is_folder);
+        let in_folder = name.map(|it| Destination::new(named.join(it), 1));
+        let destination = in_folder.as_ref().unwrap_or(destination);
+        self.report.output = destination.path.display().to_string();
         let (flags, path) = (&self.args.folder, &destination.path);
         let is_filtered = !flags.include.is_empty() || !flags.exclude.is_empty();
         if flags.recursive || is_filtered || (!is_stdout(path) && path.is_dir()) {
