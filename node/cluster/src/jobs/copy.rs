@@ -282,6 +282,8 @@ fn held(jobs: &Jobs, job: &Job, file: &File) -> Option<Held> {
 
 async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
     let file = &job.files[index];
+    // No other host has to keep such a file, so the views tell of its loss after one search. Later passes try again.
+    let is_only_copy = job.spec.share.as_ref().is_some_and(|it| it.replicas == 0);
     let mut attempt = 0;
     while held(jobs, &job, file).is_some_and(|held| held != Held::All) {
         jobs.local.lock().entry(job.id).or_default().is_secured = false;
@@ -300,6 +302,9 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
         match outcome {
             Ok(()) => break,
             Err(GetError::NoSpace) => return Err(Problem::no_space()),
+            Err(GetError::NoSource) if is_only_copy && job.is_listed && file.length > 0 => {
+                return Err(Problem::NoCopy);
+            }
             Err(_) if attempt < ATTEMPTS => sleep(BACKOFF.delay(attempt - 1)).await,
             Err(GetError::NoSource) if file.length == 0 => {
                 let mut all = jobs.local.lock();
