@@ -3,7 +3,10 @@
 //! An embedded node uses a temporary folder if another host is using the data folder, if its disk is full, or if its
 //! file system has no locks or links. One that joins other hosts also avoids a default folder on a network file system.
 
+use std::fs::File;
 use std::io::ErrorKind;
+use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -13,6 +16,7 @@ use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitRe
 use dfnode_node::ops::{Inspect, ListFolder, OpError, Operation, Principal, Recall, ShowReason};
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
+use dfnode_store::outside::Descriptor;
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
 
@@ -76,7 +80,9 @@ impl Errand for Fetch {
     }
 
     async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Self::Reply, GetError> {
-        node.fetch(caller, self.clone())
+        let mut request = self.clone();
+        request.set_may_offer_draft(true);
+        node.fetch(caller, request)
             .await
             .map(ActiveDownload::Embedded)
     }
@@ -365,6 +371,40 @@ impl ActiveDownload {
         }
     }
 
+    /// Whether the last `Started` has asked for the caller's draft.
+    pub(super) fn wants_draft(&self) -> bool {
+        match self {
+            Self::Daemon(download) => download.wants_output(),
+            Self::Embedded(download) => download.output().ask(),
+        }
+    }
+
+    /// Answers `Started` with the draft that the node may write, if there is one.
+    pub(super) async fn offer(&mut self, draft: Option<&File>) {
+        match (self, draft) {
+            (Self::Daemon(download), Some(draft)) => download.send_output(draft).await,
+            (Self::Daemon(_), None) => {}
+            (Self::Embedded(download), Some(draft)) => download.output().offer(duplicate(draft)),
+            (Self::Embedded(download), None) => download.output().withdraw_invitation(),
+        }
+    }
+
+    /// The ranges that the node has written into the draft. Ask after every event.
+    pub(super) fn take_placed(&mut self) -> Option<Vec<Range<u64>>> {
+        match self {
+            Self::Daemon(download) => download.take_placed(),
+            Self::Embedded(download) => download.output().take_answer(),
+        }
+    }
+
+    /// After `Done`, hands over the finished output, from which the node serves its peers.
+    pub(super) async fn hand_over(&mut self, output: &File) {
+        match self {
+            Self::Daemon(download) => download.send_output(output).await,
+            Self::Embedded(download) => download.output().keep(duplicate(output)).await,
+        }
+    }
+
     /// The connection, unless the node is in this process.
     pub(super) const fn remote(&mut self) -> Option<&mut RemoteDownload> {
         match self {
@@ -397,6 +437,10 @@ impl ActiveDownload {
             },
         }
     }
+}
+
+fn duplicate(file: &File) -> Option<Descriptor> {
+    Some(OwnedFd::from(file.try_clone().ok()?).into())
 }
 
 impl DownloadError {

@@ -12,7 +12,7 @@ use dfnode_content::destination::{Destination, HeldPath};
 use dfnode_content::stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
-use dfnode_node::control::{ClientError, FrameError, RemoteDownload};
+use dfnode_node::control::{ClientError, FrameError};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{Fetch, GetError, GetEvent, GetProgress, GetSummary};
 use tokio::task::spawn_blocking;
@@ -257,7 +257,7 @@ impl<'a> Session<'a> {
                 () = self.stop.cancelled() => return Err(Attempt::Failed(interrupted())),
                 event = next_event(&mut download, &self.request.url, &self.progress) => event,
             };
-            if let Some(placed) = download.remote().and_then(RemoteDownload::take_placed)
+            if let Some(placed) = download.take_placed()
                 && let Some(draft) = self.output.as_mut().and_then(Output::draft)
             {
                 draft.set_placed(placed);
@@ -283,8 +283,8 @@ impl<'a> Session<'a> {
                         // Without the stamp, the next download writes the file again.
                         let _ = stamp::set(written.path(), keep.name, version);
                     }
-                    if let Some((output, node)) = output.zip(download.remote()) {
-                        node.send_output(&output).await;
+                    if let Some(output) = output {
+                        download.hand_over(&output).await;
                     }
                     if let Some(checksum) = self.own_checksum().map(ToString::to_string) {
                         self.report.verified(checksum);
@@ -316,13 +316,10 @@ impl<'a> Session<'a> {
                     self.check_range(started.length).map_err(Attempt::Failed)?;
                     self.write(0, move |output| output.start(&started)).await?;
                     // This process computes its own checksum from the cache file.
-                    if let Some(node) = download
-                        .remote()
-                        .filter(|node| node.wants_output() && file.is_none())
-                        && let Some(draft) = self.output.as_mut().and_then(|it| it.draft()?.offer())
-                    {
-                        node.send_output(draft).await;
-                    }
+                    let may_offer = download.wants_draft() && file.is_none();
+                    let output = self.output.as_mut().filter(|_| may_offer);
+                    let draft = output.and_then(|it| it.draft()?.offer());
+                    download.offer(draft).await;
                 }
                 Ok(GetEvent::Restarted) => {
                     self.progress.show(&GetProgress::default());

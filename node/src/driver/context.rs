@@ -121,10 +121,13 @@ impl DriverContext {
         self.news.names.host(peer)
     }
 
-    /// Whether the node writes its callers' outputs. An embedded node ends with its download, and its next process could
-    /// not resume from a nameless draft.
-    pub(super) fn writes_outputs(&self) -> bool {
-        self.about.role == Role::Daemon && self.settings.borrow().writes_outputs()
+    /// Whether the node writes a caller's output. An embedded node's next process could not resume from a nameless draft,
+    /// so it does that only for a file that lacks room in the cache, and only if it has or expects peers.
+    pub(super) fn writes_output(&self, lacks_room: bool) -> bool {
+        let settings = self.settings.borrow();
+        let is_in_cluster = || self.joined.is_cancelled() || !settings.join().is_empty();
+        settings.writes_outputs()
+            && (self.about.role == Role::Daemon || (lacks_room && is_in_cluster()))
     }
 
     /// Counts a download that goes past the cluster.

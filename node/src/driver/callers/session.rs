@@ -253,7 +253,8 @@ impl Session {
             self.reported.next_progress = Some(Instant::now() + SMALL_FILE_DELAY);
         }
         if self.request.range.is_none() {
-            let is_enabled = self.context.writes_outputs();
+            let lacks_room = self.context.store.is_unreserved(self.caller.task);
+            let is_enabled = self.context.writes_output(lacks_room);
             let invitation = self.reader.invite(&ready.meta, is_enabled);
             self.sender
                 .output()

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use dfnode_tests::checks::{ONE_COPY, expect_copies, expect_right, output};
-use dfnode_tests::cluster::{Cluster, Node, summary};
+use dfnode_tests::cluster::{Cluster, Node, Options, dfnode, summary};
 use dfnode_tests::disks::one_disk::{NAME, OneDisk, PROGRAMS};
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn, take_turn};
@@ -174,6 +174,34 @@ fn a_damaged_draft_is_replaced() {
         assert!(first.wait().success(), "{}", first.log());
         assert!(fs::read(scene.path("first")).unwrap() == scene.content);
     });
+}
+
+#[test]
+fn a_get_without_a_daemon_shares_a_file_that_gets_no_room() {
+    let Some(_turn) = share_turn(&["nginx"]) else {
+        return;
+    };
+    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let (origin, content) = (Origin::start(lab.source()), noise(73, 24_000_000));
+    origin.publish("file", &content);
+    let mut cluster = Cluster::prepare(&lab, &Options::default());
+    cluster.node_mut(0).start_and_wait();
+    let (peer, host, url) = (&cluster.nodes()[0], &lab.hosts()[1], origin.url("file"));
+    let out = host.dir().join("out");
+    let mut get = dfnode(host);
+    get.env("DFNODE_CACHE_SIZE", "10M");
+    get.args(["get", &url, "--linger", "60s", "--join", "peer-a"]);
+    get.arg("--cluster-key").arg(lab.dir().join("cluster.key"));
+    get.arg("--data").arg(host.dir().join("lone"));
+    let _get = Process::start(get.arg("-o").arg(&out), &host.dir().join("get.log"));
+    wait_until("the output", || out.exists());
+    assert!(fs::read(&out).unwrap() == content);
+    let done = peer.get(&url, &output(peer)).run();
+    expect_right(peer, &done, &sha256(&content));
+    assert!(
+        summary(&done)["from_peers"].as_u64() > Some(19_000_000),
+        "{done:#?}"
+    );
 }
 
 #[test]
