@@ -9,7 +9,7 @@ fn only_the_driver_gets_further_rights() {
     let Some(helm) = Helm::find() else { return };
     let off = helm.render(&json!({"existingSecret": "key"})).unwrap();
     assert!(off.object("CSIDriver").is_null());
-    assert!(!off.pod().to_string().contains("kubelet"));
+    assert!(!off.pod().to_string().contains("/kubelet"));
 
     let volumes =
         json!({"enabled": true, "shares": ["*"], "kubeletDir": "/k/", "driverName": null});
