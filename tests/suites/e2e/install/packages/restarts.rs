@@ -61,7 +61,7 @@ fn restart_during_downloads(
             storage.layers(seed + round, &LAYERS),
         )
     });
-    let (first, second) = (noise(round, 1_000_000), format!("round {round}"));
+    let (first, second) = (noise(round, 4_000_000), format!("round {round}"));
     hub.put(&[("a.bin", &first[..]), ("b.txt", second.as_bytes())]);
     let podman = format!(
         "HTTPS_PROXY=http://127.0.0.1:65001 podman pull -q registry.test/test/podman{round} 2>>/clients.log"
@@ -76,10 +76,12 @@ fn restart_during_downloads(
     let run = host.property("InvocationID");
     scene.lab.reshape(0, SLOW);
     thread::scope(|scope| {
-        let podman = scope.spawn(|| host.sh(&podman));
+        // Python takes longest to start.
         let hf = scope.spawn(|| host.sh(&hf));
+        host.wait_until(&format!("dfnode tasks --json | grep /model{round}"));
+        let podman = scope.spawn(|| host.sh(&podman));
         let docker = scope.spawn(|| engines.pull(Client::Docker, &docker, None));
-        for name in ["podman", "docker", "model"] {
+        for name in ["podman", "docker"] {
             host.wait_until(&format!("dfnode tasks --json | grep /{name}{round}"));
         }
         host.sh("systemctl restart --no-block dfnode");
