@@ -70,12 +70,12 @@ impl Api {
     }
 
     /// Sends a list of steps or an object to merge, and returns the status of the response.
-    pub async fn patch(&self, path: &str, patch: &Value) -> anyhow::Result<StatusCode> {
-        let kind = if patch.is_array() { "json" } else { "merge" };
+    pub async fn patch(&self, path: &str, change: &Value) -> anyhow::Result<StatusCode> {
+        let kind = if change.is_array() { "json" } else { "merge" };
         let request = Request::builder()
             .method("PATCH")
             .header(CONTENT_TYPE, format!("application/{kind}-patch+json"));
-        let response = self.send(request, path, patch.to_string().into()).await?;
+        let response = self.send(request, path, change.to_string().into()).await?;
         Ok(response.status())
     }
 

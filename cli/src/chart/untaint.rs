@@ -178,8 +178,8 @@ impl Remover<'_> {
 
     /// Returns whether the host still exists.
     async fn patch(&self, name: &str, patch: &Value) -> anyhow::Result<bool> {
-        let path = format!("nodes/{name}");
-        let reply = timeout(REQUEST_TIMEOUT, self.api.patch(&path, patch)).await;
+        let node = format!("nodes/{name}");
+        let reply = timeout(REQUEST_TIMEOUT, self.api.patch(&node, patch)).await;
         let status = reply.context(SILENT)??;
         ensure!(
             status.is_success() || status == StatusCode::NOT_FOUND,

@@ -81,7 +81,7 @@ impl Shared {
             if failure.is_none() {
                 embedded
                     .linger(options.linger.map(|span| span.0), |note| {
-                        progress.note(note)
+                        progress.note(note);
                     })
                     .await;
             }

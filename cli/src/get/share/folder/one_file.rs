@@ -30,8 +30,8 @@ impl Version<'_> {
             && !is_stdout(named)
             && (names_a_folder(named) || named.is_dir());
         let name = self.inside.file_name().filter(|_| is_folder);
-        let in_folder = name.map(|it| Destination::new(named.join(it), 1));
-        let destination = in_folder.as_ref().unwrap_or(destination);
+        let below = name.map(|it| Destination::new(named.join(it), 1));
+        let destination = below.as_ref().unwrap_or(destination);
         self.report.output = destination.path.display().to_string();
         let (flags, path) = (&self.args.folder, &destination.path);
         let is_filtered = !flags.include.is_empty() || !flags.exclude.is_empty();
