@@ -410,7 +410,7 @@ fn patterns_select_what_is_shared() {
     assert_eq!(fs::read(node.path("one/model.pt")).unwrap(), b"model.pt");
     for flag in [
         "--exclude=in/logs/out",
-        "--exclude=./logs",
+        "--exclude=../logs",
         "--exclude={a, logs}",
     ] {
         assert_eq!(node.run(&["share", "in", flag]).code, Some(2), "{flag}");
