@@ -66,23 +66,6 @@ async fn a_range_is_done_before_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_complete_range_awaits_no_progress_period() {
-    let file = noise(9_000_000, 12);
-    let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
-    let cluster = Cluster::start(1).await;
-    // A busy machine delays some of them, but the period of 100 ms would delay all.
-    for first in (5_000_000..8_000_000).step_by(100_000) {
-        let mut request = GetRequest::new(origin.url("/file"));
-        request.range = Some((first, Some(first + 99_999)));
-        let got = get(&cluster.node(0), request).await.unwrap();
-        if got.summary.seconds < 0.1 {
-            return;
-        }
-    }
-    panic!("every range took 100 ms or more");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_range_reads_little_from_the_source() {
     let file = noise(40_000_000, 11);
     // The source is slow, so that the first response is dropped before it fills the socket buffers.

@@ -90,7 +90,7 @@ pub(super) type Step = Result<Option<Exit>, Gone>;
 enum Written {
     /// Some of it can be read.
     Part,
-    /// All that the caller wants of it can.
+    /// All of it can.
     Whole,
     /// A reported block turned out to be wrong, so the caller must discard what it has read.
     TakenBack,
@@ -378,11 +378,7 @@ impl Session {
         if progress.epoch != *self.reported.epoch.get_or_insert(progress.epoch) {
             return Written::TakenBack;
         }
-        let has_range = |range| {
-            let bytes = wanted(Some(range), ready.meta.layout.length());
-            progress.layout.length().is_some() && progress.end_from(bytes.start) >= bytes.end
-        };
-        if progress.is_whole() || self.request.range.is_some_and(has_range) {
+        if progress.is_whole() {
             Written::Whole
         } else {
             Written::Part
