@@ -258,8 +258,13 @@ async fn unanswered_requests_do_not_block_other_clients() {
             // This request queues behind the first, but only for a while.
             timeout(SOON, host.get(&url)).await
         };
+        // It never gives up. A late request of the round before can end the silence early, and then it is answered.
+        let first = async {
+            host.get(&url).await;
+            std::future::pending().await
+        };
         let got = tokio::select! {
-            _ = host.get(&url) => panic!("{url}: the first request has ended"),
+            never = first => never,
             got = second => got,
         };
         assert_eq!(got.expect(&url).status, StatusCode::OK, "{url}");
