@@ -82,6 +82,19 @@ fn replicas_outlast_the_sharer() {
 }
 
 #[test]
+fn a_shared_file_goes_into_an_output_folder() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    fs::write(node.path("in"), "content").unwrap();
+    node.ok(&["share", &node.path("in"), "--name", "team/model"]);
+    for output in ["out/", "out"] {
+        node.ok(&["get", NAME, "-o", output]);
+        assert_eq!(fs::read(node.path("out/model")).unwrap(), b"content");
+        fs::remove_file(node.path("out/model")).unwrap();
+    }
+}
+
+#[test]
 fn a_watcher_gets_each_version_whole() {
     let cluster = Cluster::start(&[""; 2]);
     let [sharer, watcher] = cluster.each();
