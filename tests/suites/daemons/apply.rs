@@ -111,6 +111,8 @@ fn only_the_owners_unlisted_entries_are_removed() {
     one.ok(&["jobs", &url, "--wait"]);
     assert_eq!(record(one).map(|it| it.len()), [2, 4, 3]);
     for node in [other, one] {
+        let again = node.run(&["apply", &path]);
+        assert_eq!((again.code, &*again.stdout), (Some(1), ""), "{again:#?}");
         let done = node.run(&["apply", &path, "--dry-run"]);
         done.expect_success("apply");
         assert_eq!(done.stdout, "nothing was changed; see the warnings\n");
