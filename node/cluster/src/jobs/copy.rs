@@ -318,6 +318,12 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
             Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),
         }
     }
+    // A spare copy that was here before the preheat would be the first file to be evicted.
+    if !job.spec.is_pin
+        && let Some(store) = jobs.cx.node.hooks().store()
+    {
+        store.make_regular(file.task);
+    }
     // Yield, so that a long pass does not starve the other tasks of the process.
     tokio::task::consume_budget().await;
     Ok(())
