@@ -193,6 +193,11 @@ async fn report(
     if !steer.is_json {
         print::line(address)?;
         print::note(describe(&share, args));
+        if !args.copy {
+            print::note(
+                "without --copy, this host can lose the share if you write into a file, or delete or replace one while the daemon is stopped",
+            );
+        }
     }
     if is_fragile && share.pin.wanted == 1 {
         print::warnings([
