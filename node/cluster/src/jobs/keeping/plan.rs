@@ -122,7 +122,8 @@ impl Situation<'_> {
         };
         Evidence {
             standing,
-            is_blocked: (self.block_of)(id).is_some(),
+            is_blocked: (self.block_of)(id).is_some()
+                && (kept.share.is_some() || !kept.tasks.iter().any(|it| (self.is_cached)(*it))),
             is_taken_over: (self.past)(id) == Past::HandedOver
                 && all.get(&id).is_some_and(|job| !self.is_chosen(job)),
             awaits_renewal: standing == Standing::Ended && all.values().any(renews),
@@ -275,6 +276,7 @@ mod tests {
             ([preheat(1, 70), pin(2, 2, 30)], 0, "copy 2, copy 1"),
             ([preheat(1, 71), pin(2, 2, 30)], 0, "copy 2, decline 1"),
             ([pin(8, 1, 90), pin(9, 2, 50)], 8, "refuse 8, copy 9, end 8"),
+            ([pin(8, 9, 50), pin(9, 2, 50)], 8, "refuse 8, copy 9"),
             ([pin(7, 1, 90), pin(9, 2, 50)], 7, "copy 9, end 7"),
             ([share(1, 1, 30), share(2, 2, 30)], 1, "copy 1, decline 2"),
             ([share(1, 1, 90), pin(2, 2, 50)], 1, "copy 1, copy 2"),
