@@ -6,9 +6,11 @@
 //! them private if they are held.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dfnode_api::access::is_denial;
 use dfnode_api::get::GetError;
+use dfnode_base::ambient::Clock;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::{TaskSummary, version_id};
 use dfnode_tracker::{LocalTracker, TaskFailure, TaskId, VersionId};
@@ -32,7 +34,14 @@ impl Tasks {
     /// When the source last confirmed the task's version, by the store's clock; 0 if that is unknown.
     pub(super) fn confirmed_at(&self, now: Now, tracker: &LocalTracker, task: TaskId) -> u64 {
         let age = tracker.confirmation_age(now, &task);
+        let age = age.map(|age| age.saturating_add(Clock::now().saturating_since(now)));
         age.map_or(0, |age| self.context.store.clock().before(age))
+    }
+
+    /// The age that a `time` of the store's clock had at `now`. That clock runs on while the driver works.
+    pub(super) fn age_at(&self, now: Now, time: u64) -> Duration {
+        let age = self.context.store.clock().age_of(time);
+        age.saturating_sub(Clock::now().saturating_since(now))
     }
 
     /// The source has a newer version, or a response that cannot be validated has expired.
@@ -115,11 +124,7 @@ impl Tasks {
     /// Keeps the tracker from adopting a version that is older than one that lies aside.
     pub(super) fn recall_earlier(&self, now: Now, tracker: &mut LocalTracker, task: TaskId) {
         if let Some(earlier) = self.newest_earlier(task) {
-            let age = self
-                .context
-                .store
-                .clock()
-                .age_of(earlier.about.validated_at_ms);
+            let age = self.age_at(now, earlier.about.validated_at_ms);
             tracker.restore_confirmation(now, task, earlier.meta.version, age);
         }
     }
@@ -225,11 +230,7 @@ impl Tasks {
         let version = stored.meta.version;
         tracker.forget(now, &task);
         tracker.restore(now, task, stored.meta, stored.have, stored.batches);
-        let age = self
-            .context
-            .store
-            .clock()
-            .age_of(stored.about.validated_at_ms);
+        let age = self.age_at(now, stored.about.validated_at_ms);
         tracker.restore_confirmation(now, task, version, age);
         // The coordinator would go on telling other hosts that the version is public.
         tracker.register_held(now, &task);

@@ -171,7 +171,7 @@ impl Tasks {
         *self.entry(task) = entry;
         let version = meta.version;
         machines.tracker.restore(now, task, meta, have, batches);
-        let age = self.context.store.clock().age_of(about.validated_at_ms);
+        let age = self.age_at(now, about.validated_at_ms);
         machines
             .tracker
             .restore_confirmation(now, task, version, age);
