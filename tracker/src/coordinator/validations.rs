@@ -76,6 +76,8 @@ struct Survey {
 struct Found {
     meta: Meta,
     confirmed: Moment,
+    /// The registration that gave this time. It was the node's quickest.
+    anchor: Anchor,
     holds: Holds,
 }
 
@@ -254,9 +256,17 @@ impl Table {
         // A message that was held up makes the confirmation look later than it was.
         let confirmed = validated_at(now, register.validated_ms);
         let earlier = earlier.filter(|earlier| earlier.meta.version == theirs.version);
+        let anchor = Anchor {
+            request: register.request,
+            at: now,
+        };
+        let (confirmed, anchor) = earlier
+            .filter(|earlier| earlier.confirmed < confirmed)
+            .map_or((confirmed, anchor), |it| (it.confirmed, it.anchor));
         let found = Found {
             meta: theirs.clone(),
-            confirmed: earlier.map_or(confirmed, |earlier| earlier.confirmed.min(confirmed)),
+            confirmed,
+            anchor,
             holds: register.holds.clone(),
         };
         survey.answers.insert(from, found);
@@ -282,6 +292,17 @@ impl Table {
         let Some(survey) = self.validations.survey.take() else {
             return;
         };
+        if survey.has_other_than(self.leases.version()) {
+            // A node must count from the registration that was compared here. Counting from a slower one, it could date
+            // the newest version before its own, and go back to that.
+            for (peer, found) in &survey.answers {
+                if let Some(known) = self.registrants.get_mut(peer)
+                    && known.anchor.at <= found.anchor.at
+                {
+                    known.anchor = found.anchor;
+                }
+            }
+        }
         let answers = survey.answers.into_iter();
         let (ours, others): (Vec<_>, Vec<_>) =
             answers.partition(|(_, found)| Some(found.meta.version) == self.leases.version());

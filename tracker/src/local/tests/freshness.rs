@@ -5,8 +5,11 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::cluster::{Cluster, task};
+use crate::blocks::BlockSet;
+use crate::ids::VersionId;
 use crate::message::Extent;
 use crate::meta::{Freshness, SourceFailure};
+use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 use crate::version_rule::{Need, Ruling};
 
@@ -257,4 +260,44 @@ fn a_survey_repeats_a_lost_question() {
     cluster.dead.clear();
     cluster.pass(SECOND / 4);
     assert_eq!(ruling(&cluster, caller, came), Ruling::Unconfirmed);
+}
+
+/// Two restarted nodes. The one of rank `stale` has a caller that may not read the source. The other has paused, and
+/// its version is ten seconds old and 50 ms newer. Returns them in this order.
+fn with_two_versions(stale: usize) -> (Cluster, [usize; 2]) {
+    let (first, _) = with_file(1, None);
+    let mut cluster = Cluster::new(2);
+    let (ranks, now) = (cluster.by_rank(), cluster.now);
+    let nodes = [ranks[stale], ranks[1 - stale]];
+    for (node, id, age_ms) in [(nodes[0], 1, 10_050), (nodes[1], 2, 10_000)] {
+        let version = VersionId::from_bytes([id; 32]);
+        let mut meta = first.nodes[0].task(&task()).unwrap().meta.unwrap();
+        meta.version = version;
+        let (tracker, have) = (&mut cluster.nodes[node], BlockSet::all(first.blocks(0)));
+        tracker.restore(now, task(), meta, have, Vec::new());
+        tracker.restore_confirmation(now, task(), version, Duration::from_millis(age_ms));
+    }
+    let wish = DownloadRequest {
+        can_read: false,
+        credentialed: false,
+        named: None,
+        seen: None,
+        max_age: Duration::from_mins(1),
+        part: None,
+    };
+    cluster.paused.insert(nodes[1]);
+    cluster.nodes[nodes[0]].register(now, task(), wish);
+    cluster.settle();
+    (cluster, nodes)
+}
+
+#[test]
+fn a_slow_registration_ages_no_surveyed_version() {
+    let (mut cluster, [caller, _]) = with_two_versions(1);
+    cluster.pass(Duration::from_millis(80));
+    cluster.paused.clear();
+    cluster.settle();
+    cluster.pass(Duration::from_millis(520));
+    let age = cluster.nodes[caller].confirmation_age(cluster.now, &task());
+    assert_eq!(age, Some(Duration::from_millis(10_600)));
 }
