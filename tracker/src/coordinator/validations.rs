@@ -322,6 +322,7 @@ impl Table {
             self.registrants
                 .note_holds(&holder, holds.unwrap_or_default());
             self.leases.adopt_meta(found.meta);
+            self.keep_held();
             confirmed = Some(found.confirmed);
             // Other holders' blocks were not recorded under the other version. Nobody may lease them meanwhile.
             self.leases.not_before = Some(cx.now + REPORT_TIMEOUT);
