@@ -18,11 +18,13 @@
 //!
 //! The source is down for a node only if its own validation fails, or the source stays silent. Before the coordinator
 //! gives out an unconfirmed version, it surveys up to `MAX_SURVEYED` registrants, holders and members for up to 500 ms,
-//! and takes the last confirmed. It asks twice if one is silent or versions differ. `validated_ms` in `Register`
-//! carries that age; bit 62 keeps older coordinators from taking it for freshness. A node replaces its version by a
-//! certainly newer one, and otherwise asks the source; if that is down, probably newer suffices. A message that was
-//! held up during a cut-off can be taken for an answer to the survey. After a restart, the stored time of confirmation
-//! orders versions but admits no caller.
+//! or longer for one that has only [paused](crate::pauses), and takes the last confirmed. It asks again if one is
+//! silent or versions differ. It cannot order confirmations that lie closer than a message takes. `validated_ms` in
+//! `Register` carries the age; bit 62 keeps older coordinators from taking it for freshness.
+//!
+//! A node replaces its version by a certainly newer one, and otherwise asks the source; if that is down, probably
+//! newer suffices. A message that was held up during a cut-off can be taken for an answer to the survey. After a
+//! restart, the stored time of confirmation orders versions but admits no caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,9 +66,13 @@ pub(super) struct Validations {
 #[derive(Debug)]
 struct Survey {
     began: Now,
+    /// When the question is repeated, or the survey ends.
+    due: Now,
     unanswered: BTreeSet<PeerId>,
     /// Whether the question was sent a second time, because a packet may be lost, or an answer held up.
     is_repeated: bool,
+    /// Whether the survey has started over for a late answer. It does so only once.
+    is_restarted: bool,
     /// The version that each node has reported last.
     answers: BTreeMap<PeerId, Found>,
 }
@@ -234,8 +240,10 @@ impl Table {
         }
         self.validations.survey = Some(Box::new(Survey {
             began: cx.now,
+            due: cx.now + REPORT_TIMEOUT / 2,
             unanswered,
             is_repeated: false,
+            is_restarted: false,
             answers: BTreeMap::new(),
         }));
     }
@@ -256,6 +264,7 @@ impl Table {
         // A message that was held up makes the confirmation look later than it was.
         let confirmed = validated_at(now, register.validated_ms);
         let earlier = earlier.filter(|earlier| earlier.meta.version == theirs.version);
+        let is_late = earlier.is_none() && (survey.is_repeated || now >= survey.due);
         let anchor = Anchor {
             request: register.request,
             at: now,
@@ -270,6 +279,11 @@ impl Table {
             holds: register.holds.clone(),
         };
         survey.answers.insert(from, found);
+        // A late first answer may have been held up, so it must not order the versions by itself.
+        if is_late && !survey.is_restarted && survey.has_other_than(Some(ours.version)) {
+            (survey.began, survey.due) = (now, now + REPORT_TIMEOUT / 2);
+            (survey.is_repeated, survey.is_restarted) = (false, true);
+        }
     }
 
     /// Ends the survey if `peer` was the last node that had not answered or left. If versions differ, all are asked twice.
@@ -353,12 +367,7 @@ impl Table {
     /// When the survey is repeated or ends, or else when the running validation is overdue.
     pub(super) fn validation_timeout(&self) -> Option<Now> {
         if let Some(survey) = &self.validations.survey {
-            let wait = if survey.is_repeated {
-                REPORT_TIMEOUT
-            } else {
-                REPORT_TIMEOUT / 2
-            };
-            return Some(survey.began + wait);
+            return Some(survey.due);
         }
         let overdue = self.leases.validation_due();
         let overdue = overdue.filter(|_| self.role == Role::Active)?;
@@ -372,10 +381,17 @@ impl Table {
             return;
         }
         if let Some(survey) = &mut self.validations.survey {
+            // A node that has only paused may have the newest version.
+            let (silent, began) = (survey.unanswered.iter(), survey.began);
+            let awaited = silent
+                .filter_map(|peer| cx.pauses.keep_waiting(now, *peer, began, REPORT_TIMEOUT))
+                .max();
+            survey.due = now + REPORT_TIMEOUT / 2;
             if std::mem::replace(&mut survey.is_repeated, true) {
-                return self.end_survey(cx, limits);
-            }
-            if survey.has_other_than(self.leases.version()) {
+                if awaited.is_none() {
+                    return self.end_survey(cx, limits);
+                }
+            } else if survey.has_other_than(self.leases.version()) {
                 survey.unanswered.extend(survey.answers.keys());
             } else if survey.unanswered.is_empty() {
                 return self.end_survey(cx, limits);

@@ -301,3 +301,18 @@ fn a_slow_registration_ages_no_surveyed_version() {
     let age = cluster.nodes[caller].confirmation_age(cluster.now, &task());
     assert_eq!(age, Some(Duration::from_millis(10_600)));
 }
+
+#[test]
+fn a_survey_waits_for_a_paused_holder() {
+    let (mut cluster, [caller, holder]) = with_two_versions(0);
+    let (came, newer) = (cluster.now, cluster.version(holder));
+    cluster.pass(SECOND * 2);
+    cluster.paused.clear();
+    cluster.settle();
+    // The late answer does not decide by itself.
+    assert_eq!(ruling(&cluster, caller, came), Ruling::Wait);
+    cluster.pass(SECOND / 3);
+    assert_eq!(ruling(&cluster, caller, came), Ruling::Unconfirmed);
+    assert_eq!(cluster.version(caller), newer);
+    assert_eq!(cluster.failure(caller), None);
+}
