@@ -87,6 +87,7 @@ fn a_pinned_folder_keeps_its_versions() {
     let (store, url) = (&cluster.source.store, "s3://bucket/data/file");
     store.put("bucket/data/file", &noise(1, LENGTH));
     holder.ok(&["pin", "s3://bucket/data/", "--zone", "z", "--wait"]);
+    thread::sleep(BETWEEN_VERSIONS);
     store.put("bucket/data/file", &noise(2, 2 * LENGTH));
     refresh(other, url);
     store.switch_off();
@@ -106,6 +107,9 @@ fn no_wrong_clock_brings_a_version_back() {
         let hosts = cluster.each::<2>();
         let mut url = String::new();
         for (index, content) in ["old", "newer"].into_iter().enumerate() {
+            if index > 0 {
+                thread::sleep(BETWEEN_VERSIONS);
+            }
             url = cluster.source.publish("file", content.as_bytes());
             hosts[index].set_clock(clocks[index]);
             refresh(&hosts[index], &url);
