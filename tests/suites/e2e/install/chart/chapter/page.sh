@@ -58,7 +58,7 @@ prints() {
 }
 
 masked() {
-    sed -E 's/[0-9.]+ MiB/SIZE/g; s/[0-9-]+T[0-9:]+Z/DATE/; s/[0-9]{5,}\b([^/])/ID\1/; s#pod/dfnode-\w+#POD#; s/ +/ /g; s/ $//; /^\.\.\.$/d'
+    sed -E 's/[0-9.]+ MiB/SIZE/g; s/[0-9-]+T[0-9:]+Z/DATE/; s/[0-9a-f]{6,}/ID/g; s#pod/dfnode-\w+#POD#; s/ +/ /g; s/ $//; /^\.\.\.$/d'
 }
 
 has_shown_lines() {
