@@ -431,6 +431,11 @@ fn patterns_select_what_is_shared() {
     for path in ["in", "in/logs/out"] {
         assert_eq!(node.run(&["share", path, "--include=none"]).code, Some(2));
     }
+    let done = node.run(&["share", "in", "--exclude=out"]);
+    assert!(done.stderr.contains("not cover logs/out"), "{done:#?}");
+    symlink("../key", node.path("in/link")).unwrap();
+    let done = node.run(&["share", "in", "-L", "--name=team/run", "--owner-key=key"]);
+    assert!(done.stderr.contains("a link to the owner key"), "{done:#?}");
 }
 
 #[test]
