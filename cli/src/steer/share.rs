@@ -63,13 +63,16 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     let selection = Selection {
         include: args.include.clone(),
         exclude: args.exclude.clone(),
+        excludes_like_tar: true,
         ..Selection::default()
     };
     let tree = is_folder.then(|| Tree::scan(&args.path, args.follow_links, &selection));
     let tree = tree.transpose().map_err(unreadable)?;
     check_patterns(&selection, &args.path)?;
-    if let Some(tree) = &tree {
-        check_files(tree, args)?;
+    if let Some(tree) = &tree
+        && let Some(key) = &args.owner_key
+    {
+        owner_key::check_unlinked(key, tree.paths().map(|it| args.path.join(it)))?;
     }
     let all_bytes = tree.as_ref().map_or_else(|| found.len(), Tree::bytes);
     let sharer = Sharer {
@@ -124,6 +127,8 @@ fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
     for pattern in selection.unmatched(&selection.exclude) {
         let text = pattern.as_str();
         let starts_outside = text
+            .strip_prefix("./")
+            .unwrap_or(text)
             .rsplit('/')
             .skip(1)
             .any(|part| matches!(part, "" | "." | ".." | "~") || folder.ends_with(part));
@@ -134,24 +139,6 @@ fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
         }
     }
     print::warnings(selection.warnings());
-    Ok(())
-}
-
-/// Looks for files that the user did not mean to publish.
-fn check_files(tree: &Tree, args: &ShareArgs) -> Result<(), Failure> {
-    if let Some(key) = &args.owner_key {
-        owner_key::check_unlinked(key, tree.paths().map(|it| args.path.join(it)))?;
-    }
-    // In tar, rsync and git, a bare name means that name in every subfolder.
-    for pattern in &args.exclude {
-        let name = pattern.as_str().trim_end_matches('/');
-        if let Some(path) = tree.paths().find(|it| it.iter().any(|part| part == name)) {
-            print::warnings([format!(
-                "--exclude {name:?} does not cover {}; to leave out that name in subfolders too, add --exclude '*/{name}'",
-                path.display()
-            )]);
-        }
-    }
     Ok(())
 }
 

@@ -409,7 +409,13 @@ fn patterns_select_what_is_shared() {
         fs::create_dir_all(node.path(&format!("in/{folder}"))).unwrap();
         fs::write(node.path(&format!("in/{folder}/{name}")), name).unwrap();
     }
-    let address = node.ok(&["share", "in", "--include=*.pt", "--exclude=*/optimizer.pt"]);
+    let address = node.ok(&[
+        "share",
+        "in",
+        "--include=*.pt",
+        "--exclude=optimizer.pt",
+        "--exclude=./model.pt",
+    ]);
     node.ok(&["get", address.trim(), "-o", "got"]);
     let found = ["got/a/b/model.pt", "got/a/optimizer.pt", "got/logs"]
         .map(|it| fs::exists(node.path(it)).unwrap());
@@ -431,8 +437,6 @@ fn patterns_select_what_is_shared() {
     for path in ["in", "in/logs/out"] {
         assert_eq!(node.run(&["share", path, "--include=none"]).code, Some(2));
     }
-    let done = node.run(&["share", "in", "--exclude=out"]);
-    assert!(done.stderr.contains("not cover logs/out"), "{done:#?}");
     symlink("../key", node.path("in/link")).unwrap();
     let done = node.run(&["share", "in", "-L", "--name=team/run", "--owner-key=key"]);
     assert!(done.stderr.contains("a link to the owner key"), "{done:#?}");
