@@ -229,7 +229,7 @@ impl JobView {
 
     /// Says that no host is ready, because of this block.
     pub(super) fn set_blocked(&mut self, block: &str) {
-        let problem = printable(&format!("refuses it, because {block}"));
+        let problem = printable(&refusal(self.files, block));
         for host in &mut self.hosts {
             (host.ready, host.problem) = (false, Some(problem.clone()));
         }
@@ -392,6 +392,15 @@ impl HostProgress {
             problem: self.problem.as_deref().map(printable),
             ..self
         }
+    }
+}
+
+/// What a host does about a block of a job that has this many files.
+fn refusal(files: usize, block: &str) -> String {
+    if files > 1 {
+        format!("refuses its blocked files and stops copying any others, because {block}")
+    } else {
+        format!("refuses it, because {block}")
     }
 }
 
