@@ -338,6 +338,18 @@ impl JobView {
         } else {
             (JobState::Ready, None)
         };
+        if self.state == JobState::Short
+            && self.ready > 0
+            && placement.declining.is_empty()
+            && job.spec.share.is_none()
+            && job.spec.wish.is_none()
+        {
+            self.error = Some(format!(
+                "{}; add hosts, or pin it again with --hosts {}",
+                self.shortfall(),
+                self.ready
+            ));
+        }
         if self.state == JobState::Running {
             self.forecast = forecast(job, placement, survey);
         }
