@@ -190,7 +190,7 @@ fn content_text(list: &ContentList) -> String {
         );
         let _ = writeln!(
             text,
-            "not shown: {files} of {bytes}; a viewer's --access-key shows them"
+            "not shown: {files} of {bytes}; with a viewer's --access-key, the list covers private files too"
         );
     }
     text + &missing_text(&list.asked)
