@@ -408,7 +408,7 @@ impl HostProgress {
 }
 
 /// What a host does about a block of a job that has this many files.
-fn refusal(files: usize, block: &str) -> String {
+pub(super) fn refusal(files: usize, block: &str) -> String {
     if files > 1 {
         format!("refuses its blocked files and stops copying any others, because {block}")
     } else {

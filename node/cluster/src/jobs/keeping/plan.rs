@@ -12,6 +12,7 @@ use super::rule::{Evidence, Kept, Reason, Standing, Testimony};
 use crate::entries::job::{AllJobs, Job};
 use crate::jobs::placement::{GRACE, is_abandoned, place};
 use crate::jobs::progress::Problem;
+use crate::jobs::view::refusal;
 use crate::members::roster::Roster;
 
 /// What a host knows when it decides.
@@ -97,7 +98,7 @@ impl Situation<'_> {
                 continue;
             };
             let admitted = match (self.block_of)(job.id) {
-                Some(block) => Err(Problem::Blocked(format!("refuses it, because {block}"))),
+                Some(block) => Err(Problem::Blocked(refusal(job.files.len(), &block))),
                 None if self.cache.holds.contains_key(&job.id) => Ok(()),
                 None => {
                     let room = room.get_or_insert_with(|| self.cache.room(all, &leaving));
