@@ -168,7 +168,7 @@ fn url_of(name: &str, is_folder: bool) -> Result<Url, Failure> {
     }
     if !is_folder && url.path().ends_with('/') {
         print::warnings([
-            "a web server's URL that ends in `/` is one page; for the files below it, add -r",
+            "a web server's URL that ends in `/` is one page; for the files below it, add -r, or `recursive: true` in a file for apply",
         ]);
     }
     Ok(url)
