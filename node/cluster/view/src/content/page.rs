@@ -133,7 +133,7 @@ impl Page {
                 self.aliased.push(Aliased {
                     item: Item { name, ..item },
                     version,
-                })
+                });
             })
             .is_some()
         };
