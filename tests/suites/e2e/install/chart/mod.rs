@@ -5,7 +5,6 @@ macro_rules! named {
     ($($step:path),* $(,)?) => { [$((stringify!($step), $step as Step)),*] };
 }
 
-mod chapter;
 mod cluster;
 mod helm;
 mod platforms;
