@@ -158,13 +158,15 @@ async fn ls(args: LsArgs) -> Result<Exit, Failure> {
 fn content_text(list: &ContentList) -> String {
     let rows = list.content.iter().map(|item| {
         let mut holders = item.holders.list(NAMED_HOLDERS);
-        if item.partial.count > 0 {
-            let gap = if holders.is_empty() { "" } else { "; " };
-            let _ = write!(holders, "{gap}partly: {}", item.partial.list(NAMED_HOLDERS));
-        }
-        if let Some(old) = &item.uncounted {
-            let gap = if holders.is_empty() { "" } else { "; " };
-            let _ = write!(holders, "{gap}some or all: {}", old.list(NAMED_HOLDERS));
+        for (label, hosts) in [
+            ("partly", Some(&item.partial)),
+            ("some or all", item.uncounted.as_ref()),
+            ("unknown version", item.unknown_version.as_ref()),
+        ] {
+            if let Some(hosts) = hosts.filter(|it| it.count > 0) {
+                let gap = if holders.is_empty() { "" } else { "; " };
+                let _ = write!(holders, "{gap}{label}: {}", hosts.list(NAMED_HOLDERS));
+            }
         }
         let kind = match item.kind.as_str() {
             "model" if item.name.contains("://datasets/") => "dataset",
@@ -190,7 +192,7 @@ fn content_text(list: &ContentList) -> String {
         );
         let _ = writeln!(
             text,
-            "not shown: {files} of {bytes}; a viewer's --access-key shows them"
+            "not shown: {files} of {bytes}; with a viewer's --access-key, the list covers private files too"
         );
     }
     text + &missing_text(&list.asked)

@@ -56,6 +56,16 @@ pub(crate) fn blocked(block: Blocked) -> Response<Body> {
     answer
 }
 
+/// Like [`blocked`], but in a registry's format. Engines garble or cut off any other body of a 403.
+pub(crate) fn blocked_image(block: Blocked) -> Response<Body> {
+    let message = format!("dfnode: {block}");
+    let errors = serde_json::json!({"errors": [{"code": "DENIED", "message": message}]});
+    let mut answer = blocked(block).map(|_| body::full(errors.to_string()));
+    let json = HeaderValue::from_static("application/json");
+    answer.headers_mut().insert(CONTENT_TYPE, json);
+    answer
+}
+
 /// Marks the failure of a request that may succeed if the client sends it to the upstream itself.
 #[derive(Clone, Copy)]
 struct LeftToTheClient;
@@ -81,7 +91,23 @@ pub(crate) fn too_many_connections() -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
+    use dfnode_api::policy::{Policy, Rules};
+    use http_body_util::BodyExt as _;
+
     use super::*;
+
+    #[tokio::test]
+    async fn an_engine_can_parse_the_reason_for_a_block() {
+        let (policy, mut rules) = (Policy::default(), Rules::default());
+        rules.add("https://h/v2/", &[], "it is \"bad\"");
+        assert!(policy.set_blocks(rules));
+        let url = "https://h/v2/a/manifests/1".parse().unwrap();
+        let answer = blocked_image(policy.check_url(&url).unwrap_err());
+        let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+        let json: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
+        let message = json["errors"][0]["message"].as_str().unwrap();
+        assert!(message.ends_with("it is \"bad\""), "{message}");
+    }
 
     #[test]
     fn a_reason_is_one_line_whatever_the_text() {

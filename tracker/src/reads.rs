@@ -48,6 +48,8 @@ pub(crate) struct Read {
     pub(crate) purpose: Purpose,
     pub(crate) meta: Option<Meta>,
     pub(crate) run: Range<u32>,
+    /// The last byte that a probe's caller needs, unless it needs all.
+    pub(crate) last_byte: Option<u64>,
     pub(crate) done_to: u32,
     pub(crate) bytes: u64,
     pub(crate) report_at: Now,
@@ -85,6 +87,7 @@ impl Read {
             done_to: run.start,
             meta,
             run,
+            last_byte: None,
             bytes: 0,
             report_at: now + REPORT_PERIOD,
             answered: now,
@@ -106,6 +109,14 @@ impl Read {
     /// Whether the read is still to learn which version the source has.
     pub(crate) const fn asks_for_version(&self) -> bool {
         self.is_validation() || self.meta.is_none()
+    }
+
+    /// The blocks to read. The rest of `run` goes back to the coordinator.
+    pub(crate) fn planned_run(&self) -> Range<u32> {
+        let meta = self.meta.as_ref();
+        let meta = meta.filter(|meta| meta.is_resumable() && meta.layout.length().is_some());
+        let last = meta.and_then(|meta| meta.layout.block_at(self.last_byte?));
+        self.run.start..last.map_or(self.run.end, |last| self.run.end.min(last.0 + 1))
     }
 
     /// The number of blocks per piece, or 1 if the layout is unknown.

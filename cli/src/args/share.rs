@@ -61,8 +61,8 @@ pub(crate) struct ShareArgs {
     #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
     pub(crate) include: Vec<Pattern>,
 
-    /// Of a folder, leave out the paths that match; can be repeated
-    #[arg(long, value_name = "GLOB", value_parser = crate::value_parsers::pattern)]
+    /// Of a folder, leave out the paths that match: `NAME` at every depth, `./NAME` only at the top; can be repeated
+    #[arg(long, value_name = "GLOB", value_parser = dfnode_content::Selection::pattern)]
     pub(crate) exclude: Vec<Pattern>,
 
     /// For a link that leads out of the folder, share the file that it points to

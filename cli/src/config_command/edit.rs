@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use anyhow::anyhow;
+use dfnode_content::replaced::copy_permissions;
 use dfnode_node::{folder, trusted_path};
 use tempfile::NamedTempFile;
 
@@ -65,8 +66,18 @@ fn change(args: &SettingArgs, changes: &[(&str, Option<&str>)]) -> Result<Exit, 
     let text = text.unwrap_or_default();
     let edited = edit(&named, &text, changes).map_err(Failure::usage)?;
     let is_changed = edited.text != text;
+    let has_login = changes
+        .iter()
+        .any(|&(key, value)| key == "upstream-proxy" && value.is_some_and(|it| it.contains('@')));
     if is_changed {
-        replace(parent, &path, &edited.text).map_err(failed)?;
+        let new_mode = if has_login { 0o600 } else { 0o644 };
+        replace(parent, &path, &edited.text, new_mode).map_err(failed)?;
+    }
+    // Taking that right away could lock out the daemon's user.
+    if has_login && fs::metadata(&path).is_ok_and(|it| it.mode() & 0o004 != 0) {
+        print::warnings([format!(
+            "{name} has the proxy's login and is readable by all; run `chmod o-r` on it, and then restart the service"
+        )]);
     }
     print::warnings(&edited.warnings);
     if args.common.json {
@@ -80,19 +91,34 @@ fn change(args: &SettingArgs, changes: &[(&str, Option<&str>)]) -> Result<Exit, 
     }
 }
 
-/// Replaces the file in one step, and keeps its owner and mode.
-fn replace(parent: &Path, path: &Path, text: &str) -> io::Result<()> {
+/// Replaces the file in one step, and keeps its owner, mode and ACL. A missing file gets `new_mode`.
+fn replace(parent: &Path, path: &Path, text: &str, new_mode: u32) -> io::Result<()> {
     let mut draft = NamedTempFile::new_in(parent)?;
     draft.write_all(text.as_bytes())?;
-    let mode = match fs::metadata(path) {
-        Ok(old) => {
-            fchown(draft.as_file(), Some(old.uid()), Some(old.gid()))?;
-            old.permissions()
-        }
-        Err(_) => Permissions::from_mode(0o644),
-    };
-    draft.as_file().set_permissions(mode)?;
-    draft.as_file().sync_all()?;
+    let file = draft.as_file();
+    if let Ok(old) = fs::metadata(path) {
+        // Unlike a download, this must fail if it cannot keep the owner.
+        fchown(file, Some(old.uid()), Some(old.gid()))?;
+        copy_permissions(file, path)?;
+    } else {
+        file.set_permissions(Permissions::from_mode(new_mode))?;
+    }
+    file.sync_all()?;
     draft.persist(path)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_private_configuration_stays_private() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("dfnode.toml");
+        for new_mode in [0o640, 0o644] {
+            replace(parent.path(), &path, "", new_mode).unwrap();
+            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
+        }
+    }
 }

@@ -37,10 +37,10 @@ pub(crate) fn lines(usage: &Usage) -> Vec<String> {
 
 fn shared(usage: &Usage) -> String {
     if *usage == Usage::default() {
-        return format!("nothing was shared, because no request reached the node. {UNREACHED}");
+        return format!("the proxy shared nothing, because no request reached it. {UNREACHED}");
     }
     if usage.shared == 0 {
-        return "nothing was shared".to_owned();
+        return "the proxy shared nothing".to_owned();
     }
     // Requests that wait for the same bytes each count them.
     let fetched = usage.from_peers.saturating_add(usage.from_source);
@@ -100,7 +100,9 @@ mod tests {
 
     #[test]
     fn the_advice_follows_the_reason() {
-        assert!(lines(&Usage::default())[0].contains("no request reached the node"));
+        assert!(
+            lines(&Usage::default())[0].starts_with("the proxy shared nothing, because no request")
+        );
         for (reason, bytes, advice) in [
             ("no-registry", 2 << 20, ": its own"),
             ("xet", 0, "h:1 may have sent files"),
@@ -108,7 +110,7 @@ mod tests {
         ] {
             let row = json!({"host": "h:1", "reason": reason, "why": "its own", "count": 1, "bytes": bytes});
             let lines = lines(&from_value(json!({"passed": [row]})).unwrap());
-            assert_eq!(lines[0], "nothing was shared");
+            assert_eq!(lines[0], "the proxy shared nothing");
             assert!(lines[1].contains(advice), "{lines:?}");
         }
     }

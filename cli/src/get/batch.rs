@@ -75,7 +75,7 @@ struct Tally {
 pub(crate) async fn command(args: &GetArgs, mut manner: Manner) -> Result<Exit, Failure> {
     if args.range.is_some() || args.checksum().is_some() || args.digest_from.is_some() {
         return Err(Failure::usage(
-            "a digest or a range describes one file, and cannot be used with several",
+            "a digest or a range describes one file, and cannot be used with several; leave it out, or give the URL of one file without --dry-run or flags for folders",
         ));
     }
     if args.output.as_deref().is_some_and(is_stdout) {

@@ -53,8 +53,11 @@ pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
 }
 
 /// Whether a program has written other bytes into `blob`, the LFS file `entry` in a hub's cache. A blob that is older than
-/// its `link` in the snapshot is not read.
+/// its `link` in the snapshot is not read. An editor may also have replaced the link of any file.
 pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> bool {
+    if !link.is_symlink() && differs(link, entry).await {
+        return true;
+    }
     let found = fs::metadata(blob).ok().filter(fs::Metadata::is_file);
     let digest = entry.tag.as_deref().filter(|it| it.len() > SHA1_DIGITS);
     let Some((found, digest)) = found.zip(digest) else {
@@ -245,6 +248,9 @@ mod tests {
         assert!(!is_overwritten(&blob, &link, &entry).await);
         std::os::unix::fs::symlink(&blob, &link).unwrap();
         fs::write(&link, "xyz").unwrap();
+        assert!(is_overwritten(&blob, &link, &entry).await);
+        fs::rename(&blob, &link).unwrap();
+        fs::write(&blob, "abc").unwrap();
         assert!(is_overwritten(&blob, &link, &entry).await);
     }
 

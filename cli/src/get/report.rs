@@ -20,7 +20,7 @@ pub(super) struct Report {
     from_peers: u64,
     /// What `from_peers` took on the link, after compression and deltas, if that is known.
     from_peers_on_wire: Option<u64>,
-    from_source: u64,
+    pub(super) from_source: u64,
     /// The part of `from_source` that a parent cluster has supplied, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) from_parent: Option<u64>,

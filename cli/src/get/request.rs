@@ -172,7 +172,7 @@ pub(super) fn expect(request: &mut GetRequest, checksum: &Checksum) {
     if request.digest.is_none() {
         // The check reads the bytes a second time.
         request.pipe = false;
-        // The node cannot tell from this digest that its cached version is outdated.
+        // The node cannot tell from this digest whether its cached version is the wanted one.
         if request.source != SourcePolicy::Never {
             request.max_age = Some(Duration::ZERO);
         }

@@ -167,6 +167,12 @@ impl<'a> Session<'a> {
                     corrections += 1;
                     self.request.max_age = Some(Duration::ZERO);
                 }
+                Err(Attempt::Failed(failure)) if self.may_be_outdated(&failure) => {
+                    if let Some(output) = &mut self.output {
+                        output.restart();
+                    }
+                    self.request.max_age = Some(Duration::ZERO);
+                }
                 Err(Attempt::Failed(failure)) => {
                     let has_progressed = self.reached > before;
                     pauses = if has_progressed { 0 } else { pauses };

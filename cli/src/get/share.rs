@@ -21,7 +21,7 @@ use url::Url;
 use self::named::Named;
 use super::file::one_file;
 use super::name;
-use super::output::is_stdout;
+use super::output::{is_stdout, names_a_folder};
 use super::shared::Shared;
 use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::client::Steer;
@@ -190,6 +190,13 @@ async fn download(
         let what = anyhow!("the share is one file, so it has no {}", inside.display());
         return Err(Failure::new(Exit::NotFound, what));
     }
+    // A watcher's output may be an earlier version that was a folder.
+    let destination = match only_share(args) {
+        Some(url) if !args.share.watch && is_output_a_folder(args) => {
+            Destination::new(destination.path.join(name::of_folder(url)), 1)
+        }
+        Some(_) | None => destination,
+    };
     let path = &destination.path;
     if folder.dry_run {
         return print::line(path.display());
@@ -201,6 +208,12 @@ async fn download(
         ));
     }
     Box::pin(one_file(args, &address.url(), &destination, previous)).await
+}
+
+/// Whether `-o` names a folder, into which a single file goes.
+fn is_output_a_folder(args: &GetArgs) -> bool {
+    let output = args.output.as_deref();
+    output.is_some_and(|it| !is_stdout(it) && (names_a_folder(it) || it.is_dir()))
 }
 
 /// The list of a folder that the node in `data` has, if it can be read.

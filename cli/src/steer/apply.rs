@@ -110,7 +110,8 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
     }
     done.faults.extend(applier.faults());
     print::warnings(&done.warnings);
-    if done.missing.len() < pins.len() {
+    // A dry run does not count a pin as missing if it could not start.
+    if done.missing.len() < pins.len() && (!args.dry_run || done.faults.is_empty()) {
         print::note(
             "existing pins keep their versions even if a tag, branch or folder has changed; to update one, name the new version in the file, or run `dfnode unpin NAME` and apply the file again",
         );

@@ -122,10 +122,13 @@ impl Logins {
 
 /// Adds to a registry's refusal which login was used, or why none. Some registries call a private image missing.
 pub(super) fn with_advice(failure: Failure, stored: &StoredLogin) -> Failure {
-    let is_relevant = match failure.error.downcast_ref() {
-        Some(Error::Source(_, GetError::SourceRefused { .. })) => true,
-        Some(Error::Source(_, GetError::NotFound)) => stored.login == RegistryLogin::Anonymous,
-        _ => false,
+    let (is_relevant, for_files) = match failure.error.downcast_ref() {
+        Some(Error::Source(_, GetError::SourceRefused { .. })) => (true, ""),
+        Some(Error::Source(_, GetError::NotFound)) => (
+            stored.login == RegistryLogin::Anonymous,
+            "; if you meant a file, start its URL with https://",
+        ),
+        _ => (false, ""),
     };
     if !is_relevant || stored.advice.is_empty() {
         return failure;
@@ -138,7 +141,11 @@ pub(super) fn with_advice(failure: Failure, stored: &StoredLogin) -> Failure {
     };
     Failure::new(
         failure.exit,
-        anyhow!("{:#}; {}{for_pods}", failure.error, stored.advice),
+        anyhow!(
+            "{:#}{for_files}; {}{for_pods}",
+            failure.error,
+            stored.advice
+        ),
     )
 }
 
@@ -161,7 +168,7 @@ fn url_of(name: &str, is_folder: bool) -> Result<Url, Failure> {
     }
     if !is_folder && url.path().ends_with('/') {
         print::warnings([
-            "a web server's URL that ends in `/` is one page; for the files below it, add -r",
+            "a web server's URL that ends in `/` is one page; for the files below it, add -r, or `recursive: true` in a file for apply",
         ]);
     }
     Ok(url)

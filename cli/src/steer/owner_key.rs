@@ -1,7 +1,8 @@
 //! The file of `--owner-key`, with which a job publishes under its name from any host.
 
 use std::io;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient::random_bytes;
 use dfnode_base::{private_file, text, trusted_path};
@@ -47,6 +48,25 @@ pub(super) fn check_outside(path: &Path, shared: &Path) -> Result<(), Failure> {
         return Err(Failure::usage(format!(
             "the owner key {} lies in what you share, which every user can read; keep it elsewhere",
             path.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a key to which one of the shared `files` is a link.
+pub(super) fn check_unlinked(
+    path: &Path,
+    mut files: impl Iterator<Item = PathBuf>,
+) -> Result<(), Failure> {
+    let key = path.metadata()?;
+    let link = files.find(|file| {
+        file.metadata()
+            .is_ok_and(|it| it.dev() == key.dev() && it.ino() == key.ino())
+    });
+    if let Some(link) = link {
+        return Err(Failure::usage(format!(
+            "{} is a link to the owner key, which every user could then read; remove or exclude it",
+            link.display()
         )));
     }
     Ok(())

@@ -63,11 +63,17 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     let selection = Selection {
         include: args.include.clone(),
         exclude: args.exclude.clone(),
+        excludes_like_tar: true,
         ..Selection::default()
     };
     let tree = is_folder.then(|| Tree::scan(&args.path, args.follow_links, &selection));
     let tree = tree.transpose().map_err(unreadable)?;
     check_patterns(&selection, &args.path)?;
+    if let Some(tree) = &tree
+        && let Some(key) = &args.owner_key
+    {
+        owner_key::check_unlinked(key, tree.paths().map(|it| args.path.join(it)))?;
+    }
     let all_bytes = tree.as_ref().map_or_else(|| found.len(), Tree::bytes);
     let sharer = Sharer {
         steer: &steer,
@@ -121,6 +127,8 @@ fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
     for pattern in selection.unmatched(&selection.exclude) {
         let text = pattern.as_str();
         let starts_outside = text
+            .strip_prefix("./")
+            .unwrap_or(text)
             .rsplit('/')
             .skip(1)
             .any(|part| matches!(part, "" | "." | ".." | "~") || folder.ends_with(part));
@@ -193,6 +201,11 @@ async fn report(
     if !steer.is_json {
         print::line(address)?;
         print::note(describe(&share, args));
+        if !args.copy {
+            print::note(
+                "without --copy, this host can lose the share if you write into a file, or delete or replace one while the daemon is stopped",
+            );
+        }
     }
     if is_fragile && share.pin.wanted == 1 {
         print::warnings([

@@ -19,6 +19,8 @@ pub struct Selection {
     pub include: Vec<Pattern>,
     /// No paths that match one of these.
     pub exclude: Vec<Pattern>,
+    /// Whether a bare name in `exclude` matches at every depth, and `./NAME` only at the top.
+    pub excludes_like_tar: bool,
     /// Only this many levels of folders.
     pub levels: Option<usize>,
     /// Only files whose URL matches.
@@ -95,9 +97,12 @@ impl Selection {
     }
 
     fn note_matches(&self, path: &str) {
-        for patterns in [&self.include, &self.exclude] {
+        for (patterns, like_tar) in [
+            (&self.include, false),
+            (&self.exclude, self.excludes_like_tar),
+        ] {
             for pattern in patterns.iter().chain(&self.unmatched(patterns)) {
-                if with_folders(path).any(|it| pattern.matches(it)) {
+                if with_folders(path).any(|it| is_match(pattern, it, like_tar)) {
                     self.matched.lock().insert(pattern.to_string());
                 }
             }
@@ -118,7 +123,7 @@ impl Selection {
         self.note_matches(path);
         self.levels
             .is_none_or(|levels| path.matches('/').count() < levels)
-            && !matches_any(&self.exclude, path)
+            && !matches_any(&self.exclude, path, self.excludes_like_tar)
             && !self
                 .reject
                 .as_ref()
@@ -128,7 +133,7 @@ impl Selection {
     /// Whether to download the file `path`.
     pub fn takes(&self, path: &str, url: &Url) -> bool {
         self.enters(path, url)
-            && (self.include.is_empty() || matches_any(&self.include, path))
+            && (self.include.is_empty() || matches_any(&self.include, path, false))
             && self
                 .accept
                 .as_ref()
@@ -143,13 +148,28 @@ fn with_folders(path: &str) -> impl Iterator<Item = &str> {
     folders.chain([path])
 }
 
-fn matches_any(patterns: &[Pattern], path: &str) -> bool {
+fn is_match(pattern: &Pattern, path: &str, like_tar: bool) -> bool {
+    let text = pattern.as_str();
+    if like_tar && text.starts_with("./") {
+        return pattern.matches(&format!("./{path}"));
+    }
+    let is_bare = like_tar && !text.trim_end_matches('/').contains('/');
+    let mut slashes = path.trim_end_matches('/').match_indices('/');
+    pattern.matches(path) || is_bare && slashes.any(|(at, _)| pattern.matches(&path[at + 1..]))
+}
+
+fn matches_any(patterns: &[Pattern], path: &str, like_tar: bool) -> bool {
     // A name may have braces too, so each pattern also counts as it is written.
     let braced = patterns.iter().filter(|it| it.as_str().contains('{'));
     let further: Vec<_> = braced
         .flat_map(|it| alternatives(it.as_str()).unwrap_or_default())
         .collect();
-    with_folders(path).any(|path| patterns.iter().chain(&further).any(|it| it.matches(path)))
+    with_folders(path).any(|path| {
+        patterns
+            .iter()
+            .chain(&further)
+            .any(|it| is_match(it, path, like_tar))
+    })
 }
 
 /// The patterns that `text` stands for.
@@ -228,6 +248,27 @@ mod tests {
     }
 
     #[test]
+    fn a_bare_name_matches_at_every_depth() {
+        for (pattern, path, expected) in [
+            (".env", ".env", true),
+            (".env", "a/b/.env", true),
+            (".env", "a/b.env", false),
+            (".git/", "a/.git/config", true),
+            ("{x/y,id_*}", "a/id_rsa", true),
+            ("x/y", "a/x/y", false),
+            ("./.env", ".env", true),
+            ("./.env", "a/.env", false),
+        ] {
+            let patterns = [Selection::pattern(pattern).unwrap()];
+            assert_eq!(
+                matches_any(&patterns, path, true),
+                expected,
+                "{pattern} {path}"
+            );
+        }
+    }
+
+    #[test]
     fn braces_stand_for_alternatives() {
         for (pattern, path, expected) in [
             ("*.{json,bin}", "a/b.bin", true),
@@ -239,7 +280,7 @@ mod tests {
             ("{[],],b}", ",", true),
         ] {
             let patterns = [Selection::pattern(pattern).unwrap()];
-            assert_eq!(matches_any(&patterns, path), expected, "{pattern}");
+            assert_eq!(matches_any(&patterns, path, false), expected, "{pattern}");
         }
         assert!(Selection::pattern(&"{a,b}".repeat(40)).is_err());
     }

@@ -34,6 +34,19 @@ const DOWN_TIME: Duration = Duration::from_secs(30);
 /// The limit on name servers, as in resolv.conf(5).
 const MAX_SERVERS: usize = 3;
 const MAX_RESPONSE_BYTES: u16 = 1232;
+/// The public registries and hubs whose names have one dot. Any other such name may mean a Service.
+const PUBLIC_NAMES: &[&str] = &[
+    "cgr.dev",
+    "docker.io",
+    "gcr.io",
+    "ghcr.io",
+    "hf.co",
+    "huggingface.co",
+    "lscr.io",
+    "modelscope.cn",
+    "nvcr.io",
+    "quay.io",
+];
 
 static IS_IN_POD: LazyLock<bool> = LazyLock::new(|| Path::new(HOST_SETTINGS).exists());
 /// When the cluster's DNS was last found down.
@@ -120,14 +133,14 @@ async fn ask_in_turn(servers: &[SocketAddr], authority: &Authority) -> Option<Ve
     None
 }
 
-/// `minio.storage:9000` may mean a Service and its namespace, and must not lead to a stranger who owns that domain.
+/// `registry.dev` may mean a Service and its namespace, and must not lead to a stranger who owns that domain.
 fn is_usable(authority: &Authority, ip: IpAddr) -> bool {
     let is_private = match ip {
         IpAddr::V4(ip) => ip.is_private(),
         IpAddr::V6(ip) => ip.is_unique_local(),
     };
     is_private
-        || authority.port() == Scheme::Https.port()
+        || (authority.port() == Scheme::Https.port() && PUBLIC_NAMES.contains(&authority.host()))
         || authority.host().matches('.').count() > 1
 }
 
@@ -202,7 +215,9 @@ mod tests {
         let servers = [serve(Vec::new()).await, serve(addresses).await];
         let both = ["10.0.0.1:0", "192.0.2.1:0"].map(|it| it.parse::<SocketAddr>().unwrap());
         for (text, count) in [
-            ("r.test:443", 2),
+            ("registry.dev:443", 1),
+            ("ghcr.io:443", 2),
+            ("ghcr.io:5000", 1),
             ("a.r.test:80", 2),
             ("minio.test:9000", 1),
         ] {

@@ -25,7 +25,6 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use url::Url;
 
-pub(crate) use self::first::PROBE_BYTES;
 use super::auth::Auth;
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
@@ -96,6 +95,7 @@ impl HttpReader {
             sink,
             parents: request.parents.as_deref(),
             from_parent: request.from_parent.as_deref(),
+            probe_bytes: request.probe_bytes,
         };
         read.run().await
     }
@@ -377,6 +377,7 @@ struct Read<'a> {
     sink: &'a Sink,
     parents: Option<&'a Parents>,
     from_parent: Option<&'a AtomicU64>,
+    probe_bytes: u64,
 }
 
 impl Read<'_> {

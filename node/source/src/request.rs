@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use dfnode_base::limits::Limiter;
 use dfnode_http::Allowlist;
-use dfnode_tracker::Extent;
+use dfnode_tracker::{Extent, MAX_SMALL_FILE_BYTES, Part};
 use url::Url;
 
 use super::auth::{Auth, secrets};
@@ -17,6 +17,11 @@ use super::parent::protocol::Reason;
 use super::redact::Redacted;
 use super::response::FirstResponse;
 use super::supply::Supply;
+
+/// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
+pub(crate) const PROBE_BYTES: u64 = 4 * 1024 * 1024;
+/// The size if the first piece is not wanted. A shorter response would not count as progress.
+const SHORT_PROBE_BYTES: u64 = 64 * 1024;
 
 /// A request to read from a source.
 #[derive(Debug, Clone)]
@@ -29,7 +34,7 @@ pub struct SourceRequest {
     pub extent: Extent,
     /// Offset in the resource at which to start. The extent's earlier bytes are already present.
     ///
-    /// A probe always starts at the first byte, but may end sooner if this lies beyond it.
+    /// A probe always starts at the first byte.
     pub from: u64,
     /// Whether to use a plain GET and ignore the source's validators. This is a last resort for a single caller.
     pub plain: bool,
@@ -54,6 +59,7 @@ pub struct ReadRequest {
     pub(crate) from_parent: Option<Arc<AtomicU64>>,
     pub(crate) expected: Option<Arc<Expected>>,
     pub(crate) is_authorized: bool,
+    pub(crate) probe_bytes: u64,
 }
 
 impl ReadRequest {
@@ -70,6 +76,7 @@ impl ReadRequest {
             from_parent: None,
             expected: None,
             is_authorized: false,
+            probe_bytes: PROBE_BYTES,
         }
     }
 
@@ -153,6 +160,24 @@ impl ReadRequest {
     /// Sets [`SourceRequest::from`].
     pub const fn set_from(&mut self, from: u64) {
         self.what.from = from;
+    }
+
+    /// Has a probe request little beyond its caller's part. Returns the last byte to read, if the part has an end.
+    ///
+    /// A read stops when its caller leaves, so further bytes would be lost on their way and requested again. The end is
+    /// rounded up, so that a small file or a usual block comes in one response.
+    #[doc(hidden)]
+    pub fn limit_probe(&mut self, (first, last): Part) -> Option<u64> {
+        let end = last.and_then(|last| {
+            last.checked_add(1)?
+                .checked_next_multiple_of(MAX_SMALL_FILE_BYTES)
+        });
+        self.probe_bytes = if first >= PROBE_BYTES {
+            SHORT_PROBE_BYTES
+        } else {
+            end.map_or(PROBE_BYTES, |end| end.min(PROBE_BYTES))
+        };
+        end.map(|end| end - 1)
     }
 
     /// Sets [`SourceRequest::plain`].

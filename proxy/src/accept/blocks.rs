@@ -32,14 +32,19 @@ pub(super) async fn guard<F: Future<Output = Response<Body>>>(
                 .filter_map(|site| url_at(&site, request.uri())),
         );
     }
+    let refuse = if request.uri().path().starts_with("/v2/") {
+        error_response::blocked_image
+    } else {
+        error_response::blocked
+    };
     if let Err(blocked) = urls.iter().try_for_each(|url| policy.check_url(url)) {
-        return error_response::blocked(blocked);
+        return refuse(blocked);
     }
     let answer = serve(request).await;
     let check = |url| check_response(policy, url, answer.headers());
     urls.iter()
         .try_for_each(check)
-        .map_or_else(error_response::blocked, |()| answer)
+        .map_or_else(refuse, |()| answer)
 }
 
 /// Checks a path and its query at `site`, for a front that must decide before it has a request to [`guard`].

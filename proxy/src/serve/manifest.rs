@@ -67,7 +67,7 @@ pub(crate) async fn serve(
             Ok(answer.map(body::full))
         }
         Err(ManifestError::Unreachable(error)) => Ok(relay::failure(shared, &error)),
-        Err(ManifestError::Blocked(blocked)) => Ok(error_response::blocked(blocked)),
+        Err(ManifestError::Blocked(blocked)) => Ok(error_response::blocked_image(blocked)),
         Err(ManifestError::AmbiguousPath) => Err(Bypass::OtherTarget),
         Err(ManifestError::Refused) => Err(Bypass::Refused),
         Err(ManifestError::Unclear) => Err(Bypass::Response),

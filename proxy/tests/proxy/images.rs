@@ -158,6 +158,27 @@ async fn a_blobs_tail_costs_no_first_piece() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_first_range_costs_no_second_copy() {
+    let world = World::start(1).await;
+    let bytes = content(71, LENGTH);
+    // The node shares the first by its digest, and the second by its URL.
+    let sha512 = format!("sha512:{}", hex::encode(digest(&SHA512, &bytes)));
+    for named in [digest_of(&bytes), sha512] {
+        let registry = world.registry(plain()).await;
+        registry.put_as("a", &named, &bytes);
+        let url = registry.blob_url("a", &named);
+        let get = world.host(0).client().get(&url);
+        let got = collect(get.header("range", "bytes=0-9")).await.unwrap();
+        assert!(got.body == bytes[..10]);
+        // The registry counts a response in full, however early the node drops it.
+        let requested = || registry.counts().node_bytes.load(SeqCst);
+        assert!(requested() < 600_000, "{} bytes", requested());
+        assert!(world.host(0).get(&url).await.body == bytes);
+        assert!(requested() < 3_600_000, "{} bytes", requested());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_sha512_blob_fails_only_once() {
     let world = World::start(1).await;
     let registry = world.registry(plain()).await;

@@ -105,13 +105,15 @@ fn only_the_owners_unlisted_entries_are_removed() {
 
     let done = one.run(&["apply", &path]);
     assert!(
-        done.code == Some(0) && done.stderr.contains("cache-ttl stays 9d"),
+        done.code == Some(1) && done.stderr.contains("cache-ttl stays 9d"),
         "{done:#?}"
     );
     one.ok(&["jobs", &url, "--wait"]);
     assert_eq!(record(one).map(|it| it.len()), [2, 4, 3]);
     for node in [other, one] {
-        let done = node.run(&["apply", &path]);
+        let again = node.run(&["apply", &path]);
+        assert_eq!((again.code, &*again.stdout), (Some(1), ""), "{again:#?}");
+        let done = node.run(&["apply", &path, "--dry-run"]);
         done.expect_success("apply");
         assert_eq!(done.stdout, "nothing was changed; see the warnings\n");
         assert!(done.stderr.contains("keep their versions"), "{done:#?}");
@@ -157,6 +159,12 @@ fn a_mistake_in_the_file_changes_nothing() {
             "{done:#?}"
         );
     }
+    let wishes = json!({"pins": [{"name": "registry.test/a:1", "hosts": "nobody"}]});
+    let dry = node.run(&["apply", &file(node, "git", wishes), "--dry-run"]);
+    assert!(
+        dry.stderr.contains("no live host is called nobody") && !dry.stdout.contains("would pin"),
+        "{dry:#?}"
+    );
     assert_eq!(record(node)[1], ["a.example"]);
 }
 

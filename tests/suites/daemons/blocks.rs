@@ -44,6 +44,22 @@ fn a_block_removes_interrupts_and_refuses() {
 }
 
 #[test]
+fn a_pin_keeps_the_files_that_are_not_blocked() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let [bad, good] = ["bad", "good"].map(|it| cluster.source.publish(it, it.as_bytes()));
+    node.ok(&["pin", &bad, &good, "--hosts", "all", "--wait"]);
+    node.ok(&["block", &bad]);
+    wait_until("the removal of one file", || node.tasks() == 1);
+    node.run(&["rm", "--all"]);
+    assert!(node.has(&good));
+    node.stop();
+    node.start();
+    node.run(&["rm", "--all"]);
+    assert!(node.has(&good));
+}
+
+#[test]
 fn a_blocked_tag_covers_digest_and_layers() {
     let cluster = Cluster::start(&[""; 2]);
     let ([first, second], registry) = (cluster.each(), &cluster.source.registry);

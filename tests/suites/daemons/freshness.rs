@@ -29,3 +29,18 @@ fn get_tells_the_age_of_an_earlier_check() {
         "--max-age=0"
     ])));
 }
+
+#[test]
+fn a_new_release_is_checked_by_its_own_sums() {
+    const OLD: &str = "cba06b5736faf67e54b07b561eae94395e774c517a7d910a54369e1263ccfbd4";
+    const NEW: &str = "11507a0e2f5e69d5dfa40a62a1bd7b6ee57e6bcd85c67c9b8431b36fff21c437";
+    let cluster = Cluster::start(&["max-age = '1h'"]);
+    let [node] = cluster.each();
+    for (content, digest) in [("old", OLD), ("new", NEW)] {
+        let url = cluster.source.publish("app", content.as_bytes());
+        let sums = format!("{digest}  app\n");
+        cluster.source.publish("SHA256SUMS", sums.as_bytes());
+        node.ok(&["get", &url, "-o", "app", "--digest-from=SHA256SUMS"]);
+        assert_eq!(std::fs::read_to_string(node.path("app")).unwrap(), content);
+    }
+}

@@ -82,6 +82,19 @@ fn replicas_outlast_the_sharer() {
 }
 
 #[test]
+fn a_shared_file_goes_into_an_output_folder() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    fs::write(node.path("in"), "content").unwrap();
+    node.ok(&["share", &node.path("in"), "--name", "team/model"]);
+    for output in ["out/", "out"] {
+        node.ok(&["get", NAME, "-o", output]);
+        assert_eq!(fs::read(node.path("out/model")).unwrap(), b"content");
+        fs::remove_file(node.path("out/model")).unwrap();
+    }
+}
+
+#[test]
 fn a_watcher_gets_each_version_whole() {
     let cluster = Cluster::start(&[""; 2]);
     let [sharer, watcher] = cluster.each();
@@ -396,7 +409,13 @@ fn patterns_select_what_is_shared() {
         fs::create_dir_all(node.path(&format!("in/{folder}"))).unwrap();
         fs::write(node.path(&format!("in/{folder}/{name}")), name).unwrap();
     }
-    let address = node.ok(&["share", "in", "--include=*.pt", "--exclude=*/optimizer.pt"]);
+    let address = node.ok(&[
+        "share",
+        "in",
+        "--include=*.pt",
+        "--exclude=optimizer.pt",
+        "--exclude=./model.pt",
+    ]);
     node.ok(&["get", address.trim(), "-o", "got"]);
     let found = ["got/a/b/model.pt", "got/a/optimizer.pt", "got/logs"]
         .map(|it| fs::exists(node.path(it)).unwrap());
@@ -418,6 +437,9 @@ fn patterns_select_what_is_shared() {
     for path in ["in", "in/logs/out"] {
         assert_eq!(node.run(&["share", path, "--include=none"]).code, Some(2));
     }
+    symlink("../key", node.path("in/link")).unwrap();
+    let done = node.run(&["share", "in", "-L", "--name=team/run", "--owner-key=key"]);
+    assert!(done.stderr.contains("a link to the owner key"), "{done:#?}");
 }
 
 #[test]

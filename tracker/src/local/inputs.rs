@@ -13,6 +13,16 @@ use crate::output::{Output, ReadPlan, Verdict};
 use crate::reads::Unsigned;
 
 impl LocalTracker {
+    /// Ends a probe with the block that holds `last_byte`, if other reads can fetch the rest of its piece. Call this
+    /// before reporting the head.
+    #[doc(hidden)]
+    pub fn limit_probe(&mut self, now: Now, id: &TaskId, lease: u64, last_byte: Option<u64>) {
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.limit_probe(lease, last_byte);
+        }
+        self.settle(now);
+    }
+
     /// Handles the head of a source response. Returns `None` if the read should stop.
     pub fn handle_source_head(
         &mut self,

@@ -87,6 +87,12 @@ impl Task {
         self.session.awaited = awaited;
     }
 
+    pub(crate) fn limit_probe(&mut self, lease: u64, last_byte: Option<u64>) {
+        if let Some(read) = self.reads.get_mut(&lease) {
+            read.last_byte = last_byte;
+        }
+    }
+
     pub(crate) fn handle_source_head(
         &mut self,
         cx: &mut Context<'_>,
@@ -147,7 +153,7 @@ impl Task {
         self.authorized_version = Some(meta.version);
         Some(ReadPlan {
             meta,
-            run: read.run.clone(),
+            run: read.planned_run(),
         })
     }
 
@@ -367,7 +373,7 @@ impl Task {
         }
         let (purpose, is_confirmed) = (read.purpose, read.is_confirmed);
         let (is_validation, asked) = (read.is_validation(), read.asked);
-        let predates_lease = read.predates_lease;
+        let returns_lease = read.predates_lease || read.planned_run() != read.run;
         let meta = read.meta.clone();
         let version = meta.as_ref().map(|meta| meta.version);
         let ends_early = |bytes| version == self.version() && self.session.goes_beyond(bytes);
@@ -399,7 +405,7 @@ impl Task {
                     read.meta_reported = false;
                 }
                 self.authorized_version = version.or(self.authorized_version);
-                if predates_lease {
+                if returns_lease {
                     self.end_read(cx, lease, Some(LeaseEnd::Returned));
                     self.registration.register_now(cx.now);
                 } else {

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 
 use super::{Attempt, Session};
 use crate::checksum::Checksum;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::get::output::is_stdout;
 use crate::get::{listed, listing};
 use crate::interrupt::interrupted;
@@ -72,6 +72,15 @@ impl Session<'_> {
             return Err(Attempt::Failed(listed::not_overwritten(&path, &meaning)));
         }
         Ok(())
+    }
+
+    /// Whether the user's digest has rejected a cached version, which the source may have replaced since.
+    pub(super) fn may_be_outdated(&self, failure: &Failure) -> bool {
+        matches!(failure.exit, Exit::DigestMismatch)
+            && self.checksum.is_some()
+            && self.report.from_source == 0
+            && self.request.source != SourcePolicy::Never
+            && self.request.max_age != Some(Duration::ZERO)
     }
 
     /// The digest that this process checks.

@@ -29,7 +29,7 @@ use crate::entries::block::{self, Block};
 use crate::entries::{draft, job, owner, setting};
 use crate::error::{Error, printable};
 use crate::jobs::ending::copies_to_replace;
-use crate::jobs::{JobView, Jobs, StartJob, start_job, views, without_version};
+use crate::jobs::{JobView, Jobs, StartJob, check_hosts, start_job, views, without_version};
 use crate::members::roster::is_word;
 use crate::record::{RecordStore, sync};
 
@@ -179,6 +179,19 @@ pub(crate) async fn apply(jobs: Arc<Jobs>, actor: Actor, request: Apply) -> Resu
     } = plan;
     let actor = actor.for_owner(&request.owner);
     reply.warnings.extend(risks);
+    if request.is_dry_run && !reply.missing.is_empty() {
+        Box::pin(record.members.await_newcomers()).await;
+        let roster = record.members.roster();
+        for index in std::mem::take(&mut reply.missing) {
+            let spec = request.pins[index].1.spec().map_err(Error::Invalid)?;
+            match check_hosts(&jobs, &actor, &spec, &roster) {
+                Ok(()) => reply.missing.push(index),
+                Err(why) => reply
+                    .faults
+                    .push(format!("cannot pin {}: {why}", spec.name())),
+            }
+        }
+    }
     let mut lacks_block = false;
     for (what, change) in changes {
         if request.is_dry_run {
@@ -309,7 +322,13 @@ impl Plan {
                 } else {
                     self.causes
                         .push(format!("leaves {key} as somebody else has set it"));
-                    self.reply.warnings.push(format!(
+                    // The chart's pod watches, and its probe is a dry run. A person's setting must not fail a rollout.
+                    let complaints = if request.is_dry_run || request.failing_pins.is_some() {
+                        &mut self.reply.warnings
+                    } else {
+                        &mut self.reply.faults
+                    };
+                    complaints.push(format!(
                         "{key} stays {}, as somebody else has set it; after `dfnode config unset --cluster {key}`, {value} can be applied",
                         printable(&other)
                     ));

@@ -17,7 +17,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, TryFutureExt as _};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::progress::Problem;
@@ -318,6 +318,12 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
             Err(error) => return Err(Problem::Other(format!("has failed: {error}"))),
         }
     }
+    // A spare copy that was here before the preheat would be the first file to be evicted.
+    if !job.spec.is_pin
+        && let Some(store) = jobs.cx.node.hooks().store()
+    {
+        store.make_regular(file.task);
+    }
     // Yield, so that a long pass does not starve the other tasks of the process.
     tokio::task::consume_budget().await;
     Ok(())
@@ -380,15 +386,17 @@ async fn replicate(
     let unreadable = |_| GetError::Usage {
         what: "it cannot read the job's list".to_owned(),
     };
-    let replica = Replica {
+    let mut replica = Replica {
         name: file.name.clone(),
         version: offered.map_or(file.version, |it| it.version),
         url: file.url.parse().map_err(unreadable)?,
         wants_newest: held(jobs, job, file) == Some(Held::Other),
-        offered: offered.map(|it| it.age),
+        offered: None,
         base: file.base.map(|base| base.task()),
     };
+    let began = Instant::now();
     let _permit = jobs.copies.acquire().await;
+    replica.offered = offered.map(|it| it.after(began.elapsed()).age);
     let bytes = || match held(jobs, job, file)? {
         Held::All => None,
         Held::Bytes(bytes) => Some(bytes),

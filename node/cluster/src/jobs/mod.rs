@@ -59,7 +59,7 @@ pub(crate) use self::progress::{Here, is_lack_of_room};
 pub use self::readers::TryLogin;
 pub(crate) use self::readers::try_login;
 pub use self::request::{Prepared, StartJob};
-pub(crate) use self::request::{record_failure, start_job};
+pub(crate) use self::request::{check_hosts, record_failure, start_job};
 pub(crate) use self::resolve::patterns;
 pub(crate) use self::state::Jobs;
 pub(crate) use self::survey::views;

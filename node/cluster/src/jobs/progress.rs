@@ -69,7 +69,9 @@ impl Problem {
     pub(super) fn without_names(&self) -> String {
         match self {
             Self::NoCopy | Self::NoRoom(_) => self.to_string(),
-            Self::Blocked(_) => "refuses it, because an operator has blocked it".to_owned(),
+            Self::Blocked(_) => {
+                "refuses it or a part, because an operator has blocked it".to_owned()
+            }
             Self::Other(_) => "has failed to copy it".to_owned(),
         }
     }

@@ -190,7 +190,12 @@ fn ids_of(jobs: &Jobs, actor: &Actor) -> Range<u32> {
 }
 
 /// Refuses a job that no host could finish.
-fn check_hosts(jobs: &Jobs, actor: &Actor, spec: &Spec, roster: &Roster) -> Result<(), String> {
+pub(crate) fn check_hosts(
+    jobs: &Jobs,
+    actor: &Actor,
+    spec: &Spec,
+    roster: &Roster,
+) -> Result<(), String> {
     let id = ids_of(jobs, actor).start;
     for name in &spec.hosts.names {
         match roster

@@ -229,7 +229,7 @@ impl JobView {
 
     /// Says that no host is ready, because of this block.
     pub(super) fn set_blocked(&mut self, block: &str) {
-        let problem = printable(&format!("refuses it, because {block}"));
+        let problem = printable(&refusal(self.files, block));
         for host in &mut self.hosts {
             (host.ready, host.problem) = (false, Some(problem.clone()));
         }
@@ -338,6 +338,18 @@ impl JobView {
         } else {
             (JobState::Ready, None)
         };
+        if self.state == JobState::Short
+            && self.ready > 0
+            && placement.declining.is_empty()
+            && job.spec.share.is_none()
+            && job.spec.wish.is_none()
+        {
+            self.error = Some(format!(
+                "{}; add hosts, or pin it again with --hosts {}",
+                self.shortfall(),
+                self.ready
+            ));
+        }
         if self.state == JobState::Running {
             self.forecast = forecast(job, placement, survey);
         }
@@ -392,6 +404,15 @@ impl HostProgress {
             problem: self.problem.as_deref().map(printable),
             ..self
         }
+    }
+}
+
+/// What a host does about a block of a job that has this many files.
+pub(super) fn refusal(files: usize, block: &str) -> String {
+    if files > 1 {
+        format!("refuses its blocked files and stops copying any others, because {block}")
+    } else {
+        format!("refuses it, because {block}")
     }
 }
 

@@ -105,11 +105,22 @@ pub(super) async fn enforce(record: Arc<RecordStore>) {
             left.extend((!own.tasks.is_empty()).then(|| (rule.into(), own)));
         }
         covered = left;
+        tell_pins(&record, &covered);
         record.swept.send_replace(swept);
         tokio::select! {
             _ = changes.changed() => {}
             () = sleep(RETRY_PAUSE), if !covered.is_empty() => {}
         }
+    }
+}
+
+/// Tells the pins which files to let go of.
+fn tell_pins(record: &RecordStore, left: &BTreeMap<Arc<str>, Covered>) {
+    let tasks: BTreeSet<_> = left.values().flat_map(|it| &it.tasks).copied().collect();
+    let mut unremoved = record.unremoved.lock();
+    if *unremoved != tasks {
+        *unremoved = tasks;
+        record.blocks_changed.notify_one();
     }
 }
 

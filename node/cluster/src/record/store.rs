@@ -14,6 +14,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::identity::Identity;
 use dfnode_record::{Applied, Budget, Draft, Entry, PublicKey, Record, Signer};
+use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -43,8 +44,10 @@ pub(crate) struct RecordStore {
     pub(crate) audit: Audit,
     pub(crate) removals: Removals,
     pub(crate) unapplied: Unapplied,
-    /// Signals that the node's policy has other blocks.
+    /// Signals that the node's policy has other blocks, or that `unremoved` has changed.
     pub(crate) blocks_changed: Notify,
+    /// The blocked files that are still in the cache, because something uses or holds them.
+    pub(crate) unremoved: Mutex<BTreeSet<TaskId>>,
     /// For the key of each block, the number of the entry that this host has obeyed, and what that removed.
     pub(super) swept: watch::Sender<BTreeMap<String, (u64, Outcome)>>,
     /// The entries of which the policy has the rules.
@@ -84,6 +87,7 @@ impl RecordStore {
             removals: Removals::default(),
             unapplied: Unapplied::default(),
             blocks_changed: Notify::new(),
+            unremoved: Mutex::default(),
             swept: watch::Sender::default(),
             in_policy: Mutex::default(),
             lists: Arc::new(ListStore::load(&saved.data, &saved.record, saved.is_intact)),

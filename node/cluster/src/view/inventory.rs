@@ -9,7 +9,7 @@ use dfnode_node::get::TaskView;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
-use dfnode_view::content::{File, Kind};
+use dfnode_view::content::{File, Kind, Version};
 use tokio::task::spawn_blocking;
 
 use super::View;
@@ -124,14 +124,19 @@ impl<'a> List<'a> {
         if !has_bytes || group.members.iter().all(|it| it.is_manifest) {
             return;
         }
+        let version = version_of(group);
         for part in &group.members {
-            self.add(file_in(group, part, used, &self.pinned), audience.clone());
+            self.add(
+                file_in(group, version.clone(), part, used, &self.pinned),
+                audience.clone(),
+            );
         }
     }
 
     /// The group's hub has let the `readers` read it.
     fn add_folder(&mut self, group: &Group, readers: &[u32]) {
         let is_model = kind_of(&group.target) == Kind::Model;
+        let version = version_of(group);
         for member in &group.members {
             let views = self.views(member);
             let Some(task) = views.max_by_key(|it| (it.complete, self.pinned.contains(&it.task)))
@@ -152,7 +157,13 @@ impl<'a> List<'a> {
             if let Audience::Users(users) = &mut audience {
                 users.extend(readers);
             }
-            let mut file = file_in(group, member, task.last_used_unix_ms, &self.pinned);
+            let mut file = file_in(
+                group,
+                version.clone(),
+                member,
+                task.last_used_unix_ms,
+                &self.pinned,
+            );
             (file.bytes, file.is_group_whole) =
                 (task.length.unwrap_or(task.done), Some(group.is_whole));
             // A web server lists each folder by itself and a job lists all together, but all hosts must have the same rows.
@@ -188,6 +199,7 @@ impl<'a> List<'a> {
             let file = File {
                 group: group.into(),
                 aliases: Vec::new(),
+                version: None,
                 kind,
                 name: address.name().into(),
                 variant: address.has_query.then(|| task.task.prefix()),
@@ -208,8 +220,15 @@ impl<'a> List<'a> {
     }
 }
 
+fn version_of(group: &Group) -> Option<Arc<Version>> {
+    let confirmed = group.confirmed_unix_ms?;
+    let name = group.exact_name.as_str();
+    (name != group.name).then(|| Arc::new(Version::new(name.into(), confirmed)))
+}
+
 fn file_in(
     group: &Group,
+    version: Option<Arc<Version>>,
     member: &Member,
     last_used_unix_ms: u64,
     pinned: &BTreeSet<TaskId>,
@@ -217,6 +236,7 @@ fn file_in(
     File {
         group: group.name.as_str().into(),
         aliases: group.aliases().into_iter().map(Text::from).collect(),
+        version,
         kind: kind_of(&group.target),
         name: member.name.as_str().into(),
         variant: None,

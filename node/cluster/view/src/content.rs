@@ -7,8 +7,10 @@ mod item;
 mod page;
 mod query;
 mod row;
+mod version;
 
 pub use self::file::{File, Unnamed};
 pub use self::item::{Item, Kind};
 pub use self::page::{Hidden, MAX_ROWS, Page};
 pub use self::query::Query;
+pub use self::version::Version;

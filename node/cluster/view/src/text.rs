@@ -113,6 +113,15 @@ impl Names {
         self.names.truncate(MAX_NAMES);
     }
 
+    /// Adds hosts that may be here already. If some have no name, the count may be too low.
+    pub(crate) fn unite(&mut self, other: &Self) {
+        self.names.extend_from_slice(&other.names);
+        self.names.sort_unstable();
+        self.names.dedup();
+        self.count = self.count.max(other.count).max(self.names.len() as u64);
+        self.names.truncate(MAX_NAMES);
+    }
+
     /// Names up to `most` hosts, and counts the rest.
     pub fn list(&self, most: usize) -> String {
         let named: Vec<&str> = self.names.iter().take(most).map(|name| &**name).collect();

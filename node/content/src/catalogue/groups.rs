@@ -21,6 +21,8 @@ pub struct Group {
     pub name: String,
     /// Its key with the digest or commit.
     pub exact_name: String,
+    /// When the source last said that the tag or branch in `name` stands for this version.
+    pub confirmed_unix_ms: Option<u64>,
     /// Its [family](Target::family).
     pub family: String,
     /// What `exact_name` means.
@@ -332,12 +334,14 @@ fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
 fn tagged(group: &Group, tags: &[Entry]) -> Vec<Group> {
     let names: BTreeSet<_> = tags.iter().map(|it| &it.head.name).collect();
     let rename = |name: &String| {
+        let own = || tags.iter().filter(|it| it.head.name == *name);
         let mut group = Group {
             name: name.clone(),
+            confirmed_unix_ms: own().map(|it| it.unix_ms).max(),
             ..group.clone()
         };
         if group.target.url().is_some() {
-            group.audience = audience(tags.iter().filter(|it| it.head.name == *name));
+            group.audience = audience(own());
             for member in &mut group.members {
                 member.name = member.name.replacen(&group.exact_name, name, 1);
             }
@@ -367,6 +371,7 @@ fn group(
     let mut group = Group {
         name: name.to_owned(),
         exact_name: name.to_owned(),
+        confirmed_unix_ms: None,
         family: target.family(),
         target,
         source: entries[0].head.witness.source.clone().unwrap_or_default(),

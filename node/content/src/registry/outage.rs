@@ -349,6 +349,7 @@ fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<Content> {
 
 /// A registry may resolve a tag differently for each kind of client.
 fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
+    let media_type = media_type.split(';').next().unwrap_or_default().trim();
     let values = headers
         .get_all(ACCEPT)
         .iter()
@@ -385,4 +386,16 @@ pub fn head_of(content: &Content) -> Response<Body> {
     let warning = "299 - \"dfnode: the registry is down or busy; the cluster serves this image\"";
     headers.insert(WARNING, HeaderValue::from_static(warning));
     answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_media_types_parameters_do_not_matter() {
+        let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static("a/b;q=1, a/c"))]);
+        assert!(accepts(&headers, "a/b; charset=utf-8"));
+        assert!(!accepts(&headers, "a/d; charset=utf-8"));
+    }
 }

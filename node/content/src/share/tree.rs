@@ -132,6 +132,11 @@ impl Tree {
         Ok(tree)
     }
 
+    /// The paths of its files, from inside the folder.
+    pub fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.list.files.iter().map(|it| on_disk(&it.path))
+    }
+
     /// The length of all files.
     pub fn bytes(&self) -> u64 {
         self.list

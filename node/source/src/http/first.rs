@@ -17,13 +17,10 @@ use crate::hints::Strategy;
 use crate::is_web;
 use crate::parent::Parents;
 use crate::parent::protocol::Reason;
+use crate::request::PROBE_BYTES;
 use crate::response::Response;
 use crate::validators::settles_in;
 
-/// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
-pub(crate) const PROBE_BYTES: u64 = 4 * 1024 * 1024;
-/// The size for content whose first piece is not wanted. A shorter response would not count as progress.
-const SHORT_PROBE_BYTES: u64 = 64 * 1024;
 /// From this length on, a file that has just changed is requested again once its validator is strong. That wastes less
 /// than 2 %, and lets several hosts read it and resume it.
 const WORTH_SETTLING_BYTES: u64 = 64 * PROBE_BYTES;
@@ -55,13 +52,8 @@ impl Read<'_> {
             strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
         }
         let request = self.context.request;
-        let is_short = request.content.is_some() && request.from >= PROBE_BYTES;
-        let length = if is_short {
-            SHORT_PROBE_BYTES
-        } else {
-            PROBE_BYTES
-        };
-        let end = if parents.is_some() { 1 } else { length };
+        let mut length = self.probe_bytes;
+        let mut end = if parents.is_some() { 1 } else { length };
         let asked = range_header(&(0..end));
         let mut answer = match self.context.get_part(&asked).await {
             Ok(answer) => answer,
@@ -77,6 +69,16 @@ impl Read<'_> {
             drop(answer);
             sleep(delay).await;
             answer = self.context.get(None, &asked).await?;
+        }
+        let has_more = matches!(answer.held, Held::Part { total, .. } if total > Some(length));
+        if has_more && length < PROBE_BYTES && !names_version(&answer.head) {
+            // No later read can continue this response, and a file of one piece should not be joined from two.
+            length = PROBE_BYTES;
+            if parents.is_none() {
+                drop(answer);
+                end = length;
+                answer = self.context.get(None, &range_header(&(0..end))).await?;
+            }
         }
         if answer.held.total() == Some(end) && self.may_be_cut(end).await {
             drop(answer);

@@ -8,10 +8,11 @@ use dfnode_tracker::SourceFailure;
 use hyper::Method;
 use hyper::header::HeaderMap;
 
-use super::{PROBE_BYTES, ParsedResponse, RequestContext};
+use super::{ParsedResponse, RequestContext};
 use crate::failure::of_status;
 use crate::held::Held;
 use crate::hints::Location;
+use crate::request::PROBE_BYTES;
 use crate::send::{FinalResponse, Target};
 
 /// The first location may have expired.

@@ -7,7 +7,6 @@ use crate::ReadRequest;
 use crate::body::{ReadError, Sink};
 use crate::events::{Confirmed, HeadAt, SourceEvent};
 use crate::failure::transient;
-use crate::http::PROBE_BYTES;
 
 /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
 pub(crate) async fn read(
@@ -17,7 +16,7 @@ pub(crate) async fn read(
 ) -> Result<u64, ReadError> {
     let found = file.describe().await?;
     let range = match request.extent() {
-        Extent::Probe => 0..found.length.min(PROBE_BYTES),
+        Extent::Probe => 0..found.length.min(request.probe_bytes),
         Extent::Blocks { meta, .. } if meta.version != found.version() => {
             return Err(SourceFailure::Changed.into());
         }

@@ -144,7 +144,7 @@ impl Reads {
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
-        let wanted_from = part_of(request).filter(|_| extent == Extent::Probe);
+        let part = part_of(request);
         let first = request.claim().and_then(|it| it.response_for(lease.id));
         let read_ahead_limit = Arc::new(AtomicU64::new(tracker.read_ahead_limit(&task, lease.id)));
         let is_authorized = matches!(&extent, Extent::Validate { meta } if access.outlasts_silence(now, caller, meta.version));
@@ -156,7 +156,10 @@ impl Reads {
             .with_parents(self.context.parents.as_ref(), || request.may_cross())
             .with_parent_count(Arc::clone(&from_parent))
             .with_read_ahead_limit(Arc::clone(&read_ahead_limit));
-        request.set_from(wanted_from.map_or(0, |(first, _)| first));
+        if extent == Extent::Probe && !is_race {
+            let last_byte = part.and_then(|part| request.limit_probe(part));
+            tracker.limit_probe(now, &task, key.lease, last_byte);
+        }
         let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
         let stop = CancellationToken::new();
         let running = Running {

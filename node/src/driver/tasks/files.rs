@@ -254,7 +254,9 @@ impl Tasks {
         task: TaskId,
         meta: &Meta,
     ) -> bool {
+        // A single response cannot be read again: each attempt would make a new version, and restart every host.
         let may_help = !self.context.writes_output(false)
+            && !meta.single
             && meta.layout.length() > Some(MAX_SMALL_FILE_BYTES)
             && self.context.store.progress(task).is_none()
             && self.needed_space(task, meta, true) == Wanted::Output;

@@ -38,7 +38,7 @@ declare namespace Api {
   type HostRemoval = { files: number; freed_bytes: number; in_use: number; name: string; needed: number; problem: string | null };
   type HostState = "down" | "too-old" | "silent" | "alive";
   type HostView = { address: string; labels: Record<string, string>; name: string; peer: string; state: string; zone: string };
-  type Item = { bytes: number; files: number; holders: Names; is_pinned: boolean; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names; uncounted?: Names | null };
+  type Item = { bytes: number; files: number; holders: Names; is_pinned: boolean; is_private: boolean; kind: Kind; last_used_unix_ms: number; name: string; partial: Names; uncounted?: Names | null; unknown_version?: Names | null };
   type Job = { created_at: string; id: number; result: unknown; state: string; updated_at: string };
   type JobState = "running" | "ready" | "short" | "lost" | "failed" | "cancelled";
   type JobView = { by: string; bytes: number; created_unix_ms: number; done_bytes: number; ended_unix_ms: number | null; error: string | null; export: boolean; files: number; filters?: string; forecast: Forecast | null; hosts: Array<HostProgress>; id: number; names: Array<string>; pin: boolean; place: string; ready: number; replaced?: Array<number>; skipped?: Array<string>; state: JobState; too_old: Array<string>; unconfirmed?: boolean; versions?: Record<string, string>; wanted: number; warnings?: Array<string> };

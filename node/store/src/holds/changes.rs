@@ -58,6 +58,24 @@ impl Store {
         self.blocking(move |inner| Ok(inner.end_hold(&id)?)).await
     }
 
+    /// Makes a hold keep only `tasks`, until it is put again or the store closes. Its file stays as it is, so this works
+    /// on a full disk.
+    ///
+    /// # Errors
+    /// If the store is closing.
+    pub async fn narrow_hold(&self, id: String, tasks: Arc<[TaskId]>) -> Result<(), HoldError> {
+        let narrow = move |inner: &Inner| {
+            let _changing = inner.holds.changing();
+            let old = inner.holds.saved().get(&id).cloned();
+            if let Some(mut hold) = old {
+                hold.tasks = inner.holds.list_of(&tasks);
+                inner.enter_hold(hold);
+            }
+            Ok(())
+        };
+        self.blocking(narrow).await
+    }
+
     pub(super) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Inner) -> Result<T, HoldError> + Send + 'static,

@@ -92,7 +92,7 @@ fn signals_and_exit_codes_are_the_programs() {
     });
     process.signal(Signal::TERM);
     assert_eq!(process.wait().code(), Some(5));
-    assert!(process.log().contains("dfnode: nothing was shared"));
+    assert!(process.log().contains("dfnode: the proxy shared nothing"));
 }
 
 #[test]

@@ -87,6 +87,23 @@ fn the_probe_delivers_parts_in_its_piece() {
 }
 
 #[test]
+fn a_limited_probe_returns_the_rest() {
+    let mut cluster = cluster(1);
+    want(&mut cluster, 0, Some(blocks(2..3)));
+    want(&mut cluster, 0, Some(blocks(50..52)));
+    cluster.pass(Duration::from_millis(400));
+    let (_, _, probe) = cluster.reads().pop().expect("a probe");
+    cluster.nodes[0].limit_probe(cluster.now, &task(), probe.id, Some(8 * BLOCK - 1));
+    cluster.head(0);
+    for block in 0..8 {
+        cluster.read_block(0, BlockIndex(block));
+    }
+    cluster.end_read(0);
+    cluster.pass(Duration::from_millis(100));
+    assert_eq!(leased(&cluster), [(0, 50..52)]);
+}
+
+#[test]
 fn a_later_full_request_reads_only_the_rest() {
     let mut cluster = cluster(1);
     want(&mut cluster, 0, Some(blocks(200..203)));

@@ -12,8 +12,9 @@ use tokio::task::spawn_blocking;
 
 use super::{Version, read_list};
 use crate::exit::{Exit, Failure};
-use crate::get::output::{Output, hold, is_stdout, names_a_folder};
+use crate::get::output::{Output, hold, is_stdout};
 use crate::get::session::{Session, unwritable};
+use crate::get::share::is_output_a_folder;
 use crate::print;
 
 impl Version<'_> {
@@ -26,9 +27,7 @@ impl Version<'_> {
         previous: Option<Address>,
     ) -> Result<Option<(usize, usize)>, Failure> {
         let named = &destination.path;
-        let is_folder = self.args.output.is_some()
-            && !is_stdout(named)
-            && (names_a_folder(named) || named.is_dir());
+        let is_folder = is_output_a_folder(self.args);
         let name = self.inside.file_name().filter(|_| is_folder);
         let below = name.map(|it| Destination::new(named.join(it), 1));
         let destination = below.as_ref().unwrap_or(destination);

@@ -277,7 +277,10 @@ impl World {
                 _ => Standing::Open,
             },
             block_of: &|id| knows(id, Fact::Blocked).then(String::new),
-            is_cached: &|task| disk.files.contains(&task.as_bytes()[0].into()),
+            is_cached: &|task| {
+                let id = u32::from(task.as_bytes()[0]);
+                disk.files.contains(&id) && !knows(id, Fact::Blocked)
+            },
         };
         let plan = situation.plan(&all);
         (all, plan)

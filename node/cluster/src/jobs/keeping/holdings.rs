@@ -143,6 +143,11 @@ impl Holdings {
         let (all, members) = (jobs.all(), heard.unwrap_or_default());
         standings.retain(|id, _| !all.contains_key(id));
         self.check_blocks(&all, &store);
+        for (id, (_, block)) in &self.blocked {
+            if block.is_some() {
+                self.holds.release_blocked(*id, &store).await;
+            }
+        }
         let plan = self.plan(&all, &store, space, &standings, members);
         let ending = if plan.ends.is_empty() {
             None

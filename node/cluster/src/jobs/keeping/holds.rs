@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_node::metrics::Metric;
-use dfnode_node::store::Space;
+use dfnode_node::store::{Space, Store, version_id};
 use dfnode_node::{Warning, WarningKind};
 use dfnode_record::Record;
+use dfnode_tracker::TaskId;
 use indicatif::BinaryBytes;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -112,6 +113,33 @@ impl Holds {
             }
         }
         true
+    }
+
+    /// Takes the files that a block wants to remove out of a pin's hold. The next [`Self::take`] puts them back.
+    pub(super) async fn release_blocked(&mut self, id: u32, store: &Store) {
+        let Some(kept) = self.kept.get_mut(&id).filter(|it| it.share.is_none()) else {
+            return;
+        };
+        let unremoved = self.jobs.record.unremoved.lock().clone();
+        if unremoved.is_empty() {
+            return;
+        }
+        let mut rest: BTreeSet<TaskId> = kept.tasks.iter().copied().collect();
+        for task in unremoved {
+            rest.remove(&task);
+            if let Some(file) = store.summary(task) {
+                rest.remove(&version_id(task, file.meta.version));
+            }
+        }
+        let rest: Arc<[TaskId]> = rest.into_iter().collect();
+        if rest != kept.tasks
+            && store
+                .narrow_hold(hold_id(id), Arc::clone(&rest))
+                .await
+                .is_ok()
+        {
+            kept.tasks = rest;
+        }
     }
 
     /// Ends a hold, and returns whether that worked. The next plan tries again.

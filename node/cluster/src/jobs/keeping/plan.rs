@@ -12,6 +12,7 @@ use super::rule::{Evidence, Kept, Reason, Standing, Testimony};
 use crate::entries::job::{AllJobs, Job};
 use crate::jobs::placement::{GRACE, is_abandoned, place};
 use crate::jobs::progress::Problem;
+use crate::jobs::view::refusal;
 use crate::members::roster::Roster;
 
 /// What a host knows when it decides.
@@ -97,7 +98,7 @@ impl Situation<'_> {
                 continue;
             };
             let admitted = match (self.block_of)(job.id) {
-                Some(block) => Err(Problem::Blocked(format!("refuses it, because {block}"))),
+                Some(block) => Err(Problem::Blocked(refusal(job.files.len(), &block))),
                 None if self.cache.holds.contains_key(&job.id) => Ok(()),
                 None => {
                     let room = room.get_or_insert_with(|| self.cache.room(all, &leaving));
@@ -122,7 +123,8 @@ impl Situation<'_> {
         };
         Evidence {
             standing,
-            is_blocked: (self.block_of)(id).is_some(),
+            is_blocked: (self.block_of)(id).is_some()
+                && (kept.share.is_some() || !kept.tasks.iter().any(|it| (self.is_cached)(*it))),
             is_taken_over: (self.past)(id) == Past::HandedOver
                 && all.get(&id).is_some_and(|job| !self.is_chosen(job)),
             awaits_renewal: standing == Standing::Ended && all.values().any(renews),
@@ -275,6 +277,7 @@ mod tests {
             ([preheat(1, 70), pin(2, 2, 30)], 0, "copy 2, copy 1"),
             ([preheat(1, 71), pin(2, 2, 30)], 0, "copy 2, decline 1"),
             ([pin(8, 1, 90), pin(9, 2, 50)], 8, "refuse 8, copy 9, end 8"),
+            ([pin(8, 9, 50), pin(9, 2, 50)], 8, "refuse 8, copy 9"),
             ([pin(7, 1, 90), pin(9, 2, 50)], 7, "copy 9, end 7"),
             ([share(1, 1, 30), share(2, 2, 30)], 1, "copy 1, decline 2"),
             ([share(1, 1, 90), pin(2, 2, 50)], 1, "copy 1, copy 2"),

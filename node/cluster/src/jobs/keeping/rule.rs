@@ -57,6 +57,7 @@ pub(super) struct Testimony {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Evidence {
     pub(super) standing: Standing,
+    /// Whether a block covers the share, or has left none of the pin's files on this host.
     pub(super) is_blocked: bool,
     /// The result of [`is_taken_over`].
     pub(super) is_taken_over: bool,

@@ -1,6 +1,9 @@
 //! The files of one host, from which its rows are made.
 
+use std::sync::Arc;
+
 use super::item::Kind;
+use super::version::Version;
 use crate::text::Text;
 
 /// A file in one host's cache, or a layer that an image lacks.
@@ -10,6 +13,8 @@ pub struct File {
     pub group: Text,
     /// Other names of the group, such as the one with its digest or commit.
     pub aliases: Vec<Text>,
+    /// The version of a group that is named by a tag or branch.
+    pub version: Option<Arc<Version>>,
     /// The kind of the group.
     pub kind: Kind,
     /// Its own name.

@@ -62,6 +62,9 @@ pub struct Item {
     /// The hosts that have some or all of it, and are too old to say which.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncounted: Option<Names>,
+    /// The hosts that have a copy of another size under this tag or branch, and did not say of which version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unknown_version: Option<Names>,
 }
 
 impl Item {
@@ -106,6 +109,9 @@ impl Item {
             self.partial.merge(other.holders);
         }
         self.partial.merge(other.partial);
+        if let Some(hosts) = other.unknown_version {
+            self.unknown_version.get_or_insert_default().merge(hosts);
+        }
         self.last_used_unix_ms = self.last_used_unix_ms.max(other.last_used_unix_ms);
     }
 }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::file::{File, Unnamed};
 use super::item::{Item, Kind, alias_of, merge_items};
 use super::query::Query;
-use super::row::{FEW_FILES, Row, by_name};
+use super::row::{Aliased, FEW_FILES, Row, add_rows, by_name};
+use super::version::{Version, bound, settle};
 use crate::text::{Text, add, merge_rows};
 
 /// The limit on the rows of a page.
@@ -31,7 +32,7 @@ pub struct Page {
     /// The last name, if more follow.
     end: Option<Text>,
     /// Private content that the asker has named by its [alias](Item::alias).
-    aliased: Vec<Item>,
+    aliased: Vec<Aliased>,
     hidden: Hidden,
 }
 
@@ -113,7 +114,7 @@ impl Page {
         let mut counted = BTreeSet::new();
         for ((name, _), files) in unseen {
             let mut files: Vec<_> = files.into_values().collect();
-            let whole = row_of(name, &files).item;
+            let whole = row_of(name, &files);
             files.retain(|&it| counted.insert((&it.name, it.variant)));
             page.hide(host, whole, &files, known);
         }
@@ -121,18 +122,28 @@ impl Page {
         page
     }
 
-    fn hide(&mut self, host: &Text, whole: Item, files: &[&File], known: &[Text]) {
-        let mut reveal = |item: Item| {
+    fn hide(&mut self, host: &Text, whole: Row, files: &[&File], known: &[Text]) {
+        let mut reveal = |item: Item, mut version: Option<Version>| {
+            if let Some(version) = &mut version {
+                version.name = None;
+            }
             let name = (!known.is_empty()).then(|| item.alias());
             let name = name.filter(|name| known.contains(name));
-            name.map(|name| self.aliased.push(Item { name, ..item }))
-                .is_some()
+            name.map(|name| {
+                self.aliased.push(Aliased {
+                    item: Item { name, ..item },
+                    version,
+                });
+            })
+            .is_some()
         };
-        let is_folder = whole.kind == Kind::Folder;
-        if reveal(whole) {
+        let is_folder = whole.item.kind == Kind::Folder;
+        if reveal(whole.item, whole.version) {
             return;
         }
-        for alike in by_name(files).filter(|it| !(is_folder && reveal(Row::of_file(host, it)))) {
+        for alike in
+            by_name(files).filter(|it| !(is_folder && reveal(Row::of_file(host, it), None)))
+        {
             for file in alike.iter().filter(|it| it.is_complete) {
                 add(&mut self.hidden.files, 1);
                 add(&mut self.hidden.bytes, file.bytes);
@@ -147,9 +158,10 @@ impl Page {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        let order = |a: &Row, b: &Row| a.item.key().cmp(&b.item.key());
-        merge_rows(&mut self.rows, other.rows, order, Row::merge);
-        merge_items(&mut self.aliased, other.aliased);
+        add_rows(&mut self.rows, other.rows);
+        bound(&mut self.rows);
+        let order = |a: &Aliased, b: &Aliased| a.key().cmp(&b.key());
+        merge_rows(&mut self.aliased, other.aliased, order, Aliased::merge);
         self.end = self.end.take().into_iter().chain(other.end).min();
         add(&mut self.hidden.files, other.hidden.files);
         add(&mut self.hidden.bytes, other.hidden.bytes);
@@ -171,17 +183,31 @@ impl Page {
     }
 
     /// The rows to show, the cursor of the next page, and what is hidden.
-    pub fn finish(self) -> (Vec<Item>, Option<Text>, Hidden) {
+    pub fn finish(mut self) -> (Vec<Item>, Option<Text>, Hidden) {
+        let mut named = Vec::new();
+        for Row { item, .. } in &self.rows {
+            if item.is_private && matches!(item.kind, Kind::Image | Kind::Model) {
+                let alias = item.alias();
+                let others = self.aliased.extract_if(.., |it| it.item.name == alias);
+                named.extend(others.map(|it| it.named(item.name.clone())));
+            }
+        }
+        add_rows(&mut self.rows, named);
+        for item in settle(&mut self.rows) {
+            let copies = item.holders.count;
+            add(&mut self.hidden.files, item.files.saturating_mul(copies));
+            add(&mut self.hidden.bytes, item.bytes.saturating_mul(copies));
+        }
         let mut items: Vec<_> = self.rows.iter().flat_map(Row::items).cloned().collect();
         // Hosts may have one file in different folders.
         merge_items(&mut items, Vec::new());
         for item in items.iter_mut().filter(|item| item.is_private) {
             let alias = item.alias();
-            if let Some(other) = self.aliased.iter().find(|other| other.name == alias) {
+            if let Some(other) = self.aliased.iter().find(|it| it.item.name == alias) {
                 let name = item.name.clone();
                 item.merge(Item {
                     name,
-                    ..other.clone()
+                    ..other.item.clone()
                 });
             }
         }
@@ -210,6 +236,7 @@ mod tests {
             variant: None,
             bytes: 10,
             aliases: Vec::new(),
+            version: None,
             is_group_whole: None,
             is_pinned: false,
             is_complete: true,
@@ -227,6 +254,58 @@ mod tests {
             }
         });
         Page::of(&host.into(), files, query, known)
+    }
+
+    #[test]
+    fn a_moved_tag_names_only_the_holders_of_its_newest_version() {
+        let query = Query {
+            limit: 9,
+            ..Query::default()
+        };
+        for (kind, is_private) in [
+            (Kind::Image, false),
+            (Kind::Image, true),
+            (Kind::Model, false),
+        ] {
+            let copy = |group: &str, version: Option<u64>, bytes| File {
+                group: group.into(),
+                version: version.map(|it| Version::new(format!("app@{it}").into(), it).into()),
+                kind,
+                bytes,
+                is_group_whole: Some(true),
+                ..file("data", 0, is_private)
+            };
+            let own = [
+                copy("app:a", Some(2), 5),
+                copy("app:b", Some(2), 5),
+                copy("app@1", None, 7),
+            ];
+            let mut merged = page("me", &own, &query, &[]);
+            let known = merged.aliases();
+            for (host, version) in [("behind", Some(1)), ("old", None)] {
+                let files = ["app:a", "app:b"].map(|tag| copy(tag, version, 7));
+                let sent = serde_json::to_string(&page(host, &files, &query, &known)).unwrap();
+                assert_eq!(sent.contains("app"), !is_private);
+                merged.merge(serde_json::from_str(&sent).unwrap());
+            }
+            let rows = merged.finish().0.into_iter().map(|it| {
+                let unknown = it.unknown_version.unwrap_or_default().list(3);
+                format!(
+                    "{} {} {} ({unknown})",
+                    it.name,
+                    it.bytes,
+                    it.holders.list(3)
+                )
+            });
+            assert_eq!(
+                rows.collect::<Vec<_>>(),
+                [
+                    "app:a 5 me (old)",
+                    "app:b 5 me (old)",
+                    "app@1 7 behind, me ()"
+                ]
+            );
+        }
     }
 
     #[test]

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::file::File;
 use super::item::{Item, Kind, merge_items};
-use crate::text::{Names, Text};
+use super::version::Version;
+use crate::text::{Names, Text, merge_rows};
 
 /// A folder with up to this many files in the whole cluster is shown as those files.
 pub(super) const FEW_FILES: usize = 5;
@@ -16,7 +17,38 @@ pub(super) struct Row {
     pub(super) files: Option<Vec<Item>>,
     /// Whether each host has compared its files with a listing.
     #[serde(default)]
-    is_listed: bool,
+    pub(super) is_listed: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) version: Option<Version>,
+}
+
+/// A row under its [alias](Item::alias).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Aliased {
+    #[serde(flatten)]
+    pub(super) item: Item,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) version: Option<Version>,
+}
+
+impl Aliased {
+    pub(super) fn key(&self) -> (&Text, Option<&Text>) {
+        (&self.item.name, self.version.as_ref().map(|it| &it.id))
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        self.item.merge(other.item);
+        self.version = self.version.take().max(other.version);
+    }
+
+    pub(super) fn named(self, name: Text) -> Row {
+        Row {
+            item: Item { name, ..self.item },
+            files: None,
+            is_listed: false,
+            version: self.version,
+        }
+    }
 }
 
 impl Row {
@@ -48,14 +80,21 @@ impl Row {
             holders,
             partial,
             uncounted: None,
+            unknown_version: None,
         };
         let is_listed = kind != Kind::File && files.iter().all(|it| it.is_group_whole.is_some());
+        let versions = files.iter().filter_map(|it| it.version.as_deref());
+        let version = versions
+            .max()
+            .filter(|_| matches!(kind, Kind::Image | Kind::Model))
+            .cloned();
         let is_small = kind == Kind::Folder && files.len() <= FEW_FILES;
         let files = is_small.then(|| by_name(files).map(|it| Self::of_file(host, it)).collect());
         Self {
             item,
             files,
             is_listed,
+            version,
         }
     }
 
@@ -65,6 +104,9 @@ impl Row {
     }
 
     pub(super) fn merge(&mut self, other: Self) {
+        if let Some((own, more)) = self.version.as_mut().zip(other.version) {
+            own.merge(more);
+        }
         self.is_listed &= other.is_listed;
         self.item.merge_listed(other.item, self.is_listed);
         self.files = self
@@ -77,11 +119,22 @@ impl Row {
             });
     }
 
+    pub(super) fn version_id(&self) -> Option<&Text> {
+        self.version.as_ref().map(|it| &it.id)
+    }
+
     pub(super) fn items(&self) -> &[Item] {
         self.files
             .as_deref()
             .unwrap_or_else(|| std::slice::from_ref(&self.item))
     }
+}
+
+/// Merges the rows of one name and version, and sorts all by name.
+pub(super) fn add_rows(rows: &mut Vec<Row>, more: Vec<Row>) {
+    let order =
+        |a: &Row, b: &Row| (a.item.key(), a.version_id()).cmp(&(b.item.key(), b.version_id()));
+    merge_rows(rows, more, order, Row::merge);
 }
 
 /// Divides sorted files into those of each name.

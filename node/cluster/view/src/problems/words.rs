@@ -30,8 +30,8 @@ impl ProblemKind {
             }
             Self::PinLost => "bring back a host that has it, or pin or share it again",
             Self::PinShort => platform.choose(
-                "start or label further hosts, or ask for fewer; `dfnode hosts` shows their labels",
-                "add or label further nodes, or ask for fewer; `dfnode hosts` shows the labels that dfnode knows",
+                "start or label further hosts, or ask for fewer with `pin --hosts` or `share --replicas`; `dfnode hosts` shows their labels",
+                "add or label further nodes, or ask for fewer copies, such as with a pin's `hosts` in the chart; `dfnode hosts` shows the labels that dfnode knows",
             ),
             Self::WrongClock => platform.choose(
                 "run `timedatectl set-ntp true` where the time is wrong; certificates, tokens and signed URLs depend on it",

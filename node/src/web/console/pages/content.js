@@ -72,9 +72,10 @@ function marksOf({ name: url, kind, is_private, is_pinned }) {
 }
 
 /** @param {Api.Item} item */
-function holdersOf({ holders, partial, uncounted }) {
+function holdersOf({ holders, partial, uncounted, unknown_version }) {
   const parts = [holders.count > 0 && some(holders), partial.count > 0 && `partly ${some(partial)}`];
   if (uncounted) parts.push(`some or all ${some(uncounted)}`);
+  if (unknown_version) parts.push(`unknown version ${some(unknown_version)}`);
   return [count(holders.count, "host"), h("small", null, parts.filter(Boolean).join("; "))];
 }
 

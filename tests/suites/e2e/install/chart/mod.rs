@@ -5,6 +5,7 @@ macro_rules! named {
     ($($step:path),* $(,)?) => { [$((stringify!($step), $step as Step)),*] };
 }
 
+mod chapter;
 mod cluster;
 mod helm;
 mod platforms;
