@@ -69,6 +69,12 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     let tree = is_folder.then(|| Tree::scan(&args.path, args.follow_links, &selection));
     let tree = tree.transpose().map_err(unreadable)?;
     check_patterns(&selection, &args.path)?;
+    if args.name.is_some() && tree.as_ref().is_some_and(|it| it.paths().next().is_none()) {
+        return Err(Failure::usage(format!(
+            "nothing was shared, because {} has no files and the name's watchers would lose theirs; check the path, and that its disk is mounted",
+            args.path.display()
+        )));
+    }
     if let Some(tree) = &tree
         && let Some(key) = &args.owner_key
     {

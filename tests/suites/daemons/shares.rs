@@ -119,6 +119,10 @@ fn a_watcher_gets_each_version_whole() {
             watching.log()
         );
     }
+    fs::create_dir_all(sharer.path("unmounted/inner")).unwrap();
+    let empty = sharer.run(&["share", "unmounted", "--name", "team/model"]);
+    assert!(empty.stderr.contains("has no files"), "{empty:#?}");
+    assert_eq!(empty.code, Some(2));
     let versions = watcher.json(&["shares", "team/model"]);
     let listed = versions.as_array().unwrap().iter();
     assert!(
