@@ -401,9 +401,14 @@ async fn fetch<'a>(
         // The user does not trust the source's validators.
         request.source == SourcePolicy::Only
     };
-    if !is_wrong && let Some((snapshot, link)) = snapshot.as_ref().zip(item.links.first()) {
-        let link = snapshot.folder().join(link);
-        is_wrong = Box::pin(listed::is_overwritten(path, &link, entry)).await;
+    let (mut edited, mut restored) = (Vec::new(), None);
+    if let Some((snapshot, first)) = snapshot.as_ref().zip(item.links.first()) {
+        let link = snapshot.folder().join(first);
+        is_wrong = is_wrong || Box::pin(listed::is_overwritten(path, &link, entry)).await;
+        restored = is_wrong
+            .then(|| format!("{first:?} differed from the hub's file, which has replaced it"));
+        edited = Box::pin(listed::edited(snapshot.folder(), &item.links, entry)).await;
+        is_wrong |= !edited.is_empty();
     }
     let keep = Keep {
         is_wrong,
@@ -445,6 +450,15 @@ async fn fetch<'a>(
             }
         }
         if let Some((snapshot, digest)) = snapshot.as_ref().zip(entry.tag.as_deref()) {
+            session.report.add_note(restored);
+            for link in &edited {
+                let kept = snapshot.set_aside(link);
+                let kept = kept.with_context(|| format!("cannot move the edited {link:?}"))?;
+                session.report.add_note(Some(format!(
+                    "{link:?} was edited; the hub's file has replaced it, and the edited one is in {}",
+                    kept.display()
+                )));
+            }
             let linked = item
                 .links
                 .iter()

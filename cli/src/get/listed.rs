@@ -53,11 +53,8 @@ pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
 }
 
 /// Whether a program has written other bytes into `blob`, the LFS file `entry` in a hub's cache. A blob that is older than
-/// its `link` in the snapshot is not read. An editor may also have replaced the link of any file.
+/// its `link` in the snapshot is not read.
 pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> bool {
-    if !link.is_symlink() && differs(link, entry).await {
-        return true;
-    }
     let found = fs::metadata(blob).ok().filter(fs::Metadata::is_file);
     let digest = entry.tag.as_deref().filter(|it| it.len() > SHA1_DIGITS);
     let Some((found, digest)) = found.zip(digest) else {
@@ -68,6 +65,18 @@ pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> b
         return false;
     }
     lacks_digest(blob, &found, digest).await
+}
+
+/// Those `links` of `entry` in a snapshot's `folder` that an editor has replaced by a file with other content.
+pub(super) async fn edited(folder: PathBuf, links: &[String], entry: &Entry) -> Vec<String> {
+    let mut found = Vec::new();
+    for link in links {
+        let path = folder.join(link);
+        if !path.is_symlink() && differs(&path, entry).await {
+            found.push(link.clone());
+        }
+    }
+    found
 }
 
 /// Whether `path` is a file with other content than the hub's file `entry`.
@@ -250,8 +259,12 @@ mod tests {
         fs::write(&link, "xyz").unwrap();
         assert!(is_overwritten(&blob, &link, &entry).await);
         fs::rename(&blob, &link).unwrap();
+        let names = ["blob", "link"].map(str::to_owned);
         fs::write(&blob, "abc").unwrap();
-        assert!(is_overwritten(&blob, &link, &entry).await);
+        assert_eq!(
+            edited(folder.path().to_owned(), &names, &entry).await,
+            ["link"]
+        );
     }
 
     #[test]

@@ -60,6 +60,23 @@ impl Snapshot {
         })
     }
 
+    /// Moves the file at `path` into a new folder, which it returns. That lies outside the snapshot, so that no program
+    /// takes the file for a part of the repository.
+    ///
+    /// # Errors
+    /// If the file cannot be moved. It then stays where it is.
+    pub fn set_aside(&self, path: &str) -> io::Result<PathBuf> {
+        let folder = self
+            .repository
+            .join(format!("edited/{:016x}", ambient::seed()));
+        let from = self
+            .destination(self.folder().join(path))
+            .hold_to_replace()?;
+        let to = self.destination(folder.join(path)).hold_to_replace()?;
+        fs::rename(from.path(), to.path())?;
+        Ok(folder)
+    }
+
     /// Whether the cache has the list of this commit's files.
     pub fn has_tree(&self) -> bool {
         self.tree().is_file()

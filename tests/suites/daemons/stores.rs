@@ -186,3 +186,30 @@ fn an_unnamed_upstream_hub_gets_no_token() {
         assert_eq!(fs::read(format!("{output}/config.json")).unwrap(), b"{}");
     }
 }
+
+#[test]
+fn an_edit_in_a_snapshot_is_set_aside() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    let id = hub.commit("team/model", &[("a", b"{}"), ("b", b"{}")]);
+    let get = ["get", "hf://team/model", "--hub-cache", "-o", "hub"];
+    node.ok(&get);
+    // This is the second link to its blob.
+    let file = node.path(&format!("hub/models--team--model/snapshots/{id}/b"));
+    let restore = || {
+        let done = node.run(&get);
+        done.expect_success("get");
+        assert!(!done.stderr.contains("unchanged"), "{done:#?}");
+        assert_eq!(fs::read(&file).unwrap(), b"{}");
+        done.stderr
+    };
+    fs::remove_file(&file).unwrap();
+    fs::write(&file, "[]").unwrap();
+    let said = restore();
+    let (_, rest) = said.split_once("the edited one is in ").unwrap();
+    let kept = format!("{}/b", rest.lines().next().unwrap());
+    assert_eq!(fs::read(node.path(&kept)).unwrap(), b"[]");
+
+    fs::write(&file, "[]").unwrap();
+    assert!(restore().contains("differed from the hub's file"));
+}
