@@ -360,10 +360,15 @@ pub(crate) async fn explain(
     }
     let alias = matches.first().map(|it| it.subject.alias());
     let question = Question::Download { id, alias };
-    let (gathered, own) = tokio::join!(
+    let (mut gathered, mut own) = tokio::join!(
         Box::pin(asker.ask(question.clone(), None, time)),
         Box::pin(asker.ask(question, Some(first), time))
     );
+    let seen = &gathered.summary.downloads;
+    if !seen.iter().any(|it| asker.may_see_holders(it)) {
+        gathered.summary.spread.hide_caches();
+        own.summary.spread.hide_caches();
+    }
     let (spread, mut hosts) = (gathered.summary.spread, own.summary.spread.runs);
     let mut all = gathered.summary.downloads;
     let is_running = all.iter().any(|it| it.state == State::Running);
@@ -400,12 +405,13 @@ pub(crate) async fn explain(
             part: it.subject.part,
             state: it.state,
         });
+    let active = download.hosts.running.saturating_add(download.hosts.failed);
     Ok(Explained {
         asked: gathered.asked,
         download,
         cells: CELLS,
         copies,
-        host_count: unlisted.saturating_add(hosts.len() as u64),
+        host_count: unlisted.saturating_add(hosts.len() as u64).max(active),
         hosts,
         others: others.collect(),
     })

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::names::Audience;
 use dfnode_base::ambient::unix_millis;
 use dfnode_gossip::PeerId;
 use dfnode_node::ops::Principal;
 use dfnode_record::Role;
+use dfnode_view::downloads::Download;
 use dfnode_view::hosts::HostState;
 use dfnode_view::replies::Asked;
 use dfnode_view::tree::Scope;
@@ -38,6 +40,12 @@ impl Asker {
     /// Whose private names it may see on this host.
     pub(crate) fn who(&self) -> Principal {
         self.actor.sight(&self.view.record)
+    }
+
+    /// Whether it may learn who else has the file of a download that it sees. Anybody can ask for any URL, so a request
+    /// alone gives no such right.
+    pub(crate) fn may_see_holders(&self, download: &Download) -> bool {
+        download.was_granted() || Audience::OPERATORS.includes(self.who())
     }
 
     /// Asks all members, or `only` those, within `time`.
@@ -102,6 +110,7 @@ impl Asker {
         }
         let private = summary.downloads.iter().filter(|it| it.subject.is_private);
         let known = private
+            .filter(|it| self.may_see_holders(it))
             .map(|it| it.subject.id.clone())
             .chain(summary.content.aliases());
         let request = Summarize {

@@ -277,6 +277,11 @@ impl Download {
         }
     }
 
+    /// Whether a caller has got the file's length or any of its bytes, which shows that it may read the file.
+    pub const fn was_granted(&self) -> bool {
+        self.hosts.done > 0 || self.progress.wanted_bytes > 0 || self.progress.done_bytes > 0
+    }
+
     pub(crate) fn merge(&mut self, other: Self) {
         self.subject.length = self.subject.length.or(other.subject.length);
         self.state = self.state.min(other.state);
@@ -334,6 +339,16 @@ impl Spread {
         }
     }
 
+    /// Leaves only the hosts' downloads, and nothing about their caches.
+    pub fn hide_caches(&mut self) {
+        self.ninths.clear();
+        self.runs.retain(|run| run.progress.began_unix_ms.is_some());
+        for run in &mut self.runs {
+            run.map = Text::default();
+        }
+        self.count = self.runs.len() as u64;
+    }
+
     /// The number of copies of each slice.
     pub fn copies(&self) -> Vec<f64> {
         let copies = |cell: usize| {
@@ -362,6 +377,20 @@ impl Spread {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hidden_caches_look_like_empty_ones() {
+        let mut refused = Run::new("a".into(), State::Failed, Progress::default());
+        refused.progress.began_unix_ms = Some(1);
+        let holder = Run::new("b".into(), State::Holds, Progress::default());
+        let mut spread = Spread::default();
+        for mut run in [refused.clone(), holder] {
+            run.map = "9".repeat(CELLS).into();
+            spread.merge(Spread::of(run));
+        }
+        spread.hide_caches();
+        assert_eq!(spread, Spread::of(refused));
+    }
 
     #[test]
     fn only_a_whole_slice_is_a_nine() {

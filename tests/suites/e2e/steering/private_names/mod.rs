@@ -279,6 +279,14 @@ fn nobody_else_finds_a_private_name() {
     let [first, second] = [0, 1].map(|at| &cluster.nodes()[at]);
     run(first, ALICE, UNCACHED);
     run(second, ALICE, &format!("SECRET='{secret}'; {ELSEWHERE}"));
+    // The source has refused Alice here, so she learns nothing of the first host's download or copy.
+    let why = run(second, ALICE, "dfnode why $S/zq7-login/a --json");
+    let why: Value = serde_json::from_str(&why).unwrap();
+    assert!(
+        why["host_count"] == 1 && why["download"]["length"].is_null(),
+        "{why:#}"
+    );
+    assert_eq!(why["download"]["hosts"]["done"], 0, "{why:#}");
     run(first, ROOT, UNFINISHED_JOBS);
     let running = RUNNING.map(|line| {
         let mut command = shell(first, ALICE, &format!("log_in; exec {line}"));
