@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_node::get::{Fetch, GetEvent};
+use dfnode_node::get::{Fetch, GetEvent, SourcePolicy};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use url::Url;
@@ -60,7 +60,9 @@ impl Session<'_> {
     async fn remote_digest(&mut self, sums: &Url) -> Result<Checksum, Failure> {
         let mut request = self.remaining_request()?.with_url(sums.clone());
         // An earlier checksum would reject a good file that has just been released.
-        request.max_age = request.max_age.or(Some(Duration::ZERO));
+        if request.source != SourcePolicy::Never {
+            request.max_age = request.max_age.or(Some(Duration::ZERO));
+        }
         let read = self.read_small(request, MAX_SUMS_BYTES).await;
         let text = read.map_err(|Failure { exit, error }| {
             let what = format!("cannot download the checksum file {}", sums.path());
