@@ -227,6 +227,11 @@ impl Output {
         outcome.map_err(|error| self.ended(error))
     }
 
+    /// Whether it has passed on bytes that cannot be taken back.
+    pub(super) fn has_streamed(&self) -> bool {
+        matches!(&self.sink, Sink::Stream(stream) if stream.has_begun())
+    }
+
     /// Discards the data received so far.
     pub(super) fn restart(&mut self) {
         match &mut self.sink {

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use super::{Attempt, Session};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
-use crate::get::output::is_stdout;
+use crate::get::output::{Output, is_stdout};
 use crate::get::{listed, listing};
 use crate::interrupt::interrupted;
 use crate::print;
@@ -74,10 +74,12 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Whether the user's digest has rejected a cached version, which the source may have replaced since.
+    /// Whether the user's digest has rejected a cached version, which the source may have replaced since. A stream
+    /// that has begun cannot take another version.
     pub(super) fn may_be_outdated(&self, failure: &Failure) -> bool {
         matches!(failure.exit, Exit::DigestMismatch)
             && self.checksum.is_some()
+            && !self.output.as_ref().is_some_and(Output::has_streamed)
             && self.report.from_source == 0
             && self.request.source != SourcePolicy::Never
             && self.request.max_age != Some(Duration::ZERO)
