@@ -197,12 +197,22 @@ impl Found {
         if request.pin && asking().await == Ok(Some(true)) {
             let advice = match target {
                 Target::Image(_) => "; see the setting outage-pulls",
-                Target::Folder(url) if target.place().is_none() && !is_web(url) => {
+                Target::File(url) | Target::Folder(url)
+                    if target.place().is_none() && !is_web(url) =>
+                {
                     "; pin a public bucket with --anonymous"
                 }
                 Target::File(_) | Target::Folder(_) | Target::Model(_) | Target::Share(_) => "",
             };
-            self.warnings.push(format!("{key} is not known to be public, so it will not be served during an outage of its source{advice}"));
+            // The cluster may have a file's version from a download without credentials, which makes it public.
+            let risk = if matches!(target, Target::File(_)) && target.place().is_none() {
+                "is read with credentials, so it might not"
+            } else {
+                "is not known to be public, so it will not"
+            };
+            self.warnings.push(format!(
+                "{key} {risk} be served during an outage of its source{advice}"
+            ));
         } else if let Some(why) = subject.listing_fault().filter(|_| request.pin) {
             self.warnings.push(format!(
                 "{key} cannot be listed during an outage of its source: {why}"

@@ -141,6 +141,19 @@ fn a_login_neither_hides_nor_exposes_a_pin() {
     fs::create_dir(asking.path(".docker")).unwrap();
     let login = r#"{"auths": {"registry.test": {"auth": "bWU6cHc="}}}"#;
     fs::write(asking.path(".docker/config.json"), login).unwrap();
+    for (name, flags) in [
+        ("open", &[][..]),
+        ("closed", &["-H", "Authorization: x"][..]),
+    ] {
+        let url = source.publish(name, b"text");
+        let done = asking.run(&[&["pin", &url, "--hosts", "1"], flags].concat());
+        let said = &done.expect_success(name).stderr;
+        assert_eq!(
+            said.contains("during an outage"),
+            name == "closed",
+            "{said}"
+        );
+    }
     let mut pin = asking.command(&["pin", "--hosts", "all", "--wait", &image.by_tag]);
     pin.args(["hf://team/model", "hf://team/secret"])
         .env("HF_TOKEN", "token");

@@ -90,8 +90,7 @@ impl Subject {
             return Some(false);
         }
         let Some(sample) = &self.sample else {
-            // The node finds out only during the download whether a single file is public.
-            return matches!(self.source, Source::Listed(..)).then_some(true);
+            return Some(true);
         };
         Some(self.ask_hub(notes, sent, sample).await.ok()?.is_none())
     }
