@@ -2,7 +2,8 @@
 //!
 //! The proxy sends a GET for one byte of the same path, with the client's headers. It requires a 200 or 206 that states
 //! the length of the node's copy. It follows redirects without the credential, so a login page does not authorize. If a
-//! response neither authorizes nor refuses, the proxy forwards it unchanged.
+//! response neither authorizes nor refuses, the proxy forwards it unchanged. A 416 authorizes only the empty blob, which
+//! the proxy makes itself.
 //!
 //! The proxy caches an authorization for as long as the node does. It applies only to requests with the same
 //! credential, unknown headers, origin, path and query. The proxy relays a request with a header that may rewrite it,
@@ -17,7 +18,7 @@ use dfnode_content::registry::authorization_cache::Key;
 use dfnode_content::registry::authorize::{self, Verdict};
 use dfnode_content::registry::question::DIGEST;
 use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
-use dfnode_content::upstream::{head, redirect, set, url_of};
+use dfnode_content::upstream::{body, head, redirect, set, url_of};
 use dfnode_http::{Body, Wait, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy};
 use dfnode_node::source::{Held, held};
@@ -112,6 +113,13 @@ pub(crate) async fn serve(
     let within = wanted.iter().filter_map(|wanted| wanted.within(length));
     let ranges: Vec<_> = within.map(|(first, end)| first..end).collect();
     let mut answer = match (&wanted[..], &ranges[..]) {
+        ([RequestedRange::All], _) if length == 0 && path.is_empty_blob() => {
+            shared.stats.blobs.add(1);
+            let mut empty = Response::new(body::empty());
+            *empty.headers_mut() = blob.headers();
+            Ok(empty)
+        }
+        _ if path.is_empty_blob() => Err(Bypass::Response),
         (&[only @ (RequestedRange::All | RequestedRange::From(..))], _) => blob.respond(only).await,
         (_, [only]) => {
             let wanted = RequestedRange::From(only.start, Some(only.end - 1));
@@ -132,6 +140,18 @@ fn wants_location(headers: &HeaderMap) -> bool {
 }
 
 impl Blob {
+    fn headers(&self) -> HeaderMap {
+        let mut about = HeaderMap::new();
+        about.insert(
+            CONTENT_TYPE,
+            HeaderValue::from_static("application/octet-stream"),
+        );
+        about.insert(API_VERSION, HeaderValue::from_static("registry/2.0"));
+        set(&mut about, DIGEST, self.digest.clone());
+        set(&mut about, ETAG, format!("\"{}\"", self.digest));
+        about
+    }
+
     /// Responds with all of the blob, or a range that is no suffix.
     pub(crate) async fn respond(&self, wanted: RequestedRange) -> Result<Response<Body>, Bypass> {
         let (shared, digest, length) = (&self.shared, &self.digest, self.length);
@@ -160,20 +180,12 @@ impl Blob {
             shared.stats.fallbacks.add(1);
             return Err(Bypass::NodeFailed);
         }
-        let mut about = HeaderMap::new();
-        about.insert(
-            CONTENT_TYPE,
-            HeaderValue::from_static("application/octet-stream"),
-        );
-        about.insert(API_VERSION, HeaderValue::from_static("registry/2.0"));
-        set(&mut about, DIGEST, digest.clone());
-        set(&mut about, ETAG, format!("\"{digest}\""));
         let whole = Whole {
             length,
             validator: Validator::Digest,
             date: None,
             version: started.stream.version(),
-            about,
+            about: self.headers(),
         };
         let (request, get) = (head(&self.request), self.get.clone());
         let answer = part(shared, &self.origin, request, get, started, wanted, whole);

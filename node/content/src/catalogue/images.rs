@@ -130,7 +130,7 @@ impl Catalogue {
             let parts = all
                 .into_iter()
                 .flat_map(|it| it.0)
-                .filter(|it| !it.tasks.is_empty());
+                .filter(|it| !it.tasks.is_empty() && it.length > 0);
             Some(parts.map(|it| sought(it.tasks)).collect())
         })
         .await
@@ -282,7 +282,7 @@ pub(super) fn put_manifest(shelf: &Shelf, name: &ImageName, bytes: &[u8]) -> io:
             },
             path,
             length: part.length,
-            is_optional: !own.contains(&part),
+            is_optional: !own.contains(&part) || (part.length == 0 && !part.is_manifest),
             outdated: None,
         });
     }

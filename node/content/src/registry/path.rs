@@ -57,6 +57,12 @@ impl<'a> ContentPath<'a> {
         is_sha256.then(|| self.reference.parse().ok())?
     }
 
+    /// Whether this is the blob without bytes. No member counts as its holder, because it has no block.
+    pub fn is_empty_blob(&self) -> bool {
+        let nothing = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+        !self.is_manifest && self.reference == nothing
+    }
+
     /// Names the content at `url`. A prefix or an unknown header may lead to another registry, so each makes an
     /// authority of its own.
     pub fn content(&self, digest: Digest, url: &Url, headers: &HeaderMap) -> ContentName {

@@ -53,13 +53,15 @@ pub(crate) fn about(request: &Request<()>, path: ContentPath<'_>) -> Request<()>
 /// The content that the response to a question grants. A login page has status 200 too, but names no digest.
 pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content> {
     if !path.is_manifest {
-        let is_given = matches!(
-            answer.status(),
-            StatusCode::OK | StatusCode::PARTIAL_CONTENT
-        );
+        let length = match answer.status() {
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT => length_of(answer)?,
+            // An empty blob has no first byte.
+            StatusCode::RANGE_NOT_SATISFIABLE if path.is_empty_blob() => 0,
+            _ => return None,
+        };
         return Some(Content {
             digest: path.reference.to_owned(),
-            length: length_of(answer).filter(|_| is_given)?,
+            length,
             media_type: String::new(),
         });
     }
@@ -132,4 +134,23 @@ fn retry_after(answer: &Response<Body>) -> Option<Duration> {
     let jitter = JITTER_MS.start + ambient::seed() % (JITTER_MS.end - JITTER_MS.start);
     let is_busy = answer.status() == StatusCode::TOO_MANY_REQUESTS;
     is_busy.then(|| Duration::from_secs(seconds.max(1).into()) + Duration::from_millis(jitter))
+}
+
+#[cfg(test)]
+mod tests {
+    use ring::digest::{SHA256, digest};
+
+    use super::*;
+
+    #[test]
+    fn a_416_grants_only_the_empty_blob() {
+        for (blob, status, length) in [("", 416, Some(0)), ("", 401, None), ("a", 416, None)] {
+            let sum = hex::encode(digest(&SHA256, blob.as_bytes()));
+            let path = format!("/v2/a/blobs/sha256:{sum}");
+            let mut answer = Response::new(body::empty());
+            *answer.status_mut() = StatusCode::from_u16(status).unwrap();
+            let content = granted(&answer, ContentPath::of(&path).unwrap());
+            assert_eq!(content.map(|it| it.length), length, "{blob:?} {status}");
+        }
+    }
 }

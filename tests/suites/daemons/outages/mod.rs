@@ -275,13 +275,15 @@ fn an_empty_file_needs_no_holder() {
         .source
         .hub
         .commit("team/model", &[("config.json", b"{}"), ("empty", b"")]);
-    first.ok(&["pin", "hf://team/model", "--hosts", "all", "--wait"]);
+    let image = cluster.source.registry.push("team/app:1", &[b""]).by_tag;
+    first.ok(&["pin", "hf://team/model", &image, "--hosts", "all", "--wait"]);
     cluster.source.stop();
     // A coordinator remembers the file for a while.
     first.stop();
     cluster.start_first(2);
     late.wait_for_line(&["jobs"], &["ready", "2/2"]);
     for node in [late, first] {
+        assert_eq!(node.pull(&image, &[]).unwrap(), [b""]);
         let model = node.load_model("team/model", &[]).unwrap();
         assert_eq!(model["empty"], b"");
         node.ok(&["get", "hf://team/model"]);
