@@ -333,25 +333,25 @@ impl JobView {
                 } else {
                     JobState::Failed
                 },
-                Some(self.shortfall()),
+                Some(self.shortfall() + &self.remedy(job, placement)),
             )
         } else {
             (JobState::Ready, None)
         };
-        if self.state == JobState::Short
-            && self.ready > 0
-            && placement.declining.is_empty()
-            && job.spec.share.is_none()
-            && job.spec.wish.is_none()
-        {
-            self.error = Some(format!(
-                "{}; add hosts, or pin it again with --hosts {}",
-                self.shortfall(),
-                self.ready
-            ));
-        }
         if self.state == JobState::Running {
             self.forecast = forecast(job, placement, survey);
+        }
+    }
+
+    /// What to do about a user's pin that asks for a greater number of hosts than there are. Otherwise it is empty.
+    fn remedy(&self, job: &Job, placement: &Placement<'_>) -> String {
+        let (spec, ready) = (&job.spec, self.ready);
+        let is_typed = self.pin && spec.share.is_none() && spec.wish.is_none();
+        let is_counted = spec.hosts.count.is_some() && !spec.hosts.is_per_zone;
+        if is_typed && is_counted && ready > 0 && placement.declining.is_empty() {
+            format!("; add hosts, or pin it again with --hosts {ready}")
+        } else {
+            String::new()
         }
     }
 
