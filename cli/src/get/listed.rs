@@ -52,8 +52,8 @@ pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
     spawn_blocking(check).await.unwrap_or(true)
 }
 
-/// Whether a program has written other bytes into `blob`, the LFS file `entry` in a hub's cache. A blob that is older than
-/// its `link` in the snapshot is not read.
+/// Whether a program has written other bytes into `blob`, the LFS file `entry` in a hub's cache. A blob that still has the
+/// time of its `link` in the snapshot is not read.
 pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> bool {
     let found = fs::metadata(blob).ok().filter(fs::Metadata::is_file);
     let digest = entry.tag.as_deref().filter(|it| it.len() > SHA1_DIGITS);
@@ -61,7 +61,10 @@ pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> b
         return false;
     };
     let time = |it: &fs::Metadata| (it.mtime(), it.mtime_nsec());
-    if fs::symlink_metadata(link).is_ok_and(|it| it.is_symlink() && time(&it) > time(&found)) {
+    // A write within the same tick of the clock leaves the time as it is, so the link must be from a later tick.
+    if fs::symlink_metadata(link).is_ok_and(|it| {
+        it.is_symlink() && time(&it) == time(&found) && (it.ctime(), it.ctime_nsec()) > time(&found)
+    }) {
         return false;
     }
     lacks_digest(blob, &found, digest).await
@@ -257,6 +260,10 @@ mod tests {
         assert!(!is_overwritten(&blob, &link, &entry).await);
         std::os::unix::fs::symlink(&blob, &link).unwrap();
         fs::write(&link, "xyz").unwrap();
+        assert!(is_overwritten(&blob, &link, &entry).await);
+        // The link is the newer one after `cp -p`, or if the library has made it for a new commit.
+        let file = fs::File::open(&blob).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
         assert!(is_overwritten(&blob, &link, &entry).await);
         fs::rename(&blob, &link).unwrap();
         let names = ["blob", "link"].map(str::to_owned);

@@ -2,16 +2,17 @@
 //! the list of all files of a commit in `trees/COMMIT.json`.
 //!
 //! A program that saves into a snapshot overwrites the blobs. To restore them, `get --hub-cache` reads each large blob
-//! that is newer than its link, or that has no link yet.
+//! unless its link has the same time of modification, which only dfnode gives it.
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient;
 use dfnode_source::Entry;
 use dfnode_source::hubs::{Place, id_of_pointer, is_hash};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
 use serde_json::{Map, Value, json};
 
 use crate::destination::Destination;
@@ -46,7 +47,7 @@ impl Snapshot {
         is_hash(digest).then(|| self.destination(self.repository.join("blobs").join(digest)))
     }
 
-    /// Gives a blob its `path` in the repository.
+    /// Gives a blob that has been checked its `path` in the repository.
     ///
     /// # Errors
     /// If the link cannot be made.
@@ -56,7 +57,10 @@ impl Snapshot {
             "../".repeat(2 + path.matches('/').count())
         );
         replace(&self.destination(self.folder().join(path)), |link| {
-            symlink(&target, link)
+            symlink(&target, link)?;
+            // Without the time, the next download only reads the blob again.
+            let _ = copy_time_of_target(link);
+            Ok(())
         })
     }
 
@@ -139,6 +143,21 @@ impl Snapshot {
             .count();
         Destination::new(path, chosen)
     }
+}
+
+fn copy_time_of_target(link: &Path) -> io::Result<()> {
+    let target = fs::metadata(link)?;
+    let times = Timestamps {
+        last_access: Timespec {
+            tv_sec: 0,
+            tv_nsec: UTIME_OMIT,
+        },
+        last_modification: Timespec {
+            tv_sec: target.mtime(),
+            tv_nsec: target.mtime_nsec(),
+        },
+    };
+    Ok(utimensat(CWD, link, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 /// Replaces `destination` atomically with what `make` creates.
