@@ -287,7 +287,10 @@ impl Tally {
                 failed_in_a_row += usize::from(report.took() >= SLOW_FAILURE);
                 let is_hopeless =
                     failure.exit == Exit::NoSpace || failed_in_a_row >= MAX_FAILURES_IN_A_ROW;
-                self.missing.push((path.to_owned(), failure));
+                // A blob is named by its digest, which tells the user nothing.
+                let link = plan.items[path].links.first();
+                let shown = link.map_or_else(|| path.to_owned(), PathBuf::from);
+                self.missing.push((shown, failure));
                 if is_hopeless && !left.is_empty() {
                     let why =
                         |what: &str| Failure::from(anyhow!("{what} not tried, or not finished"));

@@ -196,6 +196,10 @@ fn an_edit_in_a_snapshot_is_set_aside() {
     node.ok(&get);
     // This is the second link to its blob.
     let file = node.path(&format!("hub/models--team--model/snapshots/{id}/b"));
+    assert_eq!(
+        fs::symlink_metadata(&file).unwrap().modified().unwrap(),
+        fs::metadata(&file).unwrap().modified().unwrap()
+    );
     let restore = || {
         let done = node.run(&get);
         done.expect_success("get");
@@ -212,4 +216,10 @@ fn an_edit_in_a_snapshot_is_set_aside() {
 
     fs::write(&file, "[]").unwrap();
     assert!(restore().contains("differed from the hub's file"));
+
+    // A file that fails is named by its path in the repository.
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    let failed = node.run(&get);
+    assert!(failed.stderr.contains("  a: cannot write"), "{failed:#?}");
 }
