@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::get::{
-    Caller, Download, Ending, Fetch, GetError, Outcome, WaitReason, Waits, Watch,
+    Caller, Download, Ending, Fetch, GetError, Outcome, SourcePolicy, WaitReason, Waits, Watch,
 };
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::principal::Principal;
@@ -39,6 +39,8 @@ pub struct Request {
     /// The caller's rate limit.
     pub local_limit: Option<u64>,
     is_range: bool,
+    /// Whether it reads a URL from the source alone. That may yield a sign-in page, which gives no right to the URL's task.
+    is_source_only: bool,
     /// Whether it is a job's copy from peers. The job reports its failures and stalls.
     is_copy: bool,
     /// Whether a job asked.
@@ -52,6 +54,7 @@ impl Request {
             caller,
             local_limit: request.local_limit,
             is_range: request.range.is_some(),
+            is_source_only: request.source == SourcePolicy::Only && request.content.is_none(),
             is_copy: false,
             is_background: request.is_background(),
         }
@@ -337,9 +340,10 @@ fn running_records(state: MutexGuard<'_, State>) -> impl Iterator<Item = Record>
 impl Running {
     fn record(&self, ending: &Ending) -> Record {
         let summary = &ending.summary;
+        let request = self.request.lock().clone();
         Record {
-            request: self.request.lock().clone(),
-            task: ending.task,
+            task: ending.task.filter(|_| !request.is_source_only),
+            request,
             began_unix_ms: self.began_unix_ms,
             end: None,
             length: ending.length,
@@ -445,6 +449,18 @@ mod tests {
             download.on_end(move |ending| own.end(ticket, &ending));
             sender.fail(error);
             assert_eq!(journal.records()[0].request.url.is_private(), is_private);
+        }
+    }
+
+    #[test]
+    fn a_read_of_the_source_alone_has_no_task() {
+        for (source, has_task) in [(SourcePolicy::Auto, true), (SourcePolicy::Only, false)] {
+            let ((sender, download), journal) = (Download::channel(), Journal::default());
+            let mut request = Fetch::new("http://h/a".parse().unwrap());
+            request.source = source;
+            journal.begin(Caller { uid: 1 }, &request, &download);
+            sender.set_task(TaskId::from_bytes([1; 32]));
+            assert_eq!(journal.records()[0].task.is_some(), has_task);
         }
     }
 
