@@ -80,6 +80,10 @@ pub fn includes(wave: &Download, run: &Run) -> bool {
 
 /// A host's row in the map of `wave`. A host whose download belongs to another wave shows only the blocks that it has.
 pub fn row_in(wave: &Download, run: Run) -> Option<Run> {
+    // Such a host may only have asked for the URL, and then got a private version.
+    if run.state == State::Copying && run.progress.done_bytes == 0 {
+        return None;
+    }
     if run.progress.began_unix_ms.is_none() || includes(wave, &run) {
         return Some(run);
     }
@@ -152,5 +156,9 @@ mod tests {
         assert_eq!(row_in(&waves[0], old.clone()), None);
         old.map = "9".repeat(CELLS).into();
         assert_eq!(row_in(&waves[0], old).unwrap().state, State::Holds);
+        let mut holder = Run::new("host".into(), State::Copying, Progress::default());
+        assert_eq!(row_in(&waves[0], holder.clone()), None);
+        holder.progress.done_bytes = 1;
+        assert!(row_in(&waves[0], holder).is_some());
     }
 }
