@@ -31,6 +31,7 @@ const SLOW_HASH_BYTES_PER_SEC: u64 = 50_000_000;
 
 /// What was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct Request {
     /// The URL as the caller named it, without login and query.
     pub url: Confidential<String>,
