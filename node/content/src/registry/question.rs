@@ -50,10 +50,15 @@ pub(crate) fn about(request: &Request<()>, path: ContentPath<'_>) -> Request<()>
     question
 }
 
-/// The content that the response to a question grants. A login page has status 200 too, but names no digest.
+/// The content that the response to a question grants. A page for logins or maintenance has status 200 too, but
+/// names no digest.
 pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content> {
+    let text = |name| answer.headers().get(name)?.to_str().ok();
     if !path.is_manifest {
+        let is_page = text(CONTENT_TYPE).is_some_and(|it| it.starts_with("text/html"));
         let length = match answer.status() {
+            // Its length would replace the one that the cluster has noted for an outage.
+            StatusCode::OK if is_page && text(DIGEST).is_none() => return None,
             StatusCode::OK | StatusCode::PARTIAL_CONTENT => length_of(answer)?,
             // An empty blob has no first byte.
             StatusCode::RANGE_NOT_SATISFIABLE if path.is_empty_blob() => 0,
@@ -65,7 +70,6 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content
             media_type: String::new(),
         });
     }
-    let text = |name| answer.headers().get(name)?.to_str().ok();
     let (reference, length) = (text(DIGEST)?, text(CONTENT_LENGTH)?.parse().ok()?);
     ContentPath { reference, ..path }.digest()?;
     let is_asked_for = reference == path.reference || path.is_tag();
@@ -141,6 +145,19 @@ mod tests {
     use ring::digest::{SHA256, digest};
 
     use super::*;
+
+    #[test]
+    fn a_web_page_grants_no_blob() {
+        let path = format!("/v2/a/blobs/sha256:{}", "1".repeat(64));
+        for (kind, length) in [("text/html; charset=utf-8", None), ("text/plain", Some(9))] {
+            let answer = Response::builder()
+                .header(CONTENT_TYPE, kind)
+                .header(CONTENT_LENGTH, 9);
+            let answer = answer.body(body::empty()).unwrap();
+            let content = granted(&answer, ContentPath::of(&path).unwrap());
+            assert_eq!(content.map(|it| it.length), length, "{kind}");
+        }
+    }
 
     #[test]
     fn a_416_grants_only_the_empty_blob() {
