@@ -460,6 +460,7 @@ mod tests {
             let mut request = Fetch::new("http://h/a".parse().unwrap());
             request.source = source;
             journal.begin(Caller { uid: 1 }, &request, &download);
+            download.on_end(drop);
             sender.set_task(TaskId::from_bytes([1; 32]));
             assert_eq!(journal.records()[0].task.is_some(), has_task);
         }
