@@ -1,7 +1,7 @@
 //! Counts the allocations and messages of a file that one host reads from the source and a second gets from the first.
 //!
-//! The [`clock`] keeps a busy machine from causing retries and timeouts. Only the store's commits follow the machine's
-//! clock, so each file is counted by itself, and one of the cheapest stands for all.
+//! The [`clock`] keeps a busy machine from causing retries and timeouts. The store's commits follow the machine's
+//! clock, so they wait until the counting ends. Each file is counted by itself, and one of the cheapest stands for all.
 //!
 //! The test counts a small file, one through the proxy, and a GB. It does not count system calls, the index's commits
 //! or the code of `dfnode get`.
@@ -136,6 +136,7 @@ async fn count_each_file(
         hosts.push(Box::pin(Host::start(network, folder, &hosts, None)).await);
     }
     sleep(Duration::from_secs(3)).await;
+    let _commits = network.0.commits.lock().await;
     let (mut allocated, mut sent) = (Vec::new(), Vec::new());
     for number in 0..workload.files {
         let name = format!("counted-{number}");

@@ -38,6 +38,9 @@ impl simulated::Host for Network {
     }
 
     fn write_error(&self, _: usize) -> Option<io::Error> {
+        if std::thread::current().name() == Some("store-commit") {
+            drop(self.0.commits.blocking_lock());
+        }
         None
     }
 

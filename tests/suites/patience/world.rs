@@ -18,6 +18,8 @@ pub(crate) struct World {
     pub(crate) state: Mutex<State>,
     /// Closes the source's connections.
     pub(crate) restarts: Notify,
+    /// The stores commit nothing while this is locked.
+    pub(crate) commits: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -33,6 +35,7 @@ pub(crate) struct State {
 impl World {
     pub(crate) fn new(story: Story, versions: [Version; 2]) -> Self {
         Self {
+            commits: tokio::sync::Mutex::new(()),
             story,
             versions,
             state: Mutex::default(),
