@@ -4,6 +4,7 @@
 
 pub mod ambient;
 pub mod backoff;
+pub mod blocking;
 pub mod budget;
 pub mod buffers;
 pub mod descriptor;
@@ -20,4 +21,5 @@ pub mod text;
 pub mod trusted_path;
 mod warning;
 
+pub use dfnode_macros::compiled_once;
 pub use warning::{Warning, WarningKind};

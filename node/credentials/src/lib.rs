@@ -5,6 +5,7 @@
 //! This crate is internal to dfnode and has no stable interface.
 
 mod aws;
+mod domain;
 mod environment;
 mod issuers;
 mod login;
@@ -15,6 +16,7 @@ mod secret;
 #[cfg(test)]
 mod tests;
 
+pub use self::domain::registrable_domain;
 pub use self::environment::Environment;
 pub use self::login::{Login, Options};
 pub use self::node_keys::{KeyAccess, NodeKey, NodeKeys, User, without_key_reason};

@@ -209,6 +209,7 @@ impl Login {
     ///
     /// # Errors
     /// With a message for the user, if a configured credential cannot be had.
+    #[dfnode_base::compiled_once]
     pub async fn auth(&self, url: &Url, max_age: Duration) -> Result<Option<Auth>, String> {
         let is_due = |it: &Current| {
             it.renew_at.map_or_else(
@@ -223,6 +224,7 @@ impl Login {
     ///
     /// # Errors
     /// As [`Self::auth`].
+    #[dfnode_base::compiled_once]
     pub async fn renew(&self, url: &Url, refused: Instant) -> Result<Option<Auth>, String> {
         self.look_up_if(url, |it| it.found_at < refused).await
     }
@@ -312,6 +314,7 @@ impl Login {
     }
 
     /// Says what to do about a refusal of a request with `auth`. If the source has given a reason, that is not second-guessed.
+    #[dfnode_base::compiled_once]
     pub async fn advice(&self, url: &Url, auth: Option<&Auth>, has_reason: bool) -> String {
         let usual = providers::usual_sources(&self.scheme).unwrap_or_default();
         let trouble = self

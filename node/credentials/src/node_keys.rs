@@ -181,6 +181,7 @@ impl NodeKeys {
     ///
     /// # Errors
     /// With a message for the user, if the URL is malformed or the credential cannot be had.
+    #[dfnode_base::compiled_once]
     pub async fn apply(
         &self,
         keys: &BTreeMap<String, NodeKey>,

@@ -33,6 +33,7 @@ const SIGNING_KEYS: [(&str, [&str; 3]); 4] = [
 ///
 /// # Errors
 /// With a message for the user, if the server or region is malformed.
+#[dfnode_base::compiled_once]
 pub async fn apply_secret(
     url: &Url,
     secret: &BTreeMap<String, String>,

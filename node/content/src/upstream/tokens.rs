@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_credentials::registrable_domain;
 use dfnode_http::origin::{Authority, Origin, Scheme};
 use dfnode_node::ambient;
 use hyper::Request;
@@ -199,14 +200,7 @@ pub(crate) fn pull_scope(repository: &str) -> String {
 
 /// Whether two hosts are equal or have the same registrable domain, according to the Public Suffix List.
 pub fn is_same_domain(one: &Authority, two: &Authority) -> bool {
-    owner(one) == owner(two)
-}
-
-/// Returns the registrable domain, or the whole host if it has none.
-fn owner(authority: &Authority) -> &str {
-    let host = authority.host().trim_end_matches('.');
-    let is_name = host.parse::<std::net::IpAddr>().is_err();
-    psl::domain_str(host).filter(|_| is_name).unwrap_or(host)
+    registrable_domain(one.host()) == registrable_domain(two.host())
 }
 
 #[cfg(test)]
