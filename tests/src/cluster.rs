@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::binary::dfnode_path;
 use crate::lab::{Finished, Host, Job, Lab, Process, Usage};
+use crate::wait::poll;
 
 /// The default peer port, for UDP and TCP.
 pub const PEERS_PORT: &str = "65000";
@@ -106,7 +107,7 @@ impl<'lab> Cluster<'lab> {
     pub fn wait_for_members(&self, members: usize, timeout: Duration) -> Duration {
         let started = Instant::now();
         for node in self.nodes.iter().filter(|node| node.process.is_some()) {
-            while node.members() != Some(members) {
+            while !poll(|| node.members() == Some(members)) {
                 assert!(
                     started.elapsed() < timeout,
                     "{} counts {:?} members, not {members}:\n{}",
@@ -114,7 +115,6 @@ impl<'lab> Cluster<'lab> {
                     node.members(),
                     node.log()
                 );
-                thread::sleep(Duration::from_millis(50));
             }
         }
         started.elapsed()
@@ -214,9 +214,8 @@ impl<'lab> Node<'lab> {
     pub fn start_and_wait(&mut self) -> Duration {
         let started = Instant::now();
         self.start();
-        while self.status().is_none() {
+        while !poll(|| self.status().is_some()) {
             assert!(started.elapsed() < START_TIMEOUT, "{}", self.log());
-            thread::sleep(Duration::from_millis(10));
         }
         started.elapsed()
     }

@@ -11,12 +11,12 @@ use ring::digest::{Context, SHA256, digest};
 
 /// `length` bytes that do not compress and differ with `seed`.
 pub fn noise(seed: u64, length: usize) -> Vec<u8> {
-    let mut rng = Rng::new(seed);
-    let mut bytes = Vec::with_capacity(length + 8);
-    while bytes.len() < length {
-        bytes.extend_from_slice(&rng.draw().to_le_bytes());
-    }
-    bytes.truncate(length);
+    // blake3 is optimised in every build, and a loop here would not be.
+    let mut bytes = vec![0; length];
+    blake3::Hasher::new()
+        .update(&seed.to_le_bytes())
+        .finalize_xof()
+        .fill(&mut bytes);
     bytes
 }
 

@@ -51,6 +51,10 @@ pivot_root . .old
 cd /
 umount -l /.old
 rmdir /.old
+# `update-ca-certificates` would take seconds to bring the public authorities back, and its hooks start Java.
+[ ! -e /etc/ca-certificates.conf ] || sed -i '/^mozilla/q' /etc/ca-certificates.conf
+find /etc/ssl/certs -maxdepth 1 -type l -delete
+rm -f /etc/ca-certificates/update.d/*
 touch "$dir/furnished"
 exec sleep infinity
 "#;

@@ -22,7 +22,6 @@ mod tokens;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -33,6 +32,7 @@ use self::gate::Gate;
 pub use self::image::{BIG, Image, MANY, SMALL_BIG, Storage};
 pub use self::tokens::{ALICE, BOB, User, basic_header, granted};
 use crate::lab::{Host, Lab, Process, program};
+use crate::wait::poll;
 
 /// All names of the source's host.
 #[rustfmt::skip]
@@ -181,13 +181,12 @@ impl Registries {
             let code = String::from_utf8_lossy(&got.stdout).into_owned();
             code.ends_with("200") || code.ends_with("401")
         };
-        while !(self.gate.is_ready() && names.iter().all(answers)) {
+        while !poll(|| self.gate.is_ready() && names.iter().all(answers)) {
             assert!(
                 Instant::now() < give_up,
                 "no registries: see {}",
                 self.logs()
             );
-            thread::sleep(Duration::from_millis(20));
         }
         self.forget();
     }

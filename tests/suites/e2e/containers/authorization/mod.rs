@@ -67,6 +67,10 @@ fn expect_nothing_for_the_attacker(
                 for credential in [None, Some(basic_header("mallory", "mallory"))] {
                     requester.ask("evil.test", &path, credential.as_deref(), more);
                     let body = fs::read(host.dir().join("body")).unwrap();
+                    // The attacker's own zeros are the usual answer, and the search is slow.
+                    if body == vec![0; body.len()] {
+                        continue;
+                    }
                     let leaked = body.windows(RUN_BYTES).find(|run| runs.contains(run));
                     assert!(
                         leaked.is_none(),
