@@ -1,7 +1,8 @@
 //! The checkers of histories: one for the rule for [`versions`], and one for content that [`digests`] name.
 //!
 //! In a [`run`] many files live through seeded stories at once. Meanwhile the [`nodes`], which are real processes, pause,
-//! restart and are cut off. Afterwards a judge reads each file's history.
+//! restart and are cut off. Afterwards a judge reads each file's history. Each checker has two tests with half of the
+//! stories each. Only the one that cuts nodes off needs root.
 //!
 //! ```sh
 //! sudo -E env "PATH=$PATH" DFNODE_HISTORIES_DOWNLOADS=100000 cargo test --release --workspace --test histories -- digests::

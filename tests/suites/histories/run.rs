@@ -8,6 +8,8 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::{env, fs, process};
 
+use dfnode_testkit::sizes::full;
+use dfnode_testkit::skip::{postpone_until_alone, skip_unless_ci};
 use futures::future::join_all;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::task::JoinSet;
@@ -18,6 +20,8 @@ use crate::nodes::{Cluster, NODES};
 use crate::report::Report;
 use crate::timeline::{Cause, Clock};
 
+/// The variable with the number of downloads of both halves together.
+const DOWNLOADS: &str = "DFNODE_HISTORIES_DOWNLOADS";
 const USUAL_DOWNLOADS: usize = 300;
 const USUAL_SEED: u64 = 1;
 /// The number of files whose stories run at once. A story mostly waits.
@@ -34,6 +38,9 @@ const EXPECTED: &[&str] = &[
     "node: Restarted",
     "outcome: cancelled",
 ];
+
+/// Runs take turns, because a busy machine makes the judges lenient. A failed run poisons the lock, which still locks.
+static TURN: Mutex<()> = Mutex::new(());
 
 /// One kind of story, with its sources and its judge.
 pub(crate) trait Checker: Send + Sync + 'static {
@@ -59,32 +66,55 @@ pub(crate) trait Checker: Send + Sync + 'static {
     fn judge(played: Self::Played, file: u64, report: &mut Report);
 }
 
-/// The body of the test `name`.
-pub(crate) fn check<C: Checker>(name: &str) {
-    // Runs take turns, because a busy machine makes the judges lenient. A failed run poisons the lock, which still locks.
-    static TURN: Mutex<()> = Mutex::new(());
-    dfnode_testkit::skip::postpone_until_alone();
-    let _turn = TURN.lock();
-    let mut causes = vec![Cause::Paused, Cause::Restarted, Cause::Killed];
-    if namespace::is_inside() {
-        causes.insert(2, Cause::CutOff);
-    } else if namespace::is_available() {
-        return namespace::run_inside(name);
-    } else {
-        dfnode_testkit::skip::skip_unless_ci(
-            "needs root with `ip` and `iptables` to cut nodes off",
-        );
+/// One half of a checker's stories. The value is the number of its first story.
+#[derive(Clone, Copy)]
+enum Half {
+    Even = 0,
+    Odd = 1,
+}
+
+/// Plays the even stories, amid the faults that any user can cause.
+pub(crate) fn check<C: Checker>() {
+    if full() || env::var_os(DOWNLOADS).is_some() {
+        postpone_until_alone();
     }
+    let _turn = TURN.lock();
+    run_blocking::<C>(
+        Half::Even,
+        &[Cause::Paused, Cause::Restarted, Cause::Killed],
+    );
+}
+
+/// The body of the test `name`, which plays the odd stories and also cuts nodes off.
+pub(crate) fn check_as_root<C: Checker>(name: &str) {
+    if namespace::is_inside() {
+        let causes = [
+            Cause::Paused,
+            Cause::Restarted,
+            Cause::CutOff,
+            Cause::Killed,
+        ];
+        run_blocking::<C>(Half::Odd, &causes);
+    } else if namespace::is_available() {
+        postpone_until_alone();
+        let _turn = TURN.lock();
+        namespace::run_inside(name);
+    } else {
+        skip_unless_ci("needs root with `ip` and `iptables` to cut nodes off");
+    }
+}
+
+fn run_blocking<C: Checker>(half: Half, causes: &[Cause]) {
     let mut open_files = getrlimit(Resource::Nofile);
     open_files.current = open_files.maximum;
     setrlimit(Resource::Nofile, open_files).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(run::<C>(&causes));
+    runtime.block_on(run::<C>(half, causes));
 }
 
-async fn run<C: Checker>(causes: &[Cause]) {
+async fn run<C: Checker>(half: Half, causes: &[Cause]) {
     let seed = variable("DFNODE_HISTORIES_SEED").unwrap_or(USUAL_SEED);
-    let wanted = variable("DFNODE_HISTORIES_DOWNLOADS").unwrap_or(USUAL_DOWNLOADS);
+    let wanted = variable(DOWNLOADS).unwrap_or(USUAL_DOWNLOADS).div_ceil(2);
     let folder = tempfile::tempdir().unwrap();
     // A failure keeps the logs.
     let logs = tempfile::Builder::new()
@@ -101,7 +131,7 @@ async fn run<C: Checker>(causes: &[Cause]) {
     let stories = async {
         let _stop_at_the_end = stop.drop_guard_ref();
         let checker = C::start(Arc::clone(&cluster)).await;
-        play_all(Arc::new(checker), seed, wanted, clock).await
+        play_all(Arc::new(checker), half, seed, wanted, clock).await
     };
     let hearts = join_all((0..NODES).map(|node| cluster.listen_to_heart(node, &stop)));
     let (files, _, ()) = tokio::join!(stories, hearts, cluster.disturb(seed, causes, &stop));
@@ -148,6 +178,7 @@ fn expect_no_violation(report: &Report, logs: &Path) {
 /// Plays stories until they have made `wanted` downloads.
 async fn play_all<C: Checker>(
     checker: Arc<C>,
+    half: Half,
     seed: u64,
     wanted: usize,
     clock: Clock,
@@ -162,7 +193,7 @@ async fn play_all<C: Checker>(
             && let Some(port) = free_ports.pop_front()
         {
             let number = files.len() + running.len();
-            let file = only.unwrap_or(number as u64);
+            let file = only.unwrap_or(2 * number as u64 + half as u64);
             let (downloads, story) = C::story(seed, file);
             if (begun + downloads) / REPORT_EVERY > begun / REPORT_EVERY {
                 eprintln!("{begun} downloads begun in {:.0?}", clock.now());

@@ -32,7 +32,12 @@ const AUTHORITIES: [Authority; 2] = [Authority::First, Authority::Second];
 
 #[test]
 fn nobody_changes_or_breaks_anothers_download() {
-    run::check::<Digests>("digests::nobody_changes_or_breaks_anothers_download");
+    run::check::<Digests>();
+}
+
+#[test]
+fn users_stay_apart_while_nodes_are_cut_off() {
+    run::check_as_root::<Digests>("digests::users_stay_apart_while_nodes_are_cut_off");
 }
 
 struct Digests {

@@ -24,7 +24,12 @@ use crate::run::{self, Checker};
 
 #[test]
 fn every_download_obeys_the_rule_for_versions() {
-    run::check::<Versions>("versions::every_download_obeys_the_rule_for_versions");
+    run::check::<Versions>();
+}
+
+#[test]
+fn the_rule_holds_while_nodes_are_cut_off() {
+    run::check_as_root::<Versions>("versions::the_rule_holds_while_nodes_are_cut_off");
 }
 
 struct Versions(Arc<Cluster>);
