@@ -42,6 +42,7 @@ pub mod releases;
 pub mod servers;
 pub mod shared_host;
 pub mod stores;
+pub mod tables;
 pub mod terminal;
 pub mod tools;
 pub mod two_clusters;

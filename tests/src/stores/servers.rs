@@ -76,7 +76,7 @@ impl Kind {
             Self::Minio => minio("conda"),
             Self::Minio2024 => minio("minio-2024"),
             Self::SeaweedFs => format!(
-                "mkdir state; AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET} exec $TOOLS/conda/bin/weed mini \
+                "mkdir state; AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET} exec $TOOLS/seaweedfs/bin/weed mini \
                  -dir=state -ip=127.0.0.1 -ip.bind=0.0.0.0 -s3.port=9000 -admin.ui=false -webdav=false -master.telemetry=false"
             ),
             Self::RcloneS3 => rclone(&format!("s3 . --auth-key {KEY_ID},{SECRET}")),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dfnode_tests::checks::{ONE_COPY, as_float, expect_copies, expect_right, output};
 use dfnode_tests::cluster::{Cluster, PEERS_PORT};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Finished, Job, Lab, Shape, run_all, take_turn};
+use dfnode_tests::lab::{Finished, Job, Lab, Shape, run_all, share_turn, take_turn};
 use dfnode_tests::servers::origin::{Copies, Origin};
 use dfnode_tests::sizes::full;
 
@@ -189,7 +189,7 @@ fn a_small_file_is_read_exactly_once() {
 
 #[test]
 fn small_files_arrive_nearly_as_fast_as_curl() {
-    let Some(_turn) = take_turn(&["nginx", "curl"]) else {
+    let Some(_turn) = share_turn(&["nginx", "curl"]) else {
         return;
     };
     let files = if full() { 51 } else { 7 };

@@ -215,7 +215,7 @@ fn neighbours_learn_again_what_a_restarted_node_holds() {
 
 #[test]
 fn a_download_survives_its_daemon_being_killed() {
-    let Some(_turn) = take_turn(&["nginx"]) else {
+    let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
     let lab = Lab::new(2, Shape::Mbit(20), Shape::Mbit(20));
@@ -226,7 +226,9 @@ fn a_download_survives_its_daemon_being_killed() {
     let job = cluster.nodes()[1].get(&origin.url("file"), &output(&cluster.nodes()[1]));
     let done = thread::scope(|scope| {
         let get = scope.spawn(move || run_all(vec![job]).remove(0));
-        thread::sleep(Duration::from_secs(1));
+        wait_until("a part of the file", || {
+            lab.hosts()[1].counters().received_bytes > 2_000_000
+        });
         cluster.node_mut(1).kill();
         get.join().unwrap()
     });

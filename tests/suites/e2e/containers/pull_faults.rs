@@ -13,6 +13,7 @@ use dfnode_tests::proxy_nodes;
 use dfnode_tests::registries::image::Blob;
 use dfnode_tests::registries::{self, Image, Registries, curl};
 use dfnode_tests::servers::fault_source::{FaultSource, REGISTRY_PORT};
+use dfnode_tests::tables::first_or_all;
 
 /// The longest that a client may wait for its next byte.
 const STALL_TIMEOUT_SECS: &str = "10";
@@ -84,7 +85,7 @@ fn transient_registry_faults_are_hidden_from_clients() {
         let address = url(&registry, &format!("{fault}/{name}"), layer);
         let (job, file) = curl_with_stall_timeout(host, &address, "layer");
         expect_blob(&job.run(), &file, layer, fault);
-        for client in [Client::Ctr, Client::Podman] {
+        for client in first_or_all([Client::Ctr, Client::Podman]) {
             let name = format!("{fault}-{client:?}").to_lowercase();
             let wanted = image(&name);
             let got = engines.pull(client, &format!("{registry}/{fault}/{name}"), None);

@@ -5,6 +5,8 @@ use dfnode_tests::images::{REFUSED, TestImages, expected};
 use dfnode_tests::lab::{Job, Lab, Shape, run_all, share_turn};
 use dfnode_tests::proxy_nodes;
 use dfnode_tests::registries::{self, ALICE, Image, Registries, User};
+use dfnode_tests::sizes::skips_long_form;
+use dfnode_tests::tables::first_or_all;
 
 use super::pass_through;
 
@@ -33,7 +35,7 @@ fn all_engines_share_one_copy_through_the_proxy() {
     let _cluster = proxy_nodes::start(&lab, &[]);
     for host in &lab.hosts()[..2] {
         let mut engines = Engines::new(host, Way::Proxy);
-        for client in Client::ALL {
+        for client in first_or_all(Client::ALL) {
             for (name, image, user) in images.pulls_of(client) {
                 pull(&mut engines, client, name, image, user);
             }
@@ -44,15 +46,15 @@ fn all_engines_share_one_copy_through_the_proxy() {
         }
     }
     let mut mirrored = Engines::new(&lab.hosts()[2], Way::Mirror);
-    for client in [
+    for client in first_or_all([
         Client::Docker,
         Client::Podman,
         Client::Buildah,
         Client::Skopeo,
-    ] {
+    ]) {
         pull(&mut mirrored, client, "library/one", &images.library, None);
     }
-    for client in [Client::Ctr, Client::Cri] {
+    for client in first_or_all([Client::Cri, Client::Ctr]) {
         for (name, image, user) in [
             ("registry.test/test/big", &images.big, None),
             ("registry.test/test/multi", &images.multi, None),
@@ -136,6 +138,10 @@ fn concurrent_pulls_cost_the_registry_one_copy() {
 
 #[test]
 fn only_mirror_clients_fall_back_without_a_node() {
+    // No node takes part, so this tests only the engines.
+    if skips_long_form() {
+        return;
+    }
     let Some(_turn) = share_turn(&programs()) else {
         return;
     };

@@ -8,7 +8,7 @@ use std::{fs, thread};
 use dfnode_tests::cluster::Node;
 use dfnode_tests::engines::PROXY;
 use dfnode_tests::files::sha256_of;
-use dfnode_tests::lab::{Host, Lab, Process, Shape, take_turn};
+use dfnode_tests::lab::{Host, Lab, Process, Shape, share_turn};
 use dfnode_tests::proxy_nodes;
 use dfnode_tests::registries::image::Blob;
 use dfnode_tests::registries::{self, Image, Registries, curl};
@@ -95,7 +95,7 @@ fn open_files(node: &mut Node<'_>) -> usize {
 
 #[test]
 fn pulling_cancelling_and_resuming_leaks_nothing() {
-    let Some(_turn) = take_turn(&registries::PROGRAMS) else {
+    let Some(_turn) = share_turn(&registries::PROGRAMS) else {
         return;
     };
     let time = Duration::from_secs(if full() { 600 } else { 15 });

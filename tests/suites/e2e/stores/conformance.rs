@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use dfnode_testkit::skip::{postpone_until_alone, skip};
+use dfnode_testkit::skip::skip_unless_ci;
 use dfnode_tests::checks::{ONE_COPY, as_float};
 use dfnode_tests::cluster::{Cluster, Node, Options, summary};
 use dfnode_tests::files::{noise, sha256, sha256_of};
 use dfnode_tests::lab::{Job, Lab, Process, run_all};
-use dfnode_tests::sizes::full;
-use dfnode_tests::stores::{Kind, SHARED_MOUNT, Store};
+use dfnode_tests::sizes::{full, skips_long_form};
+use dfnode_tests::stores::{Kind, SHARED_MOUNT, Store, tool};
 use dfnode_tests::wait::wait_until;
 
 /// Keys, and how a URL spells them.
@@ -51,13 +51,30 @@ conformance! {
 }
 
 fn conforms(kind: Kind) {
-    if matches!(kind, Kind::FakeGcs | Kind::Minio2024 | Kind::RcloneS3) && !full() {
-        // The first takes minutes to build, and two other servers speak S3.
-        return skip("needs DFNODE_FULL=1");
+    // The others are further servers of S3, or are dear to install or to run.
+    let is_short = matches!(
+        kind,
+        Kind::Minio | Kind::WebDav | Kind::Nas | Kind::StandIn(_)
+    );
+    if !is_short && skips_long_form() {
+        return;
     }
-    if kind == Kind::Helper {
-        // On busy processors the helper's program is a slow source, and a part of the file is read twice.
-        postpone_until_alone();
+    let folder = match kind {
+        Kind::SeaweedFs => "seaweedfs",
+        Kind::Azurite => "azurite",
+        Kind::Hdfs => "hdfs",
+        Kind::FakeGcs => "go",
+        Kind::Minio2024 => "minio-2024",
+        Kind::Minio
+        | Kind::RcloneS3
+        | Kind::WebDav
+        | Kind::Nas
+        | Kind::Helper
+        | Kind::StandIn(_)
+        | Kind::PacedS3 => "conda",
+    };
+    if !is_short && !tool(&format!("{folder}.done")).exists() {
+        return skip_unless_ci("needs the servers that DFNODE_FULL=1 .ci/store-tools installs");
     }
     let Some((lab, _turn)) = super::lab(4) else {
         return;

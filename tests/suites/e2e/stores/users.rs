@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use dfnode_tests::cluster::{Cluster, Options};
 use dfnode_tests::lab::Lab;
 use dfnode_tests::stores::{ENDPOINT, KEY_ID, Kind, SECRET, SHARED_MOUNT, Store};
+use dfnode_tests::tables::first_or_all;
 
 use super::logins::minio_client;
 
@@ -70,7 +71,8 @@ fn the_nodes_key_serves_only_its_users() {
 
 #[test]
 fn neither_a_neighbours_key_nor_a_listing_opens_objects() {
-    for kind in [Kind::Minio, Kind::Minio2024] {
+    // The old one is the harder case, because it checks conditions before rights.
+    for kind in first_or_all([Kind::Minio2024, Kind::Minio]) {
         let Some((lab, _turn)) = super::lab(2) else {
             return;
         };

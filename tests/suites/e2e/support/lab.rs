@@ -35,7 +35,7 @@ fn curl_nearly_saturates_a_shaped_link() {
 
 #[test]
 fn delayed_frames_arrive_late_and_intact() {
-    let Some(_turn) = take_turn(&["nginx", "curl", "python3"]) else {
+    let Some(_turn) = share_turn(&["nginx", "curl", "python3"]) else {
         return;
     };
     let lab = Lab::new(1, Shape::Mbit(100), Shape::Mbit(100));
@@ -53,7 +53,7 @@ fn delayed_frames_arrive_late_and_intact() {
 
 #[test]
 fn log_and_link_both_count_eight_copies() {
-    let Some(_turn) = take_turn(&["nginx", "curl"]) else {
+    let Some(_turn) = share_turn(&["nginx", "curl"]) else {
         return;
     };
     let lab = Lab::new(8, Shape::Mbit(400), Shape::Mbit(400));

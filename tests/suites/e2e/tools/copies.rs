@@ -40,7 +40,7 @@ macro_rules! tools {
 
 // Each script leaves its files in `out`.
 tools! {
-    hf_download: Short, HuggingFace, "hf download owner/xet --local-dir out";
+    hf_download: Long, HuggingFace, "hf download owner/xet --local-dir out";
     huggingface_hub: Long, HuggingFace,
         r#"cp -rL "$(python -c 'import huggingface_hub as hub; print(hub.snapshot_download("owner/xet"))')"/* out"#;
     huggingface_hub_with_a_token: Long, HuggingFace, format!(r#"export HF_TOKEN={SECRET}
@@ -56,7 +56,7 @@ tools! {
     aws_cli: Long, BucketWithNodeKey, AWS_CLI;
     aws_cli_with_crt: Long, BucketWithNodeKey, format!("aws configure set s3.preferred_transfer_client crt; {AWS_CLI}");
     s5cmd: Long, BucketWithNodeKey, "s5cmd --endpoint-url $AWS_ENDPOINT_URL cp 's3://bucket/*' out/";
-    rclone: Short, Bucket, RCLONE;
+    rclone: Long, Bucket, RCLONE;
     rclone_with_ranges: Long, BucketWithNodeKey, format!("{RCLONE} --multi-thread-cutoff 64M");
     s3fs: Long, BucketWithNodeKey,
         r#"$TOOLS/s3fs/bin/python -c 'import s3fs; s3fs.S3FileSystem().get("bucket/payload", "out/payload")'"#;
@@ -70,12 +70,12 @@ tools! {
         ollama pull packages.test/library/sample 2> pull.log || { tail -n 5 pull.log serve.log; exit 1; }"#;
     git_lfs: Long, OwnPackages("git-lfs"), format!("git lfs install --skip-repo; git clone -q {PACKAGES}/sample.git out");
 
-    apt: Short, Packages("deb"), apt_install("http://packages.test");
+    apt: Long, Packages("deb"), apt_install("http://packages.test");
     apt_with_tls: Long, OwnPackages("deb"), apt_install(PACKAGES);
     pip: Short, Packages("wheel"), format!("$TOOLS/boto3/bin/pip install -q -i {PACKAGES}/simple --target out sample");
     uv: Long, OwnPackages("wheel"),
         format!("uv pip install --quiet --default-index {PACKAGES}/simple --target site sample; mv site/sample out");
-    npm: Short, Packages("npm"), "npm install --no-audit --no-fund --prefix out sample";
+    npm: Long, Packages("npm"), "npm install --no-audit --no-fund --prefix out sample";
     micromamba: Long, Packages("conda"),
         "micromamba create -y --no-rc -r $PWD/root -p $PWD/env --override-channels -c samples sample; mv env/sample out";
     conda: Long, Packages("conda"), "export CONDA_PKGS_DIRS=$PWD/packages

@@ -3,6 +3,7 @@
 
 use dfnode_tests::cluster::Node;
 use dfnode_tests::files::{noise, sha256};
+use dfnode_tests::sizes::skips_long_form;
 use dfnode_tests::stores::{KEY_ID, Kind, SECRET, SECRET_WITHOUT_RIGHTS, Store};
 use dfnode_tests::tools::{HUB, S3, exec, expect_success, shell};
 
@@ -85,6 +86,10 @@ fn a_private_bucket_stays_closed() {
 
 #[test]
 fn the_nodes_key_opens_no_bucket() {
+    // `the_nodes_key_opens_no_old_minio` is the harder case.
+    if skips_long_form() {
+        return;
+    }
     bucket_stays_closed(Kind::Minio, true);
 }
 

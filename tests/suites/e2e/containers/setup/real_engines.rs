@@ -9,6 +9,7 @@ use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::engines::{self, PROXY, Way, cri};
 use dfnode_tests::lab::{Host, Job, Lab, Process, Shape, share_turn};
 use dfnode_tests::registries::{self, Registries};
+use dfnode_tests::tables::first_or_all;
 use dfnode_tests::wait::wait_until;
 use rustix::process::Signal;
 
@@ -267,7 +268,8 @@ fn check_all(engine: &str) {
                 && can_run(host, fixture)
         });
         assert!(fixtures.len() >= 3);
-        for fixture in &fixtures {
+        fixtures.sort_by_key(|fixture| !fixture.name.ends_with("-debian"));
+        for fixture in first_or_all(&fixtures) {
             eprintln!("{}", fixture.name);
             scene.check(fixture);
         }

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use dfnode_tests::sizes::full;
 use serde_json::json;
 
 use super::helm::{Helm, REPOSITORY, items, selects};
@@ -16,7 +17,11 @@ fn each_platforms_values_are_valid_and_documented() {
         let path = file.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();
         assert!(page.contains(&format!("| `{name}`")), "{name}");
-        let flags = ["--check", "-f", path.to_str().unwrap()];
+        let mut flags = vec!["-f", path.to_str().unwrap()];
+        // The validators take seconds for each platform.
+        if full() || name == "gke.yaml" {
+            flags.insert(0, "--check");
+        }
         let release = helm.run(&values, &flags).unwrap();
         assert_ne!(release.pod(), plain.pod(), "{name}");
         assert_eq!(

@@ -1,6 +1,7 @@
 //! The packages without a service: the archive, the wheel and the image.
 
 use dfnode_tests::lab::share_turn;
+use dfnode_tests::sizes::skips_long_form;
 
 use super::{GET, GREETING, Scene};
 
@@ -8,6 +9,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[test]
 fn archive_wheel_and_image_install_and_download() {
+    if skips_long_form() {
+        return;
+    }
     let Some(_turn) = share_turn(&Scene::programs(&["pip3"])) else {
         return;
     };

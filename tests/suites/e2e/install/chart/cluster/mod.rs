@@ -1,4 +1,6 @@
 //! The chart in a real Kubernetes of three hosts. All steps share one cluster, because its start is slow.
+//!
+//! The steps with faults, models and verdicts run only with `DFNODE_FULL=1`.
 
 mod faults;
 mod full_disks;
@@ -14,6 +16,7 @@ use std::time::Instant;
 use dfnode_tests::kubernetes::{self, Kubernetes};
 use dfnode_tests::lab::{Lab, Shape};
 use dfnode_tests::registries::Registries;
+use dfnode_tests::sizes::full;
 
 use self::site::Site;
 
@@ -34,7 +37,15 @@ fn the_chart_works_in_a_real_kubernetes() {
         lab: &lab,
         hosts: lab.hosts(),
     };
-    for (name, step) in named![
+    for (name, step) in steps() {
+        eprintln!("{:>4} s: {name}", started.elapsed().as_secs());
+        step(&mut site);
+    }
+    eprintln!("{:>4} s: done", started.elapsed().as_secs());
+}
+
+fn steps() -> Vec<(&'static str, Step)> {
+    let mut steps = Vec::from(named![
         wishes::install_the_last_release,
         wishes::an_upgrade_brings_wishes_and_tls,
         wishes::no_problem_is_shown,
@@ -49,24 +60,35 @@ fn the_chart_works_in_a_real_kubernetes() {
         uses::nodes_take_their_hosts_zones,
         uses::three_pulls_cost_one_copy,
         uses::one_command_reports_on_all_hosts,
-        uses::verdicts_follow_the_hosts_configuration,
+    ]);
+    if full() {
+        steps.extend(named![uses::verdicts_follow_the_hosts_configuration]);
+    }
+    steps.extend(named![
         uses::the_socket_and_tmp_are_usable,
         uses::a_pod_reaches_only_named_upstreams,
-        models::pods_share_a_model_by_one_variable,
-        faults::the_cache_yields_to_other_writers,
-        faults::a_node_that_cannot_serve_is_bypassed,
+    ]);
+    if full() {
+        steps.extend(named![
+            models::pods_share_a_model_by_one_variable,
+            faults::the_cache_yields_to_other_writers,
+            faults::a_node_that_cannot_serve_is_bypassed,
+        ]);
+    }
+    steps.extend(named![
         releases::an_upgrade_that_loses_values_is_refused,
         releases::a_dry_run_advises_no_new_key,
         releases::a_typo_spares_the_old_pods,
         releases::no_pull_fails_during_an_upgrade,
         uses::new_pods_make_a_test_pull,
-        faults::a_hung_node_delays_a_pull_briefly,
-        faults::pods_start_without_their_registry_and_hub,
-        faults::no_host_was_under_disk_pressure,
-        releases::uninstalling_restores_the_hosts,
-    ] {
-        eprintln!("{:>4} s: {name}", started.elapsed().as_secs());
-        step(&mut site);
+    ]);
+    if full() {
+        steps.extend(named![
+            faults::a_hung_node_delays_a_pull_briefly,
+            faults::pods_start_without_their_registry_and_hub,
+            faults::no_host_was_under_disk_pressure,
+        ]);
     }
-    eprintln!("{:>4} s: done", started.elapsed().as_secs());
+    steps.extend(named![releases::uninstalling_restores_the_hosts]);
+    steps
 }

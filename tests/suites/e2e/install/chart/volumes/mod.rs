@@ -1,4 +1,4 @@
-//! Volumes in a real Kubernetes of three hosts. The model has 24 MB, or 600 MB with `DFNODE_FULL=1`.
+//! Volumes in a real Kubernetes of three hosts. The model has 600 MB.
 
 mod mounting;
 mod rendering;
@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use dfnode_tests::lab::{Lab, Shape};
 use dfnode_tests::registries::Registries;
+use dfnode_tests::sizes::skips_long_form;
 use dfnode_tests::{kubernetes, stores};
 
 use self::site::Site;
@@ -17,6 +18,10 @@ type Step = fn(&mut Site<'_>);
 
 #[test]
 fn pods_mount_models_in_a_real_kubernetes() {
+    // `stores::volumes` tests the driver without Kubernetes.
+    if skips_long_form() {
+        return;
+    }
     let Some(_turn) = kubernetes::turn().filter(|_| stores::has_tools()) else {
         return;
     };

@@ -3,7 +3,6 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dfnode_testkit::sizes::full;
 use dfnode_tests::checks::{ONE_COPY, as_float};
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::Host;
@@ -17,7 +16,7 @@ const BEYOND_THE_KUBELETS_TIMEOUT: Duration = Duration::from_secs(130);
 
 /// The weights of the model's second version. A crawling hub needs minutes for them.
 pub(super) fn later_weights() -> Vec<u8> {
-    noise(2, if full() { 100_000_000 } else { 16_000_000 })
+    noise(2, 100_000_000)
 }
 
 /// The disk space that dfnode and the pods' volumes take. Hard links count once, and mounts not at all.
@@ -107,7 +106,7 @@ pub(super) fn a_further_pod_downloads_nothing(site: &mut Site<'_>) {
         created.elapsed().as_secs_f64()
     };
     let mut delays = Vec::new();
-    for host in site.hosts.iter().take(if full() { 3 } else { 1 }) {
+    for host in site.hosts {
         let [plain, further] = ["plain", "further"].map(|kind| format!("{kind}-{}", host.name()));
         let without = seconds_to_start(&plain, &plain_pod(&plain, host));
         let with = seconds_to_start(&further, &pod(&further, host, MODEL, Some("right")));
@@ -135,10 +134,8 @@ pub(super) fn a_slow_download_shows_its_progress(site: &mut Site<'_>) {
     mounts.push(json!({"name": "model", "mountPath": "/part", "subPath": "tokenizer"}));
     site.cluster.create(&later);
     site.wait_for_event("later", "still downloading");
-    if full() {
-        thread::sleep(BEYOND_THE_KUBELETS_TIMEOUT);
-        eprintln!("{}", site.wait_for_event("later", "still downloading"));
-    }
+    thread::sleep(BEYOND_THE_KUBELETS_TIMEOUT);
+    eprintln!("{}", site.wait_for_event("later", "still downloading"));
     site.hub.set_crawling(false);
     site.cluster.wait_for_pod("later");
     let read = site

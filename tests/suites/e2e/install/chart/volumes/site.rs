@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use dfnode_testkit::sizes::full;
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::kubernetes::{Kubernetes, idle_pod, wait_for};
 use dfnode_tests::lab::{Host, Job, Lab, SOURCE_NAME};
@@ -52,7 +51,7 @@ impl<'lab> Site<'lab> {
 
         cluster.image(storage, "test/app", 1000);
         let hub = Store::start(lab, Kind::StandIn("hf"));
-        let weights = noise(1, if full() { 600_000_000 } else { 24_000_000 });
+        let weights = noise(1, 600_000_000);
         hub.put(&[
             ("README.md", b"The hub gives this file to anybody."),
             ("model.safetensors", &weights),
