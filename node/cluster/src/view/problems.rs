@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::upstream::ListUnshared;
 use dfnode_node::control::Service as _;
 use dfnode_node::hooks::{Incident, Occurrences, RefreshMetrics};
@@ -17,7 +18,6 @@ use dfnode_view::hosts::HostState;
 use dfnode_view::problems::{self, Finding, Problem, ProblemKind, Severity};
 use dfnode_view::tree::TIME_LIMIT;
 use dfnode_view::{Names, Summary, Text, size};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::runs::{Runs, Sight};
@@ -213,7 +213,7 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
     for finding in &mut all {
         view.jobs.add_name(finding, who);
     }
-    all.into_iter().map(Problem::from).collect()
+    problems::in_words(all)
 }
 
 /// The list as far as this host knows it without asking another.

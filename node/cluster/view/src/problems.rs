@@ -207,6 +207,12 @@ impl Finding {
             .max(Severity::Warning)
     }
 
+    /// Each cause of a bypass has its own count and remedy.
+    fn topic(&self) -> (&Text, Option<&Text>) {
+        let cause = (self.kind == ProblemKind::Bypass).then_some(&self.detail);
+        (&self.subject, cause)
+    }
+
     fn merge(&mut self, other: Self) {
         if self.kind == ProblemKind::SlowSource {
             self.amount = self.amount.max(other.amount);
@@ -225,7 +231,7 @@ impl Finding {
 /// Adds `more` to `findings`, and keeps the worst.
 pub fn merge(findings: &mut Vec<Finding>, more: Vec<Finding>) {
     let key = |it: &Finding| (it.kind, it.severity(), it.platform, it.job);
-    let order = |a: &Finding, b: &Finding| (key(a), &a.subject).cmp(&(key(b), &b.subject));
+    let order = |a: &Finding, b: &Finding| (key(a), a.topic()).cmp(&(key(b), b.topic()));
     merge_rows(findings, more, order, Finding::merge);
     findings.sort_by_key(|it| (it.kind, Reverse((it.severity(), it.hosts.count, it.amount))));
     let kinds = findings.chunk_by(|one, next| one.kind == next.kind);
@@ -240,6 +246,17 @@ pub fn merge(findings: &mut Vec<Finding>, more: Vec<Finding>) {
         .map(|(_, it)| it.clone())
         .collect();
     findings.sort_by_key(|it| (Reverse(it.severity()), it.kind));
+}
+
+/// Puts findings into words. Those that read the same, as for several versions of a share, become one.
+pub fn in_words(findings: Vec<Finding>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for problem in findings.into_iter().map(Problem::from) {
+        if !problems.contains(&problem) {
+            problems.push(problem);
+        }
+    }
+    problems
 }
 
 /// A problem in words.
@@ -266,6 +283,23 @@ pub struct Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_cause_is_listed_exactly_once() {
+        let version = |job| Finding {
+            job: Some(job),
+            ..Finding::saying(ProblemKind::PinShort, "a share is short", Platform::Host)
+        };
+        let bypass = |cause: &str| Finding {
+            detail: cause.into(),
+            ..Finding::saying(ProblemKind::Bypass, "server", Platform::Host)
+        };
+        for (found, count) in [([1, 2].map(version), 1), (["a", "b"].map(bypass), 2)] {
+            let mut all = Vec::new();
+            merge(&mut all, found.into());
+            assert_eq!(in_words(all).len(), count);
+        }
+    }
 
     #[test]
     fn many_failures_do_not_hide_a_bypass() {

@@ -145,6 +145,9 @@ fn from_figures(finding: &Finding, hosts: &str) -> Option<(String, String)> {
                 format!("use `dfnode preheat` to download files before they are needed; {why}"),
             ));
         }
+        Kind::Bypass if amount == 0 => {
+            format!("requests to {subject} are not shared on {hosts}{cause}")
+        }
         Kind::Bypass => format!(
             "{} to {subject} went past the cluster on {hosts}{cause}",
             counted(amount, "request")
