@@ -1,6 +1,7 @@
 //! Counts the requests and connections that go past the cluster, by their reason.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use dfnode_content::upstream::Unshared;
 use dfnode_content::upstream::credential::may_identify;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::info;
 
+use crate::intercept::ca::{Ca, USUAL_INSTALL};
 use crate::origin::Authority;
 
 const BYPASSES: Metric = Metric::new(
@@ -18,6 +20,11 @@ const BYPASSES: Metric = Metric::new(
 );
 /// Maximum number of pairs of host and reason that are remembered. A further one replaces the oldest, and is not logged.
 const MAX_LOSSES: usize = 1024;
+
+const NOT_INSTALLED: &str = "the system does not trust the node's certificate authority; run `sudo dfnode ca install`, \
+    then restart docker or the other client";
+const NOT_RESTARTED: &str = "a client does not trust the node's certificate authority, although the system does; \
+    restart docker or the other client, so that it reads the trust store again";
 
 /// Words in the names of headers with which gateways rewrite a request, such as `X-Original-URL` and `X-Forwarded-Host`.
 /// The registry would then authorize another resource.
@@ -55,6 +62,10 @@ pub(crate) enum Bypass {
     UntrustedHost,
     ClientCertificate,
     Distrust,
+    /// A `Distrust` of an engine, while the system's trust store lacks the authority.
+    NotInstalled,
+    /// A `Distrust` of an engine, although that store has it.
+    NotRestarted,
     ConnectionLogin,
     OtherTarget,
     Condition,
@@ -116,7 +127,7 @@ impl Bypass {
             ),
             Self::NoAuthority => (
                 "no-authority",
-                "the node has no certificate authority; run `dfnode ca install`",
+                "the node has no certificate authority; run `sudo dfnode ca install`, then restart docker or the other client",
             ),
             Self::UntrustedHost => (
                 "untrusted-host",
@@ -130,6 +141,8 @@ impl Bypass {
                 "distrust",
                 "a client does not trust the node's certificate authority",
             ),
+            Self::NotInstalled => ("distrust", NOT_INSTALLED),
+            Self::NotRestarted => ("distrust", NOT_RESTARTED),
             Self::ConnectionLogin => (
                 "connection-login",
                 "the client's NTLM or Negotiate login is valid only on its own connection",
@@ -173,6 +186,13 @@ impl Bypass {
         (label, Some(why))
     }
 
+    pub(crate) const fn is_distrust(self) -> bool {
+        matches!(
+            self,
+            Self::Distrust | Self::NotInstalled | Self::NotRestarted
+        )
+    }
+
     /// What a program's user is told. A flag that the operator has left out is no loss, but it is worth a hint.
     pub(crate) const fn advice(self) -> Option<&'static str> {
         if matches!(self, Self::PackageServer | Self::Package) {
@@ -208,12 +228,17 @@ type Losses = BTreeMap<(Authority, Bypass), (u64, Instant)>;
 pub(crate) struct Bypasses {
     metrics: Metrics,
     losses: Mutex<Losses>,
+    /// The command that installs this node's certificate authority.
+    install: String,
 }
 
 impl Bypasses {
-    pub(crate) fn new(metrics: Metrics) -> Self {
-        let losses = Mutex::default();
-        Self { metrics, losses }
+    pub(crate) fn new(metrics: Metrics, data: &Path) -> Self {
+        Self {
+            metrics,
+            losses: Mutex::default(),
+            install: Ca::install_command(data),
+        }
     }
 
     /// Counts a bypass, and logs the first loss of its kind for `host`.
@@ -230,21 +255,48 @@ impl Bypasses {
 
     /// Records a bypass that loses shareable content. Until the list is full, it logs the first of its kind for `host`.
     pub(crate) fn add_loss(&self, host: &Authority, bypass: Bypass) {
+        self.record(host, bypass, 1);
+    }
+
+    /// Lists a loss that the next connection will have.
+    pub(crate) fn announce(&self, host: &Authority, bypass: Bypass) {
+        self.record(host, bypass, 0);
+    }
+
+    /// Whether a loss has such a reason.
+    pub(crate) fn has(&self, is_wanted: impl Fn(Bypass) -> bool) -> bool {
+        self.losses.lock().keys().any(|(_, why)| is_wanted(*why))
+    }
+
+    /// Forgets the losses whose cause is gone.
+    pub(crate) fn end(&self, is_over: impl Fn(&Authority, Bypass) -> bool) {
+        self.losses
+            .lock()
+            .retain(|(host, why), _| !is_over(host, *why));
+    }
+
+    fn for_this_node(&self, why: &str) -> String {
+        why.replace(USUAL_INSTALL, &self.install)
+    }
+
+    fn record(&self, host: &Authority, bypass: Bypass, count: u64) {
         let (reason, Some(why)) = bypass.words() else {
             return;
         };
         let (mut losses, key) = (self.losses.lock(), (host.clone(), bypass));
         if let Some(loss) = losses.get_mut(&key) {
-            *loss = (loss.0 + 1, Instant::now());
+            if count > 0 {
+                *loss = (loss.0 + count, Instant::now());
+            }
             return;
         }
         if losses.len() < MAX_LOSSES {
-            info!(%host, reason, "not shared: {why}");
+            info!(%host, reason, "not shared: {}", self.for_this_node(why));
         } else if let Some((oldest, _)) = losses.iter().min_by_key(|(_, (_, last))| *last) {
             let oldest = oldest.clone();
             losses.remove(&oldest);
         }
-        losses.insert(key, (1, Instant::now()));
+        losses.insert(key, (count, Instant::now()));
     }
 
     pub(crate) fn unshared(&self) -> Vec<Unshared> {
@@ -254,7 +306,7 @@ impl Bypasses {
             let mut row = Unshared::default();
             (row.host, row.reason) = (host.to_string(), reason.to_owned());
             (row.count, row.age) = (*count, last.elapsed());
-            row.why.extend(why);
+            row.why = self.for_this_node(why.unwrap_or_default());
             row
         });
         rows.collect()
@@ -285,7 +337,7 @@ mod tests {
     #[test]
     fn everything_is_counted_and_only_losses_are_listed() {
         let metrics = Metrics::new();
-        let bypasses = Bypasses::new(metrics.clone());
+        let bypasses = Bypasses::new(metrics.clone(), Path::new("/data"));
         let host = |number: usize| Authority::parse(&format!("h{number}"), Some(443)).unwrap();
         bypasses.add(&host(0), Bypass::NoRegistry);
         for number in (0..MAX_LOSSES).chain([0, MAX_LOSSES]) {

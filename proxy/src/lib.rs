@@ -11,6 +11,7 @@
 //! - `hub` and `s3` serve the clients of model hubs and stores. `tools` says which servers those are, and what a package is.
 //! - `shared` is the context that all handlers use. It asks upstreams and registries through `dfnode-content`.
 //! - `bypass` counts what is relayed or tunnelled, by its reason, and `pulls` records which engines use the proxy; `survey` tells both.
+//! - `missing_steps` keeps that list true while the operator installs the certificate authority and restarts the engines.
 //! - `usage` counts the bytes of each local user, for `dfnode exec`.
 //! - `drain` finds a moment at which the proxy can close without breaking a download.
 
@@ -24,6 +25,7 @@ pub mod fuzzing;
 mod hub;
 mod incidents;
 mod intercept;
+mod missing_steps;
 mod ops;
 mod proxy;
 mod pulls;

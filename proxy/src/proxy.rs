@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dfnode_content::registry::Base;
 use dfnode_content::registry::images::{ImagePart, ListImageParts};
-use dfnode_content::upstream::ListUnshared;
 use dfnode_node::Handle;
 use dfnode_node::checkup::ProxyState;
 use dfnode_node::outbound::{Allowlist, HostPattern, TrustError, keep_alive};
@@ -105,9 +104,6 @@ fn state(shared: &ProxyContext) -> ProxyState {
 fn offer_views(shared: &Arc<ProxyContext>) {
     let stats = Arc::clone(&shared.stats);
     shared.node.show_metrics(move || stats.rows());
-    let bypasses = Arc::clone(&shared.bypasses);
-    let list = move |_, _: ListUnshared| std::future::ready(Ok(bypasses.unshared()));
-    shared.node.offer(list);
     survey::answer_for(shared);
     usage::answer_for(&shared.node, Arc::clone(&shared.accounts));
     tools::view::answer_for(shared);
@@ -172,12 +168,13 @@ impl Proxy {
         let addr = config.listen;
         let bind = |source| StartError::Bind { addr, source };
         let listen = listener.local_addr().map_err(bind)?;
+        let install = Ca::install_command(&config.data);
         let shared = Arc::new(context(config, &tools, node, listen, None, Arc::default())?);
         own_address::apply(&[&shared], tools.clone());
         offer_views(&shared);
         if shared.leaves().is_none() {
             info!(
-                "no certificate authority yet (dfnode ca install): TLS connections are tunnelled, mirror mode works"
+                "no certificate authority yet, so TLS is tunnelled; to share pulls without a mirror, run {install} and restart dockerd with HTTPS_PROXY=http://{listen}"
             );
         }
         if !listen.ip().is_loopback() {

@@ -116,7 +116,7 @@ impl ProxyContext {
             Some(main) => (Arc::clone(&main.stats), Arc::clone(&main.bypasses)),
             None => (
                 Arc::default(),
-                Arc::new(Bypasses::new(node.metrics().clone())),
+                Arc::new(Bypasses::new(node.metrics().clone(), &config.data)),
             ),
         };
         let (stats, bypasses) = counts.clone();
@@ -232,7 +232,8 @@ impl ProxyContext {
             match Ca::load(&certificates.data) {
                 Ok(Some(ca)) => {
                     info!(
-                        "found a certificate authority: registries' TLS connections are intercepted"
+                        "found a certificate authority: dockerd shares its pulls once it is restarted with HTTPS_PROXY=http://{}",
+                        self.listen
                     );
                     let leaves = LeafCache::new(ca, Arc::clone(&certificates.provider));
                     certificates.leaves = Some(Arc::new(leaves));

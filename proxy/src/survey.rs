@@ -2,14 +2,16 @@
 
 use std::cmp::Reverse;
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_content::upstream::Unshared;
+use dfnode_content::upstream::{ListUnshared, Unshared};
 use dfnode_node::Handle;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::bypass::Bypass;
+use crate::missing_steps;
 use crate::pulls::PullRecord;
 use crate::shared::ProxyContext;
 
@@ -47,31 +49,56 @@ pub(crate) struct MemberPulls;
 
 /// Makes a node without a proxy take part in [`SurveyPulls`]. Otherwise it counts as too old.
 pub fn answer_without_proxy(node: &Handle) {
-    offer(node, HostPulls::default);
+    offer(node, || ready(HostPulls::default()));
 }
 
 /// Makes the node of `shared` report what that listener has seen.
-pub(crate) fn answer_for(shared: &ProxyContext) {
-    let (pulls, bypasses) = (Arc::clone(&shared.pulls), Arc::clone(&shared.bypasses));
+pub(crate) fn answer_for(shared: &Arc<ProxyContext>) {
+    let weak = Arc::downgrade(shared);
+    shared.node.offer(move |_, _: ListUnshared| {
+        let listing = losses(Weak::clone(&weak));
+        async move { Ok(listing.await) }
+    });
+    let (pulls, weak) = (Arc::clone(&shared.pulls), Arc::downgrade(shared));
     let began = Instant::now();
     offer(&shared.node, move || {
-        let mut unshared = bypasses.unshared();
-        unshared.sort_by_key(|one| Reverse(one.count));
-        unshared.truncate(MAX_UNSHARED);
-        HostPulls {
-            name: String::new(),
-            uptime: Some(began.elapsed()),
-            pulls: pulls.list(),
-            unshared,
+        let (pulls, listing) = (pulls.list(), losses(Weak::clone(&weak)));
+        async move {
+            let mut unshared = listing.await;
+            unshared.sort_by_key(|one| Reverse(one.count));
+            unshared.truncate(MAX_UNSHARED);
+            HostPulls {
+                name: String::new(),
+                uptime: Some(began.elapsed()),
+                pulls,
+                unshared,
+            }
         }
     });
 }
 
-fn offer(node: &Handle, seen: impl Fn() -> HostPulls + Clone + Send + Sync + 'static) {
+async fn losses(shared: Weak<ProxyContext>) -> Vec<Unshared> {
+    let Some(shared) = shared.upgrade() else {
+        return Vec::new();
+    };
+    // A review reads files, and every scrape of the metrics comes here.
+    if shared
+        .bypasses
+        .has(|why| why == Bypass::NoAuthority || why.is_distrust())
+    {
+        missing_steps::review(&shared).await;
+    }
+    shared.bypasses.unshared()
+}
+
+fn offer<F>(node: &Handle, seen: impl Fn() -> F + Clone + Send + Sync + 'static)
+where
+    F: Future<Output = HostPulls> + Send + 'static,
+{
     let reply = move || {
-        let host = rustix::system::uname();
+        let (host, seen) = (rustix::system::uname(), seen());
         let name = host.nodename().to_string_lossy().into_owned();
-        ready(Ok(HostPulls { name, ..seen() }))
+        async move { Ok(HostPulls { name, ..seen.await }) }
     };
     let local = reply.clone();
     node.offer(move |_, ShowPulls| local());

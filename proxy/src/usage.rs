@@ -247,6 +247,17 @@ impl Account {
         self.row(host, why);
     }
 
+    /// Gives the tunnels to `host` their real reason.
+    pub(crate) fn correct(&self, host: &Authority, assumed: Bypass, real: Bypass) {
+        let mut rows = lock(&self.0.passed);
+        // Open tunnels go on counting in their row, so two rows cannot be joined.
+        if !rows.contains_key(&(host.clone(), real))
+            && let Some(row) = rows.remove(&(host.clone(), assumed))
+        {
+            rows.insert((host.clone(), real), row);
+        }
+    }
+
     fn row(&self, host: &Authority, why: Bypass) -> Arc<Row> {
         let (mut rows, key) = (lock(&self.0.passed), (host.clone(), why));
         if rows.len() >= MAX_ROWS && !rows.contains_key(&key) {

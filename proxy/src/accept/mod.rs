@@ -2,7 +2,9 @@
 
 mod blocks;
 pub(crate) mod connect;
+mod connection;
 pub(crate) mod entry;
+mod examine;
 pub(crate) mod exchange;
 mod half_close;
 mod hub_endpoint;

@@ -24,6 +24,9 @@ use time::{Duration, OffsetDateTime};
 /// The CA's file names.
 const CERTIFICATE_FILE: &str = "proxy-ca.crt";
 const KEY_FILE: &str = "proxy-ca.key";
+/// The data folder of root and of the packaged service, and the command that installs the CA from there.
+const SYSTEM_DATA: &str = "/var/lib/dfnode";
+pub(crate) const USUAL_INSTALL: &str = "`sudo dfnode ca install`";
 /// Validity of the CA certificate.
 const CA_DAYS: i64 = 3650;
 /// Validity of a host certificate. It is reissued long before it expires.
@@ -85,6 +88,21 @@ impl Ca {
     /// Returns the key's path in a data directory.
     pub fn key_path(data: &Path) -> PathBuf {
         data.join(KEY_FILE)
+    }
+
+    /// Names the command that installs the CA of a data directory, for use after "run".
+    #[doc(hidden)]
+    pub fn install_command(data: &Path) -> String {
+        let command = format!("dfnode ca install --data {}", data.display());
+        let is_of_root = fs::metadata(data).is_ok_and(|it| it.uid() == 0);
+        if data == Path::new(SYSTEM_DATA) {
+            USUAL_INSTALL.to_owned()
+        } else if is_of_root || service_user::owner_of(data).is_some() {
+            format!("`sudo {command}`")
+        } else {
+            // Root does not use a key that another user controls.
+            format!("`{command}` as the node's user")
+        }
     }
 
     /// Loads the CA from a data directory, if it has one.

@@ -76,8 +76,12 @@ fn padded(ip: IpAddr) -> [u8; 16] {
 pub(crate) struct ClientKind(pub(super) [u8; 32]);
 
 impl ClientKind {
-    pub(crate) fn of(socket: Option<ClientSocket>, hello: &ClientHello<'_>) -> Self {
-        let who = socket.map(|socket| (socket.client.ip(), socket.user()));
+    pub(crate) fn of(
+        socket: Option<ClientSocket>,
+        user: Option<u32>,
+        hello: &ClientHello<'_>,
+    ) -> Self {
+        let who = socket.map(|socket| (socket.client.ip(), user));
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{who:?}").as_bytes());
         let suites = hello.cipher_suites().iter().map(|suite| u16::from(*suite));

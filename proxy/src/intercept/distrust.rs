@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use rustls::AlertDescription;
 use tokio::time::Instant;
 
+use crate::bypass::Bypass;
 use crate::intercept::client::ClientKind;
+use crate::intercept::host_trust::HostTrust;
 use crate::origin::Authority;
 
 /// Maximum number of pairs of host and client that are remembered. The one with the oldest news is evicted first.
@@ -33,14 +35,23 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) enum Sign {
     /// It said so.
     Alert,
+    /// A program of this local user said so with the alert of Go, in which all engines are written.
+    EngineAlert(u32),
     /// The client closed a connection, which it had opened at this time, without sending a request. Clients also do that
     /// with spare connections.
     Silence(Instant),
 }
 
 impl Sign {
-    pub(crate) fn of_failed_handshake(error: &io::Error, opened: Instant) -> Self {
+    pub(crate) fn of_failed_handshake(
+        error: &io::Error,
+        opened: Instant,
+        user: Option<u32>,
+    ) -> Self {
         match error.get_ref().and_then(|error| error.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(AlertDescription::BadCertificate)) => {
+                user.map_or(Self::Alert, Self::EngineAlert)
+            }
             Some(rustls::Error::AlertReceived(alert))
                 if *alert != AlertDescription::CloseNotify =>
             {
@@ -69,6 +80,10 @@ struct Record {
     /// How long it is tunnelled from `noted` on.
     tunnel_time: Duration,
     earlier_tunnellings: u32,
+    /// Its user, if it distrusts and may be an engine.
+    engine_user: Option<u32>,
+    /// How the host looked at the last review of such an engine.
+    trust: Option<HostTrust>,
 }
 
 impl Record {
@@ -80,6 +95,8 @@ impl Record {
             tries: None,
             tunnel_time: Duration::ZERO,
             earlier_tunnellings: 0,
+            engine_user: None,
+            trust: None,
         }
     }
 
@@ -93,22 +110,72 @@ impl Record {
         *count >= CONVINCING_TRIES && opened >= *left + RETRY_PAUSE
     }
 
+    fn missing_step(&self) -> Option<Bypass> {
+        Some(if self.trust?.is_installed {
+            Bypass::NotRestarted
+        } else {
+            Bypass::NotInstalled
+        })
+    }
+
     fn is_tunnelled(&self) -> bool {
         self.noted.elapsed() < self.tunnel_time
     }
 }
 
 impl Distrust {
-    /// Whether this client's connections to `host` are to be tunnelled.
-    pub(crate) fn is_known(&self, host: &Authority, client: ClientKind) -> bool {
-        let records = self.0.lock();
-        let record = records.get(&(host.clone(), client));
-        record.is_some_and(Record::is_tunnelled)
+    /// Why this client's connections to `host` are to be tunnelled, if they are.
+    pub(crate) fn reason(&self, host: &Authority, client: ClientKind) -> Option<Bypass> {
+        let record = *self.0.lock().get(&(host.clone(), client))?;
+        let reason = record.missing_step().unwrap_or(Bypass::Distrust);
+        record.is_tunnelled().then_some(reason)
     }
 
-    /// Records that a client has accepted the certificate.
-    pub(crate) fn note_request(&self, host: &Authority, client: ClientKind) {
-        *record_of(&mut self.0.lock(), host, client) = Record::new(true);
+    /// Whether this client distrusts, and a change of the host may end that.
+    pub(crate) fn may_be_engine(&self, host: &Authority, client: ClientKind) -> bool {
+        let records = self.0.lock();
+        let record = records.get(&(host.clone(), client));
+        record.is_some_and(|it| it.engine_user.is_some())
+    }
+
+    /// The users of all such clients.
+    pub(crate) fn users_of_engines(&self) -> BTreeSet<u32> {
+        self.0
+            .lock()
+            .values()
+            .filter_map(|it| it.engine_user)
+            .collect()
+    }
+
+    /// Forgets the engines of `user` that should trust by now.
+    pub(crate) fn update(&self, user: u32, now: HostTrust) {
+        self.0.lock().retain(|_, record| {
+            record.engine_user != Some(user)
+                || !record
+                    .trust
+                    .replace(now)
+                    .is_some_and(|before| now.has_mended(before))
+        });
+    }
+
+    /// What the engines lack to trust the certificate of each host.
+    pub(crate) fn missing_steps(&self) -> Vec<(Authority, Bypass)> {
+        let records = self.0.lock();
+        let steps = records
+            .iter()
+            .filter_map(|((host, _), it)| Some((host.clone(), it.missing_step()?)));
+        steps.collect()
+    }
+
+    /// Records that a client has accepted the certificate. Returns whether it was the last one that distrusted it.
+    pub(crate) fn note_request(&self, host: &Authority, client: ClientKind) -> bool {
+        let mut records = self.0.lock();
+        let before = std::mem::replace(record_of(&mut records, host, client), Record::new(true));
+        let distrusts = |record: &Record| !record.tunnel_time.is_zero();
+        distrusts(&before)
+            && !records
+                .iter()
+                .any(|((other, _), it)| other == host && distrusts(it))
     }
 
     /// Records a sign. Returns whether the client is tunnelled because of it.
@@ -119,7 +186,7 @@ impl Distrust {
             return false;
         }
         record.weight += match sign {
-            Sign::Alert => 2,
+            Sign::Alert | Sign::EngineAlert(_) => 2,
             Sign::Silence(opened) if record.count_try(opened) => CONVINCING_WEIGHT,
             Sign::Silence(_) if record.has_trusted && record.noted.elapsed() < SPARE_TIME => 0,
             Sign::Silence(_) => 1,
@@ -129,6 +196,9 @@ impl Distrust {
         }
         (record.noted, record.weight, record.tries) = (Instant::now(), 0, None);
         record.tunnel_time = TUNNEL_TIMES.delay(record.earlier_tunnellings);
+        if let Sign::EngineAlert(user) = sign {
+            record.engine_user = Some(user);
+        }
         record.earlier_tunnellings += u32::from(!record.has_trusted);
         true
     }
@@ -169,6 +239,12 @@ mod tests {
     const ENGINE: ClientKind = ClientKind([1; 32]);
     const NPM: ClientKind = ClientKind([2; 32]);
 
+    impl Distrust {
+        fn is_known(&self, host: &Authority, client: ClientKind) -> bool {
+            self.reason(host, client).is_some()
+        }
+    }
+
     fn host() -> Authority {
         Authority::parse("r.example", Some(443)).unwrap()
     }
@@ -206,6 +282,19 @@ mod tests {
             distrust.note_rejection(&host, NPM, Sign::Silence(Instant::now()));
         }
         assert!(distrust.is_known(&host, NPM));
+    }
+
+    #[test]
+    fn an_installed_authority_frees_only_engines() {
+        let (distrust, host, mut trust) = (Distrust::default(), host(), HostTrust::default());
+        distrust.note_rejection(&host, ENGINE, Sign::EngineAlert(0));
+        distrust.note_rejection(&host, NPM, Sign::Alert);
+        distrust.update(0, trust);
+        assert_eq!(distrust.reason(&host, ENGINE), Some(Bypass::NotInstalled));
+        trust.is_installed = true;
+        distrust.update(0, trust);
+        assert!(!distrust.is_known(&host, ENGINE) && distrust.is_known(&host, NPM));
+        assert!(!distrust.note_request(&host, ENGINE) && distrust.note_request(&host, NPM));
     }
 
     #[test]

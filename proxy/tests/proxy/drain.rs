@@ -31,9 +31,6 @@ async fn tunnel(host: &Host) -> (TcpStream, TcpStream) {
     let mut client = TcpStream::connect(host.addr()).await.unwrap();
     let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n");
     client.write_all(request.as_bytes()).await.unwrap();
-    // The first connection is the proxy's check for TLS.
-    let (mut check, _) = listener.accept().await.unwrap();
-    check.write_all(b"this is not TLS").await.unwrap();
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(client.read_u8().await.unwrap());

@@ -4,15 +4,16 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dfnode_proxy::Ca;
 use futures::future::join_all;
-use futures::stream;
+use futures::{FutureExt as _, stream};
 use reqwest::StatusCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::registry::{Kind, content};
-use crate::world::{World, collect, eventually};
+use crate::world::{TIMEOUT, World, collect, eventually};
 
 /// The HTTP/2 client preface and an empty SETTINGS frame.
 const H2_HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -121,32 +122,62 @@ async fn the_reason_phrase_names_an_unreachable_upstream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_tunnels_forward_bytes_and_half_closes() {
-    let world = World::start(1).await;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let target = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        // The first connection is the proxy's TLS probe, which this server drops.
-        loop {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            tokio::spawn(async move {
-                let mut first = [0; 5];
-                if stream.read_exact(&mut first).await.is_ok() && &first == b"hello" {
-                    let mut rest = Vec::new();
-                    stream.read_to_end(&mut rest).await.unwrap();
-                    stream.write_all(&rest).await.unwrap();
-                }
-            });
+async fn plain_services_get_only_their_clients_bytes() {
+    let listed = vec!["localhost".parse().unwrap()];
+    let world = World::start_with(1, |config| config.registries.clone_from(&listed)).await;
+    let talks = [("SSH-2.0", "ping"), ("", "p"), ("", "\x16\x03"), ("", "")];
+    for host in ["127.0.0.1", "localhost"] {
+        for (greeting, request) in talks {
+            let exchange = async {
+                let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+                let port = listener.local_addr().unwrap().port();
+                let text = format!("CONNECT {host}:{port} HTTP/1.1\r\n\r\n");
+                let (mut client, answer) = talk(world.host(0).addr(), &text).await;
+                assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+                let (mut server, _) = listener.accept().await.unwrap();
+                pass(&mut server, &mut client, greeting).await;
+                pass(&mut client, &mut server, request).await;
+                client.shutdown().await.unwrap();
+                assert_eq!(server.read(&mut [0]).await.unwrap(), 0);
+                pass(&mut server, &mut client, "after the half-close").await;
+                assert!(listener.accept().now_or_never().is_none());
+            };
+            timeout(TIMEOUT, exchange).await.unwrap();
         }
-    });
-    let text = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n");
-    let (mut stream, answer) = talk(world.host(0).addr(), &text).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    stream.write_all(b"hello, world").await.unwrap();
-    stream.shutdown().await.unwrap();
-    let mut back = String::new();
-    stream.read_to_string(&mut back).await.unwrap();
-    assert_eq!(back, ", world");
+    }
+    assert_eq!(world.host(0).unshared().await, []);
+}
+
+async fn pass(from: &mut TcpStream, to: &mut TcpStream, text: &str) {
+    from.write_all(text.as_bytes()).await.unwrap();
+    let mut seen = vec![0; text.len()];
+    to.read_exact(&mut seen).await.unwrap();
+    assert_eq!(seen, text.as_bytes());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_registries_miss_the_authority_until_it_exists() {
+    let data = tempfile::tempdir().unwrap();
+    let world = World::start_with(1, |config| config.data = data.path().into()).await;
+    let host = world.host(0);
+    for (is_mute, reason) in [(true, "no-registry"), (false, "no-authority")] {
+        let server = world
+            .registry(Kind {
+                is_mute,
+                ..Kind::default()
+            })
+            .await;
+        let client = host.untrusting_client(&world.public_ca);
+        collect(client.get(server.url("/x"))).await.unwrap();
+        let line = format!("proxy_bypasses_total{{reason=\"{reason}\"}} 1");
+        eventually(reason, async || {
+            host.node().metrics().render().contains(&line)
+                && host.unshared().await.is_empty() == is_mute
+        })
+        .await;
+    }
+    Ca::load_or_create(data.path()).unwrap();
+    assert_eq!(host.unshared().await, []);
 }
 
 #[tokio::test(flavor = "multi_thread")]

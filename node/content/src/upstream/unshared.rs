@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Asks a node with a proxy which content went past the cluster since it started.
+/// Asks a node with a proxy which content went past the cluster since it started. Losses for a lack of trust are left out
+/// once that is mended.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListUnshared;

@@ -1,0 +1,158 @@
+//! Examines whether connections to a server can be intercepted.
+
+use std::sync::Arc;
+
+use dfnode_content::registry::outage;
+use dfnode_content::registry::patience::DOCKER_PING_TIMEOUT;
+use dfnode_content::upstream::UpstreamError;
+use dfnode_content::upstream::hosts::Verdict;
+use dfnode_http::{Lapse, Wait};
+use dfnode_node::outbound::HttpError;
+use tokio::select;
+use tokio::time::timeout;
+use tracing::debug;
+
+use crate::bypass::Bypass;
+use crate::intercept::probe;
+use crate::origin::{Authority, Origin, Scheme};
+use crate::shared::ProxyContext;
+use crate::tools::packages;
+
+pub(super) fn https(target: &Authority) -> Origin {
+    Origin {
+        scheme: Scheme::Https,
+        authority: target.clone(),
+    }
+}
+
+/// The reason for a tunnel to a server that is no registry.
+pub(super) fn no_registry(shared: &ProxyContext, target: &Authority) -> Bypass {
+    if !shared.servers().packages && packages::is_server(target) {
+        Bypass::PackageServer
+    } else {
+        Bypass::NoRegistry
+    }
+}
+
+/// Why connections to `target` are not intercepted, if so. It must serve TLS with a trusted certificate. Otherwise
+/// clients would see the proxy's errors instead of the target's, and would not fall back to plain HTTP.
+pub(super) async fn obstacle(
+    shared: &Arc<ProxyContext>,
+    target: &Authority,
+) -> Result<Option<Bypass>, UpstreamError> {
+    let hosts = &shared.client.hosts;
+    let unless_registry =
+        |verdict| (verdict != Verdict::Registry).then(|| no_registry(shared, target));
+    let verdict = hosts.verdict(target);
+    if let Some(why) = verdict.and_then(unless_registry) {
+        return Ok(Some(why));
+    }
+    if hosts.wants_certificate(target) {
+        return Ok(Some(Bypass::ClientCertificate));
+    }
+    if verdict.is_some() && hosts.has_recent_handshake(target) {
+        return Ok(None);
+    }
+    let origin = https(target);
+    let handshake = shared.client.connections.handshake(target);
+    let Some(shaken) = unless_stood_in(shared, &origin, handshake).await else {
+        return Ok(None);
+    };
+    match shaken {
+        Ok(()) => {
+            hosts.record_handshake(target.clone());
+            let causes = [Bypass::UntrustedHost, Bypass::ClientCertificate];
+            shared
+                .bypasses
+                .end(|host, why| host == target && causes.contains(&why));
+        }
+        Err(error) if error.is_tls() => {
+            debug!(host = %target, %error, "cannot intercept");
+            if verdict.is_some() {
+                return Ok(Some(Bypass::UntrustedHost));
+            }
+            hosts.set_verdict(target.clone(), Verdict::Unclear);
+            return Ok(Some(no_registry(shared, target)));
+        }
+        Err(UpstreamError::Http(HttpError::WantsCertificate(_))) => {
+            hosts.record_certificate_request(target.clone());
+            return Ok(Some(Bypass::ClientCertificate));
+        }
+        Err(error) => return Err(error),
+    }
+    if verdict.is_some() {
+        return Ok(None);
+    }
+    Ok(unless_registry(classify(shared, &origin).await))
+}
+
+/// Awaits an `attempt` to reach `origin`. Returns `None` if that is down or silent, and the cluster may stand in for it.
+pub(super) async fn unless_stood_in<T>(
+    shared: &ProxyContext,
+    origin: &Origin,
+    attempt: impl Future<Output = Result<T, UpstreamError>>,
+) -> Option<Result<T, UpstreamError>> {
+    let (connections, target) = (&shared.client.connections, &origin.authority);
+    // Intercepting settles nothing yet: each request then gets its own time.
+    let is_silent = async {
+        let is_hub = shared.servers().hubs_at(origin).next().is_some();
+        let path = if is_hub { "/" } else { "/v2/" };
+        connections.lapse(origin, path, Wait::BRIEF).await;
+        if can_stand_in(shared, origin).await {
+            return true;
+        }
+        let wait = Wait::PATIENT.before(DOCKER_PING_TIMEOUT);
+        if connections.lapse(origin, path, wait).await == Lapse::Down {
+            let silence = UpstreamError::Silent(target.to_string());
+            shared.client.observe(target, false, Err(&silence));
+        }
+        false
+    };
+    let outcome = select! {
+        biased;
+        outcome = attempt => outcome,
+        true = Box::pin(is_silent) => return None,
+    };
+    let is_down = outcome.as_ref().is_err_and(UpstreamError::is_outage);
+    (!is_down || !can_stand_in(shared, origin).await).then_some(outcome)
+}
+
+/// Finds out whether `origin` is a registry, once for all clients.
+pub(super) async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> Verdict {
+    let (hosts, target) = (&shared.client.hosts, origin.authority.clone());
+    let _guard = shared.probing.enter(target.clone()).await;
+    if let Some(verdict) = hosts.verdict(&target) {
+        return verdict;
+    }
+    let connections = shared.client.connections.clone();
+    let mut probing = Box::pin(probe::classify(connections, origin.clone()));
+    let in_time = timeout(probe::CLIENT_WAIT, &mut probing).await.ok();
+    let mut verdict = in_time.unwrap_or(Verdict::Unclear);
+    if verdict == Verdict::Unclear && Box::pin(outage::has_notes(&shared.registries, origin)).await
+    {
+        verdict = Verdict::Registry;
+    }
+    debug!(host = %target, ?verdict, "asked whether it is a registry");
+    hosts.set_verdict(target.clone(), verdict);
+    if in_time.is_none()
+        && verdict == Verdict::Unclear
+        && let Some(permit) = shared.try_permit()
+    {
+        let context = Arc::clone(shared);
+        shared.spawn(async move {
+            let late = probing.await;
+            let hosts = &context.client.hosts;
+            if late != Verdict::Unclear && hosts.verdict(&target) != Some(Verdict::Registry) {
+                hosts.set_verdict(target, late);
+            }
+            drop(permit);
+        });
+    }
+    verdict
+}
+
+/// Whether the cluster may be able to stand in for `origin`. For a hub that depends on the model.
+pub(super) async fn can_stand_in(shared: &ProxyContext, origin: &Origin) -> bool {
+    let is_hub = shared.servers().hubs_at(origin).next().is_some();
+    is_hub || Box::pin(outage::has_notes(&shared.registries, origin)).await
+}
