@@ -55,7 +55,8 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     checks.extend(disk::beside_kubelet(&subject, root));
     let reports = engines::find(&subject, args, root);
     let needs_trust = root.is_none() && engines::need_trust(&reports, args);
-    checks.extend(authority::check(&subject, needs_trust));
+    let has_client = reports.iter().any(|report| report.runs_with_proxy);
+    checks.extend(authority::check(&subject, needs_trust, has_client));
     checks.extend(subject.pulls.as_ref().and_then(pulls::of_this_host));
     checks.extend(layers::check(&subject.layers, &reports));
     checks.extend(tools::check(&subject));

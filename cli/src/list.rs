@@ -7,12 +7,16 @@ mod removal;
 pub(crate) mod table;
 pub(crate) mod view;
 
+use std::path::Path;
+
 use anyhow::anyhow;
 use dfnode_cluster::commands::removal::{NEEDS_FILE, url_of_task};
 use dfnode_content::Target;
+use dfnode_node::control::Client;
 use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
 use dfnode_node::ops::{ListTasksAfter, ShowParentBytes};
+use dfnode_proxy::{ShowPulls, ShowTools};
 use dfnode_tracker::TaskId;
 use dfnode_view::problems::Severity;
 
@@ -23,6 +27,8 @@ use crate::exit::{Exit, Failure};
 use crate::get::opener::Opener;
 use crate::value_parsers::RemoveTarget;
 use crate::{print, problems};
+
+const DOCKER_SOCKET: &str = "/run/docker.sock";
 
 /// `dfnode status`.
 pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Failure> {
@@ -46,11 +52,25 @@ pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Fai
         object["problems"] = serde_json::json!(problems);
         print::json(&object)
     } else {
-        print::text(
-            &(view::status_text(&status, from_parent, &data_dir) + &problems::text(&problems)),
-        )
+        let mut text = view::status_text(&status, from_parent, &data_dir);
+        text.extend(Box::pin(unused_proxy(&mut client)).await);
+        print::text(&(text + &problems::text(&problems)))
     };
     problems::exit(printed, is_check && health == Severity::Error)
+}
+
+/// A line for a host whose proxy is ready for its running docker, but has seen no pull. That need not be a problem.
+async fn unused_proxy(client: &mut Client) -> Option<String> {
+    Path::new(DOCKER_SOCKET).exists().then_some(())?;
+    let seen = client.call(&ShowPulls::default()).await.ok()?.ok()?;
+    let tools = client.call(&ShowTools::default()).await.ok()?.ok()?;
+    let is_unused = tools.authority.is_some() && seen.pulls.is_empty() && seen.unshared.is_empty();
+    is_unused.then(|| {
+        format!(
+            "pulls      none shared yet; dockerd itself must run with HTTPS_PROXY=http://{}, or with the node as its mirror\n",
+            tools.proxy
+        )
+    })
 }
 
 /// `dfnode peers`.

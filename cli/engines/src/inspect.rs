@@ -21,6 +21,8 @@ pub struct EngineReport {
     pub name: String,
     /// How it reaches the node, if it does.
     pub route: Option<Mode>,
+    /// Whether the running daemon sends HTTPS to the node, whatever its files say.
+    pub runs_with_proxy: bool,
     /// The only registries that use that route, which include Docker Hub.
     pub only: Option<&'static str>,
     /// The evidence that nobody pulls with this engine. It is given only for an engine that is not set up.
@@ -89,7 +91,13 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
         .pending()
         // The node itself knows whether it can read the layers.
         .filter(|change| change.scope != Scope::Layers)
-        .map(|change| change.problem.as_str())
+        .map(|change| {
+            if plan.runs_with_proxy && change.scope == Scope::All {
+                "it runs with the node as its proxy, but its files would not start it that way"
+            } else {
+                change.problem.as_str()
+            }
+        })
         .chain(plan.untrusted.then_some(report::UNTRUSTED))
         .map(|problem| Finding::new(problem, &remedy))
         .chain(plan.manual.iter().map(|(_, step)| step.clone()))
@@ -97,6 +105,7 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
     EngineReport {
         engine,
         route: plan.reaches_node().then_some(plan.mode),
+        runs_with_proxy: plan.runs_with_proxy,
         has_exceptions: plan.misses(Scope::Some) || plan.misses(Scope::Reload),
         name: plan.name,
         only: plan.only,

@@ -68,6 +68,7 @@ pub(crate) struct Change {
 
 /// The state of one engine.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Plan {
     pub(crate) name: String,
     pub(crate) mode: Mode,
@@ -84,6 +85,8 @@ pub struct Plan {
     pub(crate) obsolete: Vec<PathBuf>,
     /// Whether the node's certificate authority must be added to the trust store.
     pub(crate) untrusted: bool,
+    /// Whether the running daemon sends HTTPS to the node, whatever its files say.
+    pub(crate) runs_with_proxy: bool,
     /// The steps that are left to the administrator.
     pub(crate) manual: Vec<(Scope, Finding)>,
     pub(crate) notes: Vec<String>,
@@ -109,6 +112,7 @@ impl Plan {
             pending: Vec::new(),
             obsolete: Vec::new(),
             untrusted: false,
+            runs_with_proxy: false,
             manual: Vec::new(),
             notes: Vec::new(),
             caveats: Vec::new(),

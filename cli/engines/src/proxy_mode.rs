@@ -77,8 +77,9 @@ pub(crate) fn configure(
         return Err(Finding::new(problem, "remove them there"));
     }
     let problem = format!(
-        "the proxy variables of {} are not set for the node",
-        plan.name
+        "the service files of {} do not set the proxy variables, such as HTTPS_PROXY={}",
+        plan.name,
+        context.url()
     );
     // The first release sets the proxy without the exceptions for pods.
     let works = host.read_from_disk(&path)?.is_some_and(|text| {
@@ -255,6 +256,7 @@ pub(crate) fn check_running(
         return plan.needs_start(host, &service.restart());
     };
     let loaded = loaded.or_else(|| Some(uses_node(context, &process.variables(host)?)));
+    plan.runs_with_proxy = loaded == Some(true);
     let mut files = vec![Store::of(host).path];
     files.extend(plan.changes.iter().map(|change| change.path.clone()));
     if loaded.is_none() {

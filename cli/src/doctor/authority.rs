@@ -19,8 +19,16 @@ const RENEW: &str =
 /// An authority fails the check this long before it expires.
 const RENEWAL_SECONDS: i64 = 30 * 24 * 3600;
 
-/// `needs_trust` tells whether this system must trust the authority.
-pub(super) fn check(subject: &Subject, needs_trust: bool) -> Vec<Check> {
+/// `needs_trust` tells whether this system must trust the authority, and `has_client` whether an engine uses the proxy.
+pub(super) fn check(subject: &Subject, needs_trust: bool, has_client: bool) -> Vec<Check> {
+    let install = format!(
+        "run {}, then restart the engines",
+        Ca::install_command(&subject.data)
+    );
+    let is_missed = subject
+        .unshared
+        .iter()
+        .any(|it| it.reason == "no-authority");
     let proxy = subject.checkup().and_then(|checkup| checkup.proxy.as_ref());
     let in_use = proxy.and_then(|proxy| proxy.authority.as_ref());
     let mut checks = vec![match stored(subject) {
@@ -30,6 +38,12 @@ pub(super) fn check(subject: &Subject, needs_trust: bool) -> Vec<Check> {
             "the node still uses a certificate authority that was removed or replaced",
             restart(),
         ),
+        Ok(None) if has_client || is_missed => Check::fail(
+            TOPIC,
+            "the node has no certificate authority, so its proxy shares nothing over HTTPS",
+            &install,
+        )
+        .mild_if(!has_client),
         Ok(None) => Check::ok(
             TOPIC,
             "there is no certificate authority; only engines in proxy mode need one",
@@ -42,19 +56,25 @@ pub(super) fn check(subject: &Subject, needs_trust: bool) -> Vec<Check> {
                 Ca::key_path(&subject.data).display()
             ),
         ),
-        Ok(Some(pem)) => certificate(&pem, needs_trust)
+        Ok(Some(pem)) => certificate(&pem, needs_trust, &install)
             .unwrap_or_else(|| Check::fail(TOPIC, "the authority's certificate is damaged", RENEW)),
     }];
     checks.extend(proxy.and_then(|proxy| list(&proxy.tunnelled)).map(|hosts| {
+        let is_installed = in_use.is_some_and(|pem| is_trusted(pem));
+        let step = if is_installed { "restart the engine" } else { &install };
         Check::fail(
             TOPIC,
             format!(
                 "pulls from {hosts} are not shared: a client distrusted the authority, or the registry wants client certificates"
             ),
-            "restart that client after `dfnode ca install`, then restart the node",
+            format!("{step}; any other client is tried again after ten minutes or more"),
         )
     }));
     checks
+}
+
+fn is_trusted(pem: &str) -> bool {
+    trust::is_trusted(&Host::new(Path::new("/"), print::note), pem)
 }
 
 /// Returns the certificate in the data folder, after checking it against the key if this user can read that.
@@ -71,7 +91,7 @@ fn stored(subject: &Subject) -> Result<Option<String>, String> {
 }
 
 /// Returns `None` if `text` is not a certificate.
-fn certificate(text: &str, needs_trust: bool) -> Option<Check> {
+fn certificate(text: &str, needs_trust: bool, install: &str) -> Option<Check> {
     let (_, pem) = parse_x509_pem(text.as_bytes()).ok()?;
     let validity = pem.parse_x509().ok()?.validity().clone();
     let [from, until] = [validity.not_before, validity.not_after];
@@ -90,15 +110,13 @@ fn certificate(text: &str, needs_trust: bool) -> Option<Check> {
     if !needs_trust {
         return Some(Check::ok(TOPIC, valid));
     }
-    Some(
-        if trust::is_trusted(&Host::new(Path::new("/"), print::note), text) {
-            Check::ok(TOPIC, format!("{valid}, and this system trusts it"))
-        } else {
-            Check::fail(
-                TOPIC,
-                "this system does not trust the node's certificate authority",
-                "run `sudo dfnode ca install`, then restart the engines; `dfnode ca remove` deletes an unused one",
-            )
-        },
-    )
+    Some(if is_trusted(text) {
+        Check::ok(TOPIC, format!("{valid}, and this system trusts it"))
+    } else {
+        Check::fail(
+            TOPIC,
+            "this system does not trust the node's certificate authority",
+            format!("{install}; `dfnode ca remove` deletes an unused one"),
+        )
+    })
 }

@@ -163,6 +163,10 @@ impl Subject {
             let what = "no daemon runs, only the temporary node of a `dfnode get`";
             return Ok(Check::fail(TOPIC, what, start()));
         }
+        // This question makes the proxy notice restarted engines, which the checkup would still list as tunnelled.
+        if let Ok(mut other) = Client::connect(&data_dir.socket()).await {
+            let _ = timeout(TIMEOUT, other.call(&ListUnshared::default())).await;
+        }
         let Some(checkup) = client.checkup().await? else {
             let what = "the node is stopping or cannot open a socket; its log says which";
             return Ok(Check::fail(TOPIC, what, restart()));

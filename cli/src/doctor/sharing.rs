@@ -9,7 +9,7 @@ use super::page::{Check, count, list};
 /// One line for each reason.
 pub(super) fn check(unshared: &[Unshared]) -> Vec<Check> {
     let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-    for one in unshared {
+    for one in unshared.iter().filter(|one| one.count > 0) {
         by_reason
             .entry((&one.reason, &one.why))
             .or_default()

@@ -37,8 +37,13 @@ pub(super) fn check(subject: &Subject) -> Vec<Check> {
         );
         Check::note(TOPIC, what)
     }));
-    if *usage != Usage::default() {
-        let mut lines = summary::lines(usage).into_iter();
+    // The lines about the authority and about sharing name these causes for as long as they last.
+    let mut usage = usage.clone();
+    usage
+        .passed
+        .retain(|row| !matches!(&*row.reason, "no-authority" | "distrust"));
+    if usage != Usage::default() {
+        let mut lines = summary::lines(&usage).into_iter();
         let first = lines.next().unwrap_or_default();
         checks.push(Check::ok(
             TOPIC,
