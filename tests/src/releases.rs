@@ -8,6 +8,7 @@ use std::process::Command;
 
 use dfnode_testkit::skip::skip;
 
+use crate::binary::dfnode_path;
 use crate::lab::has_programs;
 
 /// The commit of the first release.
@@ -18,6 +19,8 @@ pub const SECOND: &str = "ef1c14e";
 pub const THIRD: &str = "2059bc71";
 /// The commit of the fourth release.
 pub const FOURTH: &str = "b56eb0df";
+/// The commit of the fifth release.
+pub const FIFTH: &str = "31c72291";
 
 /// The environment variable with the folder of `COMMIT/dfnode` or `COMMIT/dfnode.xz`.
 const FOLDER: &str = "DFNODE_RELEASES";
@@ -26,7 +29,7 @@ const USUAL_FOLDER: &str = "../shared/released";
 /// The environment variable with the program of the first release. It takes precedence.
 const FIRST_PROGRAM: &str = "DFNODE_RELEASED";
 
-/// A released program, unpacked for one test.
+/// A released program, copied for one test.
 pub struct Released {
     program: PathBuf,
     _dir: tempfile::TempDir,
@@ -35,7 +38,7 @@ pub struct Released {
 impl Released {
     /// Finds the program of each release in turn, and reports the missing ones as skipped.
     pub fn each() -> impl Iterator<Item = Self> {
-        [FIRST, SECOND, THIRD, FOURTH]
+        [FIRST, SECOND, THIRD, FOURTH, FIFTH]
             .into_iter()
             .filter_map(Self::find)
     }
@@ -47,7 +50,7 @@ impl Released {
 
     /// Finds the program of `commit`, or reports the test as skipped. A clean clone has none, so CI allows that.
     pub fn find(commit: &str) -> Option<Self> {
-        let Some(found) = locate(commit) else {
+        let Some(mut found) = locate(commit) else {
             skip(&format!("needs release {commit} in {FOLDER}"));
             return None;
         };
@@ -59,13 +62,10 @@ impl Released {
             if !has_programs(&["xz"]) {
                 return None;
             }
-            let mut unpack = Command::new("xz");
-            unpack.arg("-dc").arg(&found);
-            let unpacked = unpack.stdout(File::create(&program).unwrap()).status();
-            assert!(unpacked.unwrap().success(), "cannot unpack it");
-        } else {
-            fs::copy(&found, &program).expect("it is readable");
+            found = unpack_once(commit, &found);
         }
+        // The lab's users may be unable to reach the original.
+        fs::copy(&found, &program).expect("it is readable");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         Some(Self { program, _dir: dir })
     }
@@ -74,6 +74,25 @@ impl Released {
     pub fn program(&self) -> &Path {
         &self.program
     }
+}
+
+/// Unpacking takes seconds, so a user's tests share the result, which lies beside the program under test.
+fn unpack_once(commit: &str, packed: &Path) -> PathBuf {
+    let user = rustix::process::getuid().as_raw();
+    let length = packed.metadata().unwrap().len();
+    let name = format!("released-{commit}-{length}-{user}");
+    let program = Path::new(dfnode_path()).with_file_name(name);
+    let turn = File::create(program.with_extension("lock")).unwrap();
+    turn.lock().unwrap();
+    if !program.exists() {
+        let draft = program.with_extension("part");
+        let mut unpack = Command::new("xz");
+        unpack.arg("-dc").arg(packed);
+        let unpacked = unpack.stdout(File::create(&draft).unwrap()).status();
+        assert!(unpacked.unwrap().success(), "cannot unpack it");
+        fs::rename(draft, &program).unwrap();
+    }
+    program
 }
 
 fn locate(commit: &str) -> Option<PathBuf> {

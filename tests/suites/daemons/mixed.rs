@@ -1,15 +1,17 @@
 //! Blocks, pins and removals in a cluster with a released node.
 
-use dfnode_tests::releases::{FOURTH, Released, THIRD};
+use dfnode_tests::releases::{FIFTH, FOURTH, Released, THIRD};
 use dfnode_tests::wait::wait_until;
 use serde_json::json;
 
 use crate::apply::file;
 use crate::fixture::{Cluster, Node, REFUSED};
 
+const SETTINGS: &str = "drain-timeout = '0s'";
+
 /// Starts a host of this build, and one of a release.
-fn start(released: &Released) -> Cluster {
-    let cluster = Cluster::prepare(&["drain-timeout = '0s'"; 2]);
+pub(crate) fn start(released: &Released, settings: &str) -> Cluster {
+    let cluster = Cluster::prepare(&[settings; 2]);
     let [new, old] = cluster.each();
     new.start();
     old.start_release(released.program());
@@ -20,8 +22,11 @@ fn start(released: &Released) -> Cluster {
 
 #[test]
 fn releases_obey_removals_and_every_owners_block() {
-    for released in [THIRD, FOURTH].into_iter().filter_map(Released::find) {
-        let cluster = start(&released);
+    for released in [THIRD, FOURTH, FIFTH]
+        .into_iter()
+        .filter_map(Released::find)
+    {
+        let cluster = start(&released, SETTINGS);
         let [new, old] = cluster.each();
         let url = cluster.source.publish("file", b"content");
         for (asking, other) in [(new, old), (old, new)] {
@@ -55,7 +60,7 @@ fn nothing_is_guessed_of_unrecorded_queries() {
     let Some(released) = Released::find(THIRD) else {
         return;
     };
-    let cluster = start(&released);
+    let cluster = start(&released, SETTINGS);
     let [new, old] = cluster.each();
     let url = cluster.source.publish("download", b"content");
     let [first, second] = [1, 2].map(|id| format!("{url}?id={id}"));

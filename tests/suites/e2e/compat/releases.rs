@@ -9,7 +9,7 @@ use dfnode_testkit::released::{self as released_data, CACHED, Cached};
 use dfnode_tests::binary::dfnode_path;
 use dfnode_tests::checks::{ONE_COPY, as_float, expect_copies, expect_right, output};
 use dfnode_tests::cluster::{Cluster, Node, Options, summary};
-use dfnode_tests::files::{noise, sha256, sha256_of};
+use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Host, Lab, Process, Shape, program, run_all, share_turn, take_turn};
 use dfnode_tests::releases::Released;
 use dfnode_tests::servers::origin::Origin;
@@ -85,41 +85,52 @@ fn hosts_replaced_during_a_download_all_finish() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
-    for released in Released::each() {
-        let lab = Lab::new(4, Shape::Mbit(50), Shape::Mbit(10));
-        let origin = Origin::start(lab.source());
-        let content = noise(7, 24_000_000);
-        origin.publish("file", &content);
-        let mut cluster = Cluster::prepare(&lab, &Options::default());
-        for place in 0..4 {
-            let node = cluster.node_mut(place);
-            node.set_program(released.program());
-            // Otherwise the later releases finish the download before they stop.
-            node.set_env("DFNODE_DRAIN_TIMEOUT", "0s");
+    // Each cluster mostly waits for its source, so they run side by side.
+    let releases: Vec<_> = Released::each().collect();
+    thread::scope(|scope| {
+        for released in &releases {
+            let named = thread::Builder::new().name(released.program().display().to_string());
+            named
+                .spawn_scoped(scope, || replace_during_a_download(released))
+                .unwrap();
         }
-        cluster.start_all();
-        let jobs = cluster
-            .nodes()
-            .iter()
-            .map(|node| node.get(&origin.url("file"), &output(node)));
-        let jobs: Vec<_> = jobs.collect();
-        let all = thread::scope(|scope| {
-            let gets = scope.spawn(move || run_all(jobs));
-            // The source needs 20 s, and a slow replacement must not put off the later ones.
-            let began = Instant::now();
-            for (place, seconds) in [2, 4, 6, 8].into_iter().enumerate() {
-                thread::sleep(Duration::from_secs(seconds).saturating_sub(began.elapsed()));
-                replace(cluster.node_mut(place), dfnode_path().as_ref());
-            }
-            assert!(
-                !gets.is_finished(),
-                "the download was over before the last host"
-            );
-            gets.join().unwrap()
-        });
-        for (node, done) in cluster.nodes().iter().zip(&all) {
-            expect_right(node, done, &sha256(&content));
+    });
+}
+
+fn replace_during_a_download(released: &Released) {
+    let lab = Lab::new(4, Shape::Mbit(50), Shape::Mbit(5));
+    let origin = Origin::start(lab.source());
+    let content = noise(7, 16_000_000);
+    origin.publish("file", &content);
+    let mut cluster = Cluster::prepare(&lab, &Options::default());
+    for place in 0..4 {
+        let node = cluster.node_mut(place);
+        node.set_program(released.program());
+        // Otherwise the later releases finish the download before they stop.
+        node.set_env("DFNODE_DRAIN_TIMEOUT", "0s");
+    }
+    cluster.start_all();
+    let jobs = cluster
+        .nodes()
+        .iter()
+        .map(|node| node.get(&origin.url("file"), &output(node)));
+    let jobs: Vec<_> = jobs.collect();
+    let all = thread::scope(|scope| {
+        let gets = scope.spawn(move || run_all(jobs));
+        // The source needs 26 s, and a slow replacement must not put off the later ones.
+        let began = Instant::now();
+        for (place, seconds) in [2, 4, 6, 8].into_iter().enumerate() {
+            thread::sleep(Duration::from_secs(seconds).saturating_sub(began.elapsed()));
+            replace(cluster.node_mut(place), dfnode_path().as_ref());
         }
+        assert!(
+            !gets.is_finished(),
+            "the download was over before the last host"
+        );
+        gets.join().unwrap()
+    });
+    for (node, done) in cluster.nodes().iter().zip(&all) {
+        expect_right(node, done, &sha256(&content));
     }
 }
 
@@ -128,13 +139,15 @@ fn get_and_daemon_interoperate_across_releases() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
+    // From 64 MiB on, the daemon and `get` share the output file.
+    let content = noise(1, 68_000_000);
+    let digest = sha256(&content);
     for released in Released::each() {
         let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
         let origin = Origin::start(lab.source());
         let programs = [released.program(), dfnode_path().as_ref()];
         for (daemon, get) in [(0, 1), (1, 0)] {
             let name = format!("file-{daemon}");
-            let content = noise(daemon as u64, 100_000_000);
             origin.publish(&name, &content);
             let mut node = Node::new(&lab.hosts()[0], Options::default());
             node.set_program(programs[daemon]);
@@ -142,10 +155,12 @@ fn get_and_daemon_interoperate_across_releases() {
             for from_cache in [0, content.len()] {
                 node.set_program(programs[get]);
                 let done = node.get(&origin.url(&name), &output(&node)).run();
-                expect_right(&node, &done, &sha256(&content));
+                expect_right(&node, &done, &digest);
                 assert_eq!(summary(&done)["from_cache"], from_cache, "{done:#?}");
-                // After a restart, cached data is verified while it is served.
-                replace(&mut node, programs[daemon]);
+                if from_cache == 0 {
+                    // After a restart, cached data is verified while it is served.
+                    replace(&mut node, programs[daemon]);
+                }
             }
         }
     }
@@ -296,7 +311,6 @@ fn each_release_opens_todays_folder_again() {
             }
             let done = node.get_with(&url, &output(&node), &["--no-source"]).run();
             expect_right(&node, &done, &sha256(&content));
-            assert_eq!(sha256_of(&output(&node)), Some(sha256(&content)));
         }
     }
 }

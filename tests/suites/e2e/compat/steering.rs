@@ -1,5 +1,5 @@
 //! What 2059bc71 keeps beside its cache: the record with shares, names, pins, blocks and settings; references; notes.
-//! b56eb0df adds holds and the catalogue.
+//! b56eb0df adds holds and the catalogue. The suite `daemons` covers what 31c72291 adds.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use dfnode_tests::checks::{expect_right, output};
 use dfnode_tests::cluster::{Cluster, Node, Options, summary};
 use dfnode_tests::files::{noise, sha256, tree};
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
-use dfnode_tests::releases::{FOURTH, Released, THIRD};
+use dfnode_tests::releases::{FIFTH, FOURTH, Released, THIRD};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 use rustix::process::Signal;
@@ -186,6 +186,11 @@ fn the_fourth_releases_folder_opens_whole() {
     expect_folder_to_open_whole(FOURTH);
 }
 
+#[test]
+fn the_fifth_releases_folder_opens_whole() {
+    expect_folder_to_open_whole(FIFTH);
+}
+
 fn expect_folder_to_open_whole(commit: &str) {
     let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(commit)) else {
         return;
@@ -230,7 +235,16 @@ fn expect_folder_to_open_whole(commit: &str) {
 
 #[test]
 fn the_fourth_releases_holds_and_catalogue_are_read() {
-    let Some((_turn, released)) = share_turn(&["nginx"]).zip(Released::find(FOURTH)) else {
+    expect_holds_and_catalogue(FOURTH);
+}
+
+#[test]
+fn the_fifth_releases_holds_and_catalogue_are_read() {
+    expect_holds_and_catalogue(FIFTH);
+}
+
+fn expect_holds_and_catalogue(commit: &str) {
+    let Some((_turn, released)) = share_turn(&["nginx"]).zip(Released::find(commit)) else {
         return;
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
@@ -285,12 +299,19 @@ fn the_third_release_steers_and_is_steered() {
 
 #[test]
 fn the_fourth_release_steers_and_is_steered() {
-    steer_each_other(FOURTH, |old, new, origin| {
-        origin.publish("preheated", b"content");
-        let url = origin.url("preheated");
-        ok(new, &["preheat", &url, "--hosts", "old-host", "--wait"]);
-        ok(old, &["has", &url]);
-    });
+    steer_each_other(FOURTH, expect_a_preheat);
+}
+
+#[test]
+fn the_fifth_release_steers_and_is_steered() {
+    steer_each_other(FIFTH, expect_a_preheat);
+}
+
+fn expect_a_preheat(old: &Node<'_>, new: &Node<'_>, origin: &Origin) {
+    origin.publish("preheated", b"content");
+    let url = origin.url("preheated");
+    ok(new, &["preheat", &url, "--hosts", "old-host", "--wait"]);
+    ok(old, &["has", &url]);
 }
 
 /// Lets a released node and today's obey each other's entries, and then hands the two to `go_on`.

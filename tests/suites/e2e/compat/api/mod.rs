@@ -1,5 +1,5 @@
 //! Every public item of the four library crates at ef1c14e, used as a program of that time may use it. `third_release`
-//! adds the documented ones of 2059bc71, and `fourth_release` those of b56eb0df.
+//! adds the documented ones of 2059bc71, `fourth_release` those of b56eb0df, and `fifth_release` those of 31c72291.
 //!
 //! The compiler is the judge: a missing name, another signature, a new field or a new variant fails the build. Mend the
 //! library then, never these lists. Type parameters are checked with one type each.
@@ -122,6 +122,7 @@ macro_rules! methods {
 
 mod control;
 mod discovery;
+mod fifth_release;
 mod first_release;
 mod fourth_release;
 mod get;

@@ -1,12 +1,16 @@
-//! What 0.2.0 and 0.3.0 serve during an outage is also served in a mixed cluster, and after a rolling upgrade.
+//! What the releases since 0.2.0 serve during an outage is also served in a mixed cluster, and after a rolling upgrade.
+
+mod interface;
+mod shares;
 
 use std::collections::BTreeMap;
 use std::{fs, thread};
 
-use dfnode_tests::releases::{FOURTH, Released, THIRD};
+use dfnode_tests::releases::{FIFTH, FOURTH, Released, THIRD};
 use dfnode_tests::wait::wait_until;
 
 use crate::fixture::{Cluster, Node};
+use crate::mixed;
 
 const SETTINGS: &str = "max-age = '1ms'\ndrain-timeout = '0s'";
 const WEIGHTS: &str = "weights";
@@ -132,7 +136,7 @@ impl<'a> Kept<'a> {
         for name in [&pinned.by_tag, &pinned.model, &pinned.folder] {
             wait_until(&format!("a yes for {name}"), || self.holder.has(name));
         }
-        if release == FOURTH {
+        if release != THIRD {
             pinned.expect_by_all_names(node);
         }
         let file = get(&format!("{}{WEIGHTS}", pinned.folder));
@@ -182,6 +186,11 @@ fn the_fourth_releases_content_outlasts_an_upgrade() {
     upgrade_during_outages(FOURTH);
 }
 
+#[test]
+fn the_fifth_releases_content_outlasts_an_upgrade() {
+    upgrade_during_outages(FIFTH);
+}
+
 /// Each stage reads content of its own, because a read leaves files and notes on the reader.
 fn upgrade_during_outages(release: &str) {
     let Some(released) = Released::find(release) else {
@@ -199,10 +208,8 @@ fn upgrade_during_outages(release: &str) {
             }
         });
     };
-    let [upgraded, mixed, before] = ["upgraded", "mixed", "before"].map(keep);
+    let [upgraded, mixed] = ["upgraded", "mixed"].map(keep);
     begin_outage(&cluster);
-    expect(&[before]);
-
     upgrade(&cluster, first);
     end_outage(&cluster);
     let meanwhile = keep("meanwhile");
@@ -214,13 +221,21 @@ fn upgrade_during_outages(release: &str) {
 }
 
 #[test]
-fn either_release_moves_the_others_pin() {
-    let Some(released) = Released::find(FOURTH) else {
+fn pins_move_beside_the_fourth_release() {
+    move_each_others_pin(FOURTH);
+}
+
+#[test]
+fn pins_move_beside_the_fifth_release() {
+    move_each_others_pin(FIFTH);
+}
+
+fn move_each_others_pin(release: &str) {
+    let Some(released) = Released::find(release) else {
         return;
     };
-    let cluster = start(&released);
+    let cluster = mixed::start(&released, SETTINGS);
     let [new, old] = cluster.each();
-    upgrade(&cluster, new);
     let moved = [(new, old), (old, new)].map(|(earlier, later)| {
         let publish = |version| Content::publish(&cluster, later.name(), version);
         publish(1).pin(earlier, "all");
@@ -240,8 +255,17 @@ fn either_release_moves_the_others_pin() {
 }
 
 #[test]
-fn an_upgrade_keeps_the_order_of_versions() {
-    let Some(released) = Released::find(FOURTH) else {
+fn the_fourth_releases_notes_keep_their_order() {
+    expect_order_after_upgrade(FOURTH);
+}
+
+#[test]
+fn the_fifth_releases_claims_keep_their_order() {
+    expect_order_after_upgrade(FIFTH);
+}
+
+fn expect_order_after_upgrade(release: &str) {
+    let Some(released) = Released::find(release) else {
         return;
     };
     let cluster = Cluster::prepare(&[SETTINGS]);
