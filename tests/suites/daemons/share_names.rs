@@ -25,6 +25,20 @@ fn claim_from_the_past(node: &Node) -> String {
 }
 
 #[test]
+fn has_means_the_version_just_published() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [owner, reader] = cluster.each();
+    // A version sometimes spreads faster than a command starts.
+    for step in 0..8 {
+        let content = format!("step-{step}");
+        share(owner, &content);
+        assert!(!reader.has(NAME), "{content}");
+        assert_eq!(reader.get(NAME), content.as_bytes());
+        reader.wait_for_line(&["has", NAME], &["yes"]);
+    }
+}
+
+#[test]
 fn a_wrong_clock_takes_no_name() {
     let cluster = Cluster::prepare(&[""; 3]);
     let [owner, witness, late] = cluster.each();

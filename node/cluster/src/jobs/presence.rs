@@ -10,7 +10,7 @@ use dfnode_content::registry::tasks_at;
 use dfnode_content::{Access as _, Selection, Target, resolve};
 use dfnode_node::get::{GetError, TaskName};
 use dfnode_node::ops::{Meaning, OpError, Principal};
-use dfnode_source::share::Address;
+use dfnode_source::share::{self, Address};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +78,10 @@ async fn answer(
     {
         return Ok(plain(here::here(jobs, job).is_ready));
     }
+    // `get` asks the name's host for a version that has not spread yet, so a yes must be about that version too.
+    if let Ok(share::Target::Name(shared) | share::Target::Labelled(shared, _)) = name.parse() {
+        Box::pin(shares::catch_up(jobs, &shared)).await;
+    }
     let is_id = name.parse::<u32>().is_ok();
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
     let mut found = named(jobs, &name).await;
@@ -141,7 +145,7 @@ impl Inquiry<'_> {
     /// Answers for the name's latest version. While the source is down, the version that the rule chooses counts too.
     async fn decide(&mut self, target: &Target, found: Vec<Arc<Job>>) -> Result<HasReply, Error> {
         let jobs = self.access.jobs;
-        let meaning = Box::pin(jobs.notes.would_mean(target)).await;
+        let meaning = jobs.notes.would_mean(target).await;
         let mut latest = meaning
             .as_ref()
             .map(|it| it.passed_over.as_ref().unwrap_or(&it.version).as_str());
@@ -169,7 +173,7 @@ impl Inquiry<'_> {
         {
             has_meant = self.has_version(target, &meaning.version).await;
             if has_meant.is_none() {
-                has_meant = Box::pin(jobs.notes.has_folder(target)).await;
+                has_meant = jobs.notes.has_folder(target).await;
             }
             // The state of the source matters only if the answers differ.
             if !self.is_offline
@@ -253,7 +257,7 @@ impl Inquiry<'_> {
     async fn has_listed(&self, target: &Target) -> Option<bool> {
         let jobs = self.access.jobs;
         enter_jobs(jobs).await;
-        let known = Box::pin(look_for(&jobs.cx.node, self.asker, target, 0)).await;
+        let known = look_for(&jobs.cx.node, self.asker, target, 0).await;
         (known != Presence::Unknown).then_some(known == Presence::Whole)
     }
 
