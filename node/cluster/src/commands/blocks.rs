@@ -65,7 +65,7 @@ pub struct BlockView {
     pub rule: String,
     /// The reason that clients see when their download is refused.
     pub reason: String,
-    /// The name of the key that signed it.
+    /// The name of the key or host that signed it.
     pub by: String,
     /// When, in milliseconds since 1970.
     pub unix_ms: u64,
@@ -199,7 +199,7 @@ async fn ask_registry(
     let config = cx.config.borrow().registries.clone();
     let (allowlist, login) = (actor.allowlist(cx), login.unwrap_or_default());
     let reader = ImageReader::new(config, cx.node.clone(), allowlist, image.clone(), login).ok()?;
-    let found = timeout(RESOLVE_TIMEOUT, Box::pin(reader.digests())).await;
+    let found = timeout(RESOLVE_TIMEOUT, reader.digests()).await;
     Some(Outcome {
         versions: found.ok()?.ok()?,
         ..Outcome::default()
@@ -292,12 +292,12 @@ pub(crate) async fn list(
     _: Actor,
     _: ListBlocks,
 ) -> Result<Vec<BlockView>, Error> {
-    let record = record.lock();
+    let (roster, record) = (record.members.roster(), record.lock());
     let view = |(entry, block): (&Arc<Entry>, Block)| BlockView {
         rule: block.rule,
         reason: block.reason.unwrap_or_default(),
         also: block.also,
-        by: crate::record::audit::name_of(&record, &entry.author),
+        by: crate::record::audit::author_of(&record, &roster, &entry.author),
         unix_ms: entry.body.number,
     };
     let mut views: Vec<_> = blocks(&record).map(view).collect();

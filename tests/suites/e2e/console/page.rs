@@ -41,6 +41,7 @@ fn the_console_shows_and_steers_a_cluster() {
     steers(&browser, &cluster, &origin);
     let _downloads = under_load(&browser, &cluster, &origin);
     marks_pins_and_blocks_images(&browser);
+    shows_a_filtered_pin(&browser, &cluster.nodes()[0], &origin);
     takes_keys(&browser);
     rests_while_hidden(&browser);
     is_gone_and_back(&browser, cluster.node_mut(0));
@@ -203,6 +204,32 @@ fn marks_pins_and_blocks_images(browser: &Browser<'_>) {
     submit(browser, &[], "Block");
     browser.wait_for("!document.querySelector('dialog').open");
     visit(browser, "Settings", "registry.test/v2/app/manifests/1");
+}
+
+fn shows_a_filtered_pin(browser: &Browser<'_>, node: &Node<'_>, origin: &Origin) {
+    std::fs::create_dir_all(origin.file("tree/set")).unwrap();
+    for number in 0..20 {
+        origin.publish(&format!("tree/set/{number}.json"), b"{}");
+    }
+    origin.publish("tree/set/left-out", b"weights");
+    let url = origin.url("tree/set/");
+    printed(
+        node,
+        &[
+            "pin",
+            "-r",
+            &url,
+            "--include=*.json",
+            "--hosts=all",
+            "--wait",
+        ],
+    );
+    visit(browser, "Jobs", "*.json");
+    browser.wait_for_text("tbody", "by host peer-a");
+    visit(browser, "Content", "tree/set/");
+    browser.wait_for(
+        "[...document.querySelectorAll('tr')].some(it => /tree.set.*3 hosts in part/s.test(it.textContent))",
+    );
 }
 
 fn takes_keys(browser: &Browser<'_>) {

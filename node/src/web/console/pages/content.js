@@ -76,7 +76,10 @@ function holdersOf({ holders, partial, uncounted, unknown_version }) {
   const parts = [holders.count > 0 && some(holders), partial.count > 0 && `partly ${some(partial)}`];
   if (uncounted) parts.push(`some or all ${some(uncounted)}`);
   if (unknown_version) parts.push(`unknown version ${some(unknown_version)}`);
-  return [count(holders.count, "host"), h("small", null, parts.filter(Boolean).join("; "))];
+  // No host has all of a model or folder that was pinned or downloaded with filters.
+  const others = partial.count + (uncounted?.count ?? 0) + (unknown_version?.count ?? 0);
+  const total = holders.count > 0 ? count(holders.count, "host") : `${count(others, "host")} in part`;
+  return [total, h("small", null, parts.filter(Boolean).join("; "))];
 }
 
 /**

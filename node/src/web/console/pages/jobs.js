@@ -20,7 +20,12 @@ const JOBS = {
   columns: [
     [
       "Content",
-      (job) => [job.names.map(name), h("small", null, `${job.pin ? "Pin" : "Preheat"} on ${job.place}`), notes(job)],
+      (job) => [
+        job.names.map(name),
+        job.filters !== undefined && h("small", null, job.filters),
+        h("small", null, `${job.pin ? "Pin" : "Preheat"} on ${job.place}`),
+        notes(job),
+      ],
       "wide",
     ],
     ["State", (job) => state(TONES[job.state] ?? "plain", job.state)],
@@ -43,6 +48,7 @@ export const jobs = {
     const texts = (/** @type {Api.JobView} */ job) => [
       job.id,
       ...job.names,
+      job.filters ?? "",
       job.state,
       job.by,
       job.pin ? "pin" : "preheat",
