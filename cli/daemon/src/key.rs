@@ -129,19 +129,25 @@ fn unusable(error: KeyError) -> Failure {
 }
 
 fn missing_key_message(settings: &Settings) -> String {
-    let here = absolute(&settings.data.join(KEY_FILE));
+    let data = absolute(&settings.data);
+    let quoted = |path: &Path| format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"));
+    let (folder, file) = (quoted(&data), quoted(&data.join(KEY_FILE)));
+    // This umask hides the key, but lets other users reach the daemon's socket in the folder.
     format!(
         "to join a cluster this host needs the cluster's key, and has none.\n\
-         On a host of the cluster, `dfnode key show` prints it (it is stored in DATA/{KEY_FILE} there). \
-         Copy it to {here} on this host, readable only by this user; \
-         or name its file with --cluster-key FILE; or put it into {KEY_VARIABLE}.\n\
-         On a network that you trust, every node can be run with --open instead.",
-        here = here.display()
+         On a host of the cluster, `dfnode key show` prints it. \
+         Run this here as the user who runs dfnode, paste the key, and press Enter and Ctrl-D:\n  \
+         (umask 066; mkdir -p {folder} && cat > {file})\n\
+         You can also name the key's file with --cluster-key FILE, or put the key into {KEY_VARIABLE}.\n\
+         On a network that you trust, every node can be run with --open instead."
     )
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+    use std::process::Command;
+
     use tempfile::TempDir;
 
     use super::*;
@@ -184,6 +190,22 @@ mod tests {
         ] {
             assert!(text.contains(word), "{word}: {text}");
         }
+    }
+
+    #[test]
+    fn the_advised_command_stores_the_key() {
+        let folder = TempDir::new().unwrap();
+        let mut settings = loaded("", &["--join", "peer-a"]);
+        settings.data = folder.path().join("alice's home/dfnode");
+        let message = missing_key_message(&settings);
+        let advice = message.lines().find(|it| it.starts_with("  ")).unwrap();
+        let script = format!("echo key | {advice}");
+        let status = Command::new("sh").args(["-c", &script]).status().unwrap();
+        assert!(status.success(), "{script}");
+        let file = settings.data.join(KEY_FILE);
+        assert_eq!(std::fs::read(&file).unwrap(), b"key\n");
+        let mode = |path: &Path| path.metadata().unwrap().mode() & 0o777;
+        assert_eq!((mode(&settings.data), mode(&file)), (0o711, 0o600));
     }
 
     #[test]
