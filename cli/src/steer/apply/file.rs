@@ -106,6 +106,29 @@ fn from_yaml(yaml: &str) -> anyhow::Result<File> {
     Ok(file)
 }
 
+/// Names a code fence or a tab, which the parser calls only a "character that cannot start any token".
+fn explain(yaml: &str, error: &anyhow::Error) -> Option<anyhow::Error> {
+    let place = error.downcast_ref::<yaml_serde::Error>()?.location()?;
+    let is_fence = |line: &str| {
+        ["```", "~~~"]
+            .iter()
+            .any(|it| line.trim_start().starts_with(it))
+    };
+    if let Some(index) = yaml.lines().take(place.line()).position(is_fence) {
+        return Some(anyhow!(
+            "line {} is a Markdown code fence; delete the fences and any text outside them",
+            index + 1
+        ));
+    }
+    let line = yaml.lines().nth(place.line().checked_sub(1)?)?;
+    (line.chars().nth(place.column().checked_sub(1)?)? == '\t').then(|| {
+        anyhow!(
+            "line {} has a tab where YAML allows only spaces; replace it with spaces",
+            place.line()
+        )
+    })
+}
+
 /// Whether YAML may have changed what the user wrote, as it turns the revision `1.10` into `1.1`.
 fn has_lost_text(value: &Value) -> bool {
     let is_lost = |it: &Value| it.is_f64() || it.is_null();
@@ -121,7 +144,7 @@ fn parse(content: &str) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
     let file: File = if content.trim_start().starts_with('{') {
         serde_json::from_str(content)?
     } else {
-        from_yaml(content)?
+        from_yaml(content).map_err(|error| explain(content, &error).unwrap_or(error))?
     };
     let settings = file.settings.into_iter().filter(|it| !it.1.is_null());
     let mut request = Apply {
@@ -200,6 +223,21 @@ impl Pin {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_name_tabs_and_code_fences() {
+        for (yaml, words) in [
+            ("owner: a\npins:\n\t- name: x\n", "line 3 has a tab"),
+            ("pins:\n- name: x\n\thosts: 2\n", "line 3 has a tab"),
+            ("```yaml\nowner: a\n```\n", "line 1 is a Markdown code"),
+            ("~~~\nowner: a\n~~~\n", "line 1 is a Markdown code"),
+            ("owner: a\n```\n", "line 2 is a Markdown code"),
+            ("owner: a\npinz: [] #\t```\n", "unknown field `pinz`"),
+        ] {
+            let error = parse(yaml).map(drop).unwrap_err().to_string();
+            assert!(error.contains(words), "{yaml:?}: {error}");
+        }
+    }
 
     #[test]
     fn yaml_means_the_same_as_json() {
