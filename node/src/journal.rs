@@ -44,6 +44,8 @@ pub struct Request {
     is_source_only: bool,
     /// Whether it is a job's copy from peers. The job reports its failures and stalls.
     is_copy: bool,
+    /// Whether it names its content by a digest, which a registry or hub has already given to this caller.
+    names_content: bool,
     /// Whether a job asked.
     pub is_background: bool,
 }
@@ -57,6 +59,7 @@ impl Request {
             is_range: request.range.is_some(),
             is_source_only: request.source == SourcePolicy::Only && request.content.is_none(),
             is_copy: false,
+            names_content: request.content.is_some(),
             is_background: request.is_background(),
         }
     }
@@ -237,8 +240,10 @@ impl Journal {
     /// Notes the request for a store, a hub or a file, once the node has given it its credentials.
     pub(crate) fn prepared(&self, ticket: Ticket, request: &Fetch) {
         if let Some(running) = self.0.lock().running.get(&ticket.0) {
-            let Request { url, caller, .. } = &mut *running.request.lock();
-            url.set_audience(Audience::of_request(request, caller.uid));
+            let mut noted = running.request.lock();
+            let audience = Audience::of_request(request, noted.caller.uid);
+            noted.url.set_audience(audience);
+            noted.names_content = request.content.is_some();
         }
     }
 
@@ -341,7 +346,13 @@ fn running_records(state: MutexGuard<'_, State>) -> impl Iterator<Item = Record>
 impl Running {
     fn record(&self, ending: &Ending) -> Record {
         let summary = &ending.summary;
-        let request = self.request.lock().clone();
+        let mut request = self.request.lock().clone();
+        // Only a version shows that a URL needs no login: a source may be down, or call a private file missing.
+        let has_version = self.watch.has_started() || ending.outcome == Outcome::Done;
+        if !(has_version || request.names_content || request.is_copy) {
+            let audience = Audience::Users(vec![request.caller.uid]);
+            request.url.set_audience(audience);
+        }
         Record {
             task: ending.task.filter(|_| !request.is_source_only),
             request,
@@ -434,12 +445,13 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_suggests_a_login_is_private() {
+    fn a_failure_without_a_version_is_private() {
         let user = Caller { uid: 1 };
-        for (caller, error, is_private) in [
-            (user, GetError::NotFound, false),
-            (user, GetError::SourceRefused { status: 401 }, true),
-            (Caller::REMOTE, GetError::NotFound, true),
+        for (caller, error) in [
+            (user, GetError::NotFound),
+            (user, GetError::Timeout),
+            (user, GetError::SourceRefused { status: 401 }),
+            (Caller::REMOTE, GetError::NotFound),
         ] {
             let ((sender, download), journal) = (Download::channel(), Arc::<Journal>::default());
             let request = Fetch::new("http://h/a".parse().unwrap());
@@ -449,7 +461,7 @@ mod tests {
             );
             download.on_end(move |ending| own.end(ticket, &ending));
             sender.fail(error);
-            assert_eq!(journal.records()[0].request.url.is_private(), is_private);
+            assert!(journal.records()[0].request.url.is_private());
         }
     }
 

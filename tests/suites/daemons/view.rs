@@ -53,7 +53,7 @@ fn four_questions_take_one_command_each() {
         &["why", "slow.iso"],
         &["the source is the limit: source.test sends"],
     );
-    a.wait_for_line(&["why", "missing"], &["error", name_b, "404"]);
+    b.wait_for_line(&["why", "missing"], &["error", name_b, "404"]);
     b.wait_for_line(&["top"], &["running", "the source", "slow.iso"]);
     let maps = a.json(&["why", &url("slow.iso"), "--host", name_b]);
     assert_eq!(maps["hosts"][0]["name"], name_b);
@@ -157,4 +157,27 @@ fn why_counts_a_pins_receivers() {
     let file = cluster.source.publish("weights", &noise(1, 300_000));
     asking.ok(&["pin", &file, "--hosts", "all", "--wait"]);
     asking.wait_for_line(&["why", &file], &["292.97 KiB from peers"]);
+}
+
+#[test]
+fn a_url_is_private_until_its_content_comes() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    let pages = || {
+        ["tasks", "cluster", "cluster/downloads"]
+            .map(|it| node.api(&format!("/api/v1/{it}"), &[]).1)
+    };
+    node.get(&cluster.source.publish("open.bin", b"data"));
+    node.run(&["get", &url("hush-missing")]);
+    node.run(&["get", &url("hush-unasked"), "--no-source", "--timeout=1s"]);
+    cluster.source.set_reachable(false);
+    node.run(&["get", "s3://bucket/hush-failed", "--timeout=1s"]);
+    let _waiting = node.spawn(&["get", &url("hush-waiting")]);
+    node.wait_for_line(&["tasks"], &["hush-waiting"]);
+    let shown = pages().concat();
+    assert!(
+        shown.contains("open.bin") && !shown.contains("hush"),
+        "{shown}"
+    );
+    node.wait_for_line(&["why", "hush-missing"], &["404"]);
 }

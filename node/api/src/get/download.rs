@@ -45,6 +45,12 @@ impl Watch {
         shared.tally().as_ref().map(|tally| tally.so_far().clone())
     }
 
+    /// Whether the caller has been given a version.
+    pub fn has_started(&self) -> bool {
+        let shared = self.shared.upgrade();
+        shared.is_some_and(|shared| shared.has_started.load(Relaxed))
+    }
+
     /// What it waits for.
     pub const fn wait_reason(&self) -> &WaitReasonCell {
         &self.wait_reason
@@ -62,6 +68,8 @@ struct Shared {
     output: OutputSlot,
     /// Whether the node compares the whole file with a digest.
     has_digest: AtomicBool,
+    /// See [`Watch::has_started`].
+    has_started: AtomicBool,
     /// See [`Download::file_task`].
     file_task: OnceLock<TaskId>,
     /// See [`Download::saved`].
@@ -367,7 +375,10 @@ impl Shared {
                 queue.events.clear();
                 queue.push(Ok(GetEvent::Restarted));
             }
-            GetEvent::Started(started) => self.lock().push(Ok(GetEvent::Started(started))),
+            GetEvent::Started(started) => {
+                self.has_started.store(true, Relaxed);
+                self.lock().push(Ok(GetEvent::Started(started)));
+            }
         }
         self.ready.notify_one();
     }

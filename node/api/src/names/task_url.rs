@@ -5,6 +5,8 @@
 //! very URL was asked for without a login. The store and the lists of jobs keep this fact as the URL's fragment, which
 //! every release ignores.
 
+use std::collections::BTreeSet;
+
 use dfnode_source::hubs::Place;
 use dfnode_source::is_web;
 use dfnode_source::share::is_share;
@@ -45,6 +47,11 @@ impl Privacy {
             (Self::Private(users), ..) => Audience::Users(users.clone()),
             (_, None | Some(false), Some(users)) => {
                 Audience::Users(users.iter().copied().collect())
+            }
+            // The source has not shown yet that the URL needs no login.
+            (Self::OfVersion, None, None) => {
+                let users: BTreeSet<_> = access.callers_of(task).map(|(_, it)| it.uid).collect();
+                Audience::Users(users.into_iter().collect())
             }
             // A peer has named a private version, and the source has given it to no caller here.
             (Self::OfVersion, Some(false), None) if !access.has_authorized(task) => {
