@@ -79,7 +79,7 @@ impl Handle {
             begun.finish(&ending);
         });
         let (node, sender, wait) = (self.clone(), Arc::new(sender), download.wait_reason());
-        let mut starting = Box::pin(node.start(caller, request, ticket, Arc::clone(&sender)));
+        let mut starting = node.start(caller, request, ticket, Arc::clone(&sender));
         // If the caller gives up, this must be dropped before the sender. Otherwise it ends as if the node were stopping.
         let awaited = download;
         tokio::select! {
@@ -99,6 +99,7 @@ impl Handle {
     }
 
     /// Prepares a request and hands it to the driver.
+    #[dfnode_base::compiled_once]
     async fn start(
         self,
         caller: Caller,
@@ -109,6 +110,10 @@ impl Handle {
         if let Err(error) = check_header_count(&request.headers) {
             sender.fail(error);
             return Ok(());
+        }
+        if let Some(asked) = request.max_age_of_headers() {
+            let usual = self.ops.settings.borrow().max_age();
+            request.max_age = Some(asked.min(request.max_age.unwrap_or(usual)));
         }
         if !is_web(&request.url) {
             // A hub's file is checked again under its digest.
@@ -121,11 +126,10 @@ impl Handle {
             }
             let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
             let revision = Place::of(&request.url).and_then(|place| Some(place.ok()?.revision));
-            let prepared = Box::pin(
-                self.ops
-                    .sources
-                    .prepare(settings, caller.uid, request, &sender),
-            );
+            let prepared = self
+                .ops
+                .sources
+                .prepare(settings, caller.uid, request, &sender);
             match timeout(limit.unwrap_or(Duration::MAX), prepared).await {
                 Ok(Ok(prepared)) => {
                     self.ops.news.journal.prepared(ticket, &prepared);
@@ -188,6 +192,7 @@ impl Handle {
 
     /// Asks for the first read of a file that no node has. Make the request only after this has returned.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn claim(&self, mut request: Fetch) -> Option<Claim> {
         self.ops.host_local.localise(&mut request).await;
         let (claim, answer) = ClaimRequest::new(request);
@@ -204,7 +209,7 @@ impl Handle {
         place: &Place,
         question: Question,
     ) -> Result<File, SourceFailure> {
-        Box::pin(self.ops.sources.describe(request, place, question)).await
+        self.ops.sources.describe(request, place, question).await
     }
 
     /// The node's ways to its sources.
@@ -218,7 +223,7 @@ impl Handle {
     #[doc(hidden)]
     pub async fn with_own_key(&self, url: &Url) -> Result<Option<Fetch>, String> {
         let settings = self.ops.settings.borrow().of_sources();
-        Box::pin(self.ops.sources.with_own_key(settings, url)).await
+        self.ops.sources.with_own_key(settings, url).await
     }
 
     /// The side of this handle that is internal to dfnode.

@@ -81,6 +81,10 @@ pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Fa
         (_, true) => SourcePolicy::Only,
         (false, false) => SourcePolicy::Auto,
     };
+    // The node applies such headers to downloads. This covers listings, and a daemon of an older release.
+    if request.max_age_of_headers() == Some(Duration::ZERO) {
+        request.max_age = Some(Duration::ZERO);
+    }
     // Every kind of output can be written sequentially, so the node may use a pipe.
     request.pipe = true;
     if let Some(checksum) = args.checksum() {

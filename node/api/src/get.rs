@@ -3,6 +3,7 @@
 //! The same types serve programs that embed a node and clients of a daemon's control socket.
 
 mod background;
+mod cache_control;
 mod claim;
 mod delivered;
 mod download;

@@ -44,3 +44,35 @@ fn a_new_release_is_checked_by_its_own_sums() {
         assert_eq!(std::fs::read_to_string(node.path("app")).unwrap(), content);
     }
 }
+
+#[test]
+fn a_requests_headers_can_only_lower_max_age() {
+    let cluster = Cluster::start(&["max-age = '1h'"]);
+    let [node] = cluster.each();
+    let publish = |text: &str| cluster.source.publish("latest", text.as_bytes());
+    let url = publish("first");
+    let get = |header: &str| node.ok(&["get", &url, "-o", "-", "-H", header]);
+    node.get(&url);
+    publish("second");
+    assert_eq!(get("Cache-Control: max-age=600, no-transform"), "first");
+    wait_until("the end of the header's max-age", || {
+        get("Cache-Control: max-age=1") == "second"
+    });
+    std::fs::write(node.path("headers"), "Cache-Control: no-cache").unwrap();
+    for header in [
+        "Cache-Control: no-cache",
+        "cache-control: max-age=600, No-Store",
+        "Cache-Control: max-age=0",
+        "Cache-Control: max-age=soon",
+        "Pragma: no-cache",
+        "@headers",
+    ] {
+        publish(header);
+        assert_eq!(get(header), header);
+    }
+    node.ok(&["get", &url, "--no-source", "-H", "Pragma: no-cache"]);
+    node.configure("max-age = '0s'");
+    node.ok(&["reload"]);
+    publish("last");
+    assert_eq!(get("Cache-Control: max-age=600"), "last");
+}
