@@ -27,6 +27,7 @@ pub(crate) mod share;
 mod shared;
 mod sums;
 mod sums_place;
+mod unlisted;
 
 use std::path::PathBuf;
 

@@ -24,7 +24,7 @@ use super::progress::Progress;
 use super::report::Report;
 use super::session::{Session, unwritable};
 use super::shared::{Shared, options};
-use super::{dry_run, listed, name, request};
+use super::{dry_run, listed, name, request, unlisted};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::interrupt::{interrupted, interruptible};
@@ -188,6 +188,8 @@ async fn run(
         .stop
         .run_until_cancelled(plan.check_going_back().boxed());
     checking.await.ok_or_else(interrupted)??;
+    // A new folder costs no search if that comes before the download.
+    let unlisted = (!shared.is_quiet).then(|| unlisted::warning(&plan, &manner.selection));
     // A snapshot's folder is named by its commit.
     let model = args.folder.hub_cache.then(|| name::of_folder(&urls[0]));
     let label = model.as_ref().unwrap_or(&plan.folder);
@@ -218,6 +220,7 @@ async fn run(
     for note in tally.notes.iter().filter(|_| options.quiet != Some(true)) {
         print::note(note);
     }
+    print::warnings(unlisted.flatten());
     tally.outcome(count)
 }
 

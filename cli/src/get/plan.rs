@@ -47,6 +47,8 @@ pub(super) struct Plan {
     pub(super) unconfirmed: Vec<usize>,
     /// What those bases mean, if the node has told.
     meanings: BTreeMap<usize, Meaning>,
+    /// The output and the URL of each folder that its source has just listed completely.
+    pub(super) listed_folders: Vec<(PathBuf, Url)>,
     /// The folder that messages name to the user.
     pub(super) folder: PathBuf,
 }
@@ -239,6 +241,10 @@ impl Plan {
             } else {
                 Exit::NotFound
             }));
+        }
+        if self.missing.len() == missed && !self.unconfirmed.contains(&self.bases.len()) {
+            self.listed_folders
+                .push((folder.path.clone(), base.url.clone()));
         }
         for File { path, entry, .. } in contents.files {
             let path = file_names::on_disk(&path, &entry.url);
