@@ -88,8 +88,11 @@ impl Steer {
             .map_err(failure)
     }
 
-    /// Asks for a source's reason. An older node has none.
-    pub(crate) async fn reason(&self, question: &dfnode_node::ops::ShowReason) -> Option<String> {
+    /// Asks for a detail of a failure, such as the source's reason. An older node has none.
+    pub(crate) async fn detail<Q: Operation<Reply = Option<String>>>(
+        &self,
+        question: &Q,
+    ) -> Option<String> {
         let mut client = Client::connect(&self.data_dir.socket()).await.ok()?;
         client.call(question).await.ok()?.ok()?
     }

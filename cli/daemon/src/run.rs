@@ -30,7 +30,9 @@ use crate::process::Process;
 use crate::reload::{self, Running};
 use crate::services::{Services, ServicesConfig};
 use crate::settings::DRAIN_TIMEOUT;
-use crate::start::{is_folder_in_use, make_folder, name_owner, node_config, start_options};
+use crate::start::{
+    apply_live, is_folder_in_use, make_folder, name_owner, node_config, start_options,
+};
 use crate::{identity, log, signals};
 
 /// The retry interval while another node is releasing the data folder.
@@ -287,7 +289,7 @@ async fn run_until_stopped(
 /// Copies the shared files that were deleted into the cache, which may take long.
 async fn copy_deleted(node: &Handle) {
     if let Some(store) = node.hooks().store() {
-        Box::pin(store.copy_deleted()).await;
+        store.copy_deleted().await;
     }
 }
 
@@ -376,8 +378,7 @@ async fn start(
     for _ in 0..MAX_ATTEMPTS {
         match start_when_free(&config, &options).await {
             Ok(node) => {
-                let live = settings.values.live(&config);
-                node.handle().update(|settings| *settings = live).await;
+                apply_live(&settings.values, &config, &node.handle()).await;
                 return Ok(node);
             }
             // The last connections of the previous node may still hold its port.

@@ -18,7 +18,7 @@ use dfnode_node::limits::ByteSize;
 use dfnode_node::parent::ParentConfig;
 use dfnode_node::store::{OpenError, StoreConfig, disk_bytes};
 use dfnode_node::{Config, Handle, StartError, StartOptions};
-use dfnode_proxy::{Config as ProxyConfig, Proxy};
+use dfnode_proxy::{Config as ProxyConfig, HUB_PATH, MODELSCOPE_PATH, Proxy};
 use rustix::io::Errno;
 use tokio::net::TcpSocket;
 
@@ -79,8 +79,29 @@ pub fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, Fa
     Ok(options)
 }
 
+/// Gives a running node its live settings, whether or not it is a daemon or has a proxy.
+pub async fn apply_live(values: &NodeArgs, config: &Config, node: &Handle) {
+    let hubs = [
+        (HUB_PATH, &values.hub_upstream),
+        (MODELSCOPE_PATH, &values.modelscope_upstream),
+    ];
+    let hubs = hubs
+        .iter()
+        .filter_map(|(path, hub)| Some((*path, hub.as_ref()?.to_string())))
+        .collect();
+    let mut proxies = Vec::new();
+    for proxy in [&values.proxy, &values.pod_proxy] {
+        if let Some(StatusAddr::At(address)) = proxy {
+            proxies.push(*address);
+        }
+    }
+    node.sources().own_listeners().configure(hubs, &proxies);
+    node.update(|settings| *settings = values.live(config))
+        .await;
+}
+
 /// Reads the token for the node's parents, if it has any.
-pub(crate) fn parent_config(settings: &Settings) -> Result<Option<ParentConfig>, Failure> {
+pub fn parent_config(settings: &Settings) -> Result<Option<ParentConfig>, Failure> {
     let values = &settings.values;
     if values.parent.is_empty() {
         return Ok(None);
@@ -169,7 +190,7 @@ pub fn node_config(
 }
 
 /// Returns the proxy's configuration, or `None` if the proxy is off.
-pub(crate) fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, Failure> {
+pub fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, Failure> {
     let values = &settings.values;
     let mut config = ProxyConfig::new(settings.data.clone());
     match values.proxy {

@@ -3,22 +3,28 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use dfnode_content::catalogue::notes::Notes;
 use dfnode_daemon::identity;
 use dfnode_daemon::key::{self, Membership};
 use dfnode_daemon::start::{
-    is_folder_in_use, is_folder_unusable, make_folder, node_config, start_options, start_proxy_at,
+    apply_live, is_folder_in_use, is_folder_unusable, make_folder, node_config, parent_config,
+    start_options, start_proxy_at,
 };
 use dfnode_daemon::threads::Threads;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
+use dfnode_node::parent::{ParentConfig, is_about_a_parent};
 use dfnode_node::{Handle, Node, WarningKind};
 use dfnode_proxy::Proxy;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::meeting::{self, START_SPREAD};
 use crate::args::EmbeddedArgs;
@@ -34,6 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The timeout for a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the end waits for the notes that are still being written.
+const NOTES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,6 +67,8 @@ pub(crate) struct Embedded {
     /// not expect a cache there.
     fallback: Option<PathBuf>,
     plan: Box<Plan>,
+    /// The tasks that write notes for an outage.
+    noting: TaskTracker,
     /// When the node started, if it is the one that other hosts' commands join.
     first_since: Option<Instant>,
 }
@@ -87,6 +98,8 @@ pub(crate) struct Plan {
     pub(crate) membership: Membership,
     /// Why the node runs outside the configured cluster.
     excluded: Option<String>,
+    /// The parent cluster, or why the node does without it.
+    parents: Result<Option<ParentConfig>, String>,
     /// Whether an earlier node of this download has replaced its identity.
     is_renewed: bool,
 }
@@ -111,10 +124,18 @@ impl Plan {
         {
             values.join.extend(meeting::first_slurm_host());
         }
+        // The token may be readable only for the service.
+        let parents = parent_config(&settings).map_err(|failure| {
+            format!(
+                "downloading without the parent cluster: {:#}",
+                failure.error
+            )
+        });
         Ok(Self {
             settings,
             membership,
             excluded,
+            parents,
             is_renewed: false,
         })
     }
@@ -143,10 +164,15 @@ impl Embedded {
 
     async fn start_as(plan: &Plan) -> Result<Self, EmbeddedError> {
         let settings = &plan.settings;
-        let why = if settings.values.data.is_none()
-            && !settings.values.join.is_empty()
-            && meeting::is_on_network(&settings.data)
+        let may_move = settings.values.data.is_none() && !settings.values.join.is_empty();
+        // A job's hosts go to other users afterwards, so its cache must not stay in a home folder.
+        if may_move
+            && meeting::first_slurm_host().is_some()
+            && let Some(started) = Self::start_in_fallback(plan, None, true).await
         {
+            return started;
+        }
+        let why = if may_move && meeting::is_on_network(&settings.data) {
             let folder = settings.data.display();
             anyhow::anyhow!("{folder} is on a network file system; name a local folder with --data")
                 .into()
@@ -158,7 +184,7 @@ impl Embedded {
         };
         // With `--data`, a command looks for no node in another folder.
         let may_share = !matches!(settings.origin("data"), Origin::Flag(_));
-        let started = Self::start_in_fallback(plan, &why, may_share).await;
+        let started = Self::start_in_fallback(plan, Some(&why), may_share).await;
         started.unwrap_or(Err(EmbeddedError::Failed(why)))
     }
 
@@ -167,22 +193,23 @@ impl Embedded {
         args: &EmbeddedArgs,
         why: Failure,
     ) -> Result<Self, Failure> {
-        let started = Self::start_in_fallback(&Plan::new(args)?, &why, false).await;
+        let started = Self::start_in_fallback(&Plan::new(args)?, Some(&why), false).await;
         started.and_then(Result::ok).ok_or(why)
     }
 
     /// Returns `None` if no folder works. With `may_share`, it stops at one in which another command runs a node.
     async fn start_in_fallback(
         plan: &Plan,
-        why: &Failure,
+        why: Option<&Failure>,
         may_share: bool,
     ) -> Option<Result<Self, EmbeddedError>> {
         for folder in fallback_folders() {
             match Box::pin(Self::start_in(folder.clone(), plan)).await {
                 Ok(mut started) => {
                     started.fallback = Some(folder.clone());
-                    let why = format!("{:#}", why.error);
-                    tracing::warn!(folder = %folder.display(), why, "cannot use the data folder; using a temporary one for this download");
+                    if let Some(why) = why.map(|why| format!("{:#}", why.error)) {
+                        tracing::warn!(folder = %folder.display(), why, "cannot use the data folder; using a temporary one for this download");
+                    }
                     return Some(Ok(started));
                 }
                 Err(EmbeddedError::Busy) if may_share => return Some(Err(EmbeddedError::Busy)),
@@ -209,30 +236,37 @@ impl Embedded {
         if let Some(port) = own_port.filter(|_| settings.values.listen.is_none()) {
             config.listen.set_port(port);
         }
-        let live = settings.values.live(&config);
         let mut options = start_options(&settings, Role::Embedded)?;
+        options.parents = plan.parents.clone().unwrap_or_default();
+        // Another command must not download before the node has all its settings.
+        options.answers_later = true;
         if !places.is_empty() {
             options.join_patience = START_SPREAD;
         }
         let threads = Threads::of_node().map_err(Failure::from)?;
         refuse_folder_of_service(&settings)?;
         let started = threads
-            .spawn(Node::start_with(config, options))
+            .spawn(Node::start_with(config.clone(), options))
             .await
             .map_err(Failure::from)?;
         match started {
             Ok(node) => {
                 let handle = node.handle();
-                handle.update(|settings| *settings = live).await;
+                apply_live(&settings.values, &config, &handle).await;
+                let noting = TaskTracker::new();
+                let notes = Notes::new(handle.clone(), noting.clone(), CancellationToken::new());
+                notes.stand_in();
                 dfnode_proxy::answer_without_proxy(&handle);
+                handle.hooks().start_answering();
                 let is_first = own_port == Some(node.listen_addr().port());
-                let stopped = threads.spawn(run(node, settings.data));
+                let stopped = threads.spawn(run(node, settings.data, notes));
                 Ok(Self {
                     threads,
                     handle,
                     stopped,
                     fallback: None,
                     plan: Box::new(plan.clone()),
+                    noting,
                     first_since: is_first.then(Instant::now),
                 })
             }
@@ -261,14 +295,15 @@ impl Embedded {
         &self.handle
     }
 
-    /// Explains why the node has not joined its cluster, or had to start again to do so.
+    /// Explains why the node does without its cluster or its parent, or had to start again.
     pub(crate) async fn join_problems(&self) -> Vec<String> {
         let warnings = timeout(STATUS_TIMEOUT, self.handle.warnings()).await;
         let warnings = warnings.into_iter().flatten();
-        let joins = warnings.filter(|warning| warning.kind == WarningKind::Join);
-        joins
+        warnings
+            .filter(|it| it.kind == WarningKind::Join || is_about_a_parent(it))
             .map(|warning| warning.to_string())
             .chain(self.plan.excluded.clone())
+            .chain(self.plan.parents.clone().err())
             .chain(self.plan.is_alone_in_pod().then(|| ALONE_IN_POD.to_owned()))
             .chain(self.plan.is_renewed.then(|| RENEWED.to_owned()))
             .collect()
@@ -314,6 +349,8 @@ impl Embedded {
 
     /// Returns the plan if the node should start again.
     async fn end(self) -> Option<Box<Plan>> {
+        self.noting.close();
+        let _ = timeout(NOTES_TIMEOUT, self.noting.wait()).await;
         self.handle.shutdown();
         // Data that is not flushed in time only has to be downloaded again.
         let is_renewed = tokio::select! {
@@ -337,7 +374,9 @@ impl Embedded {
 }
 
 /// Runs `node` until it stops. Returns whether it did so because its folder `data` has got a new identity.
-async fn run(node: Node, data: PathBuf) -> bool {
+///
+/// The notes answer during an outage for as long as they exist.
+async fn run(node: Node, data: PathBuf, _notes: Arc<Notes>) -> bool {
     let handle = node.handle();
     let mut stopped = Box::pin(node.stopped());
     tokio::select! {

@@ -1,7 +1,8 @@
 //! Selects the node for a download: the one running on this host, else an embedded one.
 //!
 //! An embedded node uses a temporary folder if another host is using the data folder, if its disk is full, or if its
-//! file system has no locks or links. One that joins other hosts also avoids a default folder on a network file system.
+//! file system has no locks or links. One that joins other hosts also avoids the default folder in a Slurm step
+//! or on a network file system.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -13,7 +14,9 @@ use anyhow::anyhow;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
-use dfnode_node::ops::{Inspect, ListFolder, OpError, Operation, Principal, Recall, ShowReason};
+use dfnode_node::ops::{
+    Inspect, ListFolder, OpError, Operation, Principal, Recall, ShowReason, ShowUpstreamHub,
+};
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
 use dfnode_store::outside::Descriptor;
@@ -118,7 +121,7 @@ macro_rules! errands {
     )*};
 }
 
-errands!(Inspect, ListFolder, Recall, ShowReason);
+errands!(Inspect, ListFolder, Recall, ShowReason, ShowUpstreamHub);
 
 /// A running download.
 #[derive(Debug)]
@@ -405,11 +408,14 @@ impl ActiveDownload {
         }
     }
 
-    /// The connection, unless the node is in this process.
-    pub(super) const fn remote(&mut self) -> Option<&mut RemoteDownload> {
+    /// Whether the node has a parent cluster, and the bytes from there if it says.
+    pub(super) fn parent(&self) -> (bool, Option<u64>) {
         match self {
-            Self::Daemon(download) => Some(download),
-            Self::Embedded(_) => None,
+            Self::Daemon(download) => (download.has_parent(), download.parent_bytes()),
+            Self::Embedded(download) => {
+                let has_parent = download.has_parent();
+                (has_parent, has_parent.then(|| download.parent_bytes()))
+            }
         }
     }
 

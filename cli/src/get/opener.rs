@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::local;
 use dfnode_credentials::{Environment, Login, Options};
 use dfnode_node::get::{Auth, Fetch, GetError, Role, SourcePolicy};
-use dfnode_node::ops::ShowReason;
+use dfnode_node::ops::{ShowReason, ShowUpstreamHub};
 use dfnode_source::hubs::{Place, is_hash};
 use dfnode_source::share::is_share;
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{check_scheme, is_web, named_region, normalize};
 use tokio::sync::{Mutex, OnceCell};
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use url::Url;
@@ -191,6 +191,23 @@ impl Opened {
         })
     }
 
+    /// The question for the node's upstream hub, if the request is for a hub and names none.
+    pub(crate) fn hub_question(&self) -> Option<ShowUpstreamHub> {
+        let url = &self.request.url;
+        (Place::of(url).is_some() && Place::lacks_endpoint(url)).then(|| ShowUpstreamHub {
+            request: Fetch::new(url.clone()),
+        })
+    }
+
+    /// Says how a token gets to the node's upstream `hub`. Only the user knows for which hub a token is.
+    fn hub_advice(&self, hub: &str) -> String {
+        let variable = match self.request.url.scheme() {
+            "hf" => "HF_ENDPOINT",
+            _ => "MODELSCOPE_ENDPOINT",
+        };
+        format!("; a token for this node's upstream hub also needs {variable}={hub}")
+    }
+
     /// Whether a hub's branch may have moved after the hub named the file's digest.
     pub(super) fn has_moved(&self, failure: &Failure) -> bool {
         let is_mismatch = matches!(
@@ -231,16 +248,16 @@ impl Opened {
         })
     }
 
-    /// Adds to a failure the source's `reason`, and what the user can do about it.
-    pub(crate) async fn explain(&self, failure: Failure, reason: Option<String>) -> Failure {
+    /// Adds to a failure the source's `reason`, and what the user can do about it. `hub` answers [`Self::hub_question`].
+    pub(crate) async fn explain(
+        &self,
+        failure: Failure,
+        reason: Option<String>,
+        hub: Option<String>,
+    ) -> Failure {
         let said = reason.as_deref().map(quoted).unwrap_or_default();
         let (url, error) = (&self.request.url, &failure.error);
-        let upstream = if self.auth.is_some() && url.scheme() == "hf" && Place::lacks_endpoint(url)
-        {
-            "; if your token is for the node's hub-upstream, set HF_ENDPOINT to that hub"
-        } else {
-            ""
-        };
+        let upstream = hub.map(|hub| self.hub_advice(&hub)).unwrap_or_default();
         let explained = match (error.downcast_ref(), &self.login) {
             (Some(GetError::SourceRefused { status }), Some(login)) => {
                 // A 401 is about the credential, whatever its reason.
@@ -253,7 +270,7 @@ impl Opened {
                 } else {
                     ""
                 };
-                anyhow!("{error:#}{said}{gap}{advice}{name}{upstream}")
+                anyhow!("{error:#}{said}{gap}{advice}{upstream}{name}")
             }
             (Some(GetError::SourceFailed { what }), _)
                 if self.auth.is_some() && Place::of(url).is_some() =>

@@ -8,6 +8,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::destination::{Destination, HeldPath};
 use dfnode_content::stamp;
 use dfnode_gossip::Now;
@@ -15,7 +16,6 @@ use dfnode_node::ambient::Clock;
 use dfnode_node::control::{ClientError, FrameError};
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{Fetch, GetError, GetEvent, GetProgress, GetSummary};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
@@ -277,10 +277,7 @@ impl<'a> Session<'a> {
                         .map_err(Attempt::Failed)?;
                     let output = self.done(summary).await?;
                     self.report.set_saved(download.saved());
-                    if let Some(remote) = download.remote() {
-                        self.report.has_parent = remote.has_parent();
-                        self.report.from_parent = remote.parent_bytes();
-                    }
+                    (self.report.has_parent, self.report.from_parent) = download.parent();
                     self.report.confirmed_seconds_ago = download.confirmed_seconds_ago();
                     self.report.add_note(doubt);
                     if let (Some(keep), Some(version), Some(written)) =
@@ -302,7 +299,7 @@ impl<'a> Session<'a> {
                 }
                 Ok(GetEvent::Progress(progress)) => {
                     *lost = 0;
-                    let from_parent = download.remote().and_then(|it| it.parent_bytes());
+                    let (_, from_parent) = download.parent();
                     self.progress.show_parent(from_parent.unwrap_or(0));
                     self.advance(progress).await?;
                 }

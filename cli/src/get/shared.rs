@@ -53,7 +53,16 @@ impl Shared {
             self.finder.lock().await.run(&question).await.ok()?.ok()?
         };
         let reason = self.stop.run_until_cancelled(Box::pin(ask)).await.flatten();
-        opened.explain(failure, reason).await
+        let is_of_source = matches!(
+            failure.exit,
+            Exit::SourceRefused | Exit::NotFound | Exit::SourceFailed
+        );
+        let ask = async {
+            let question = opened.hub_question().filter(|_| is_of_source)?;
+            self.finder.lock().await.run(&question).await.ok()?.ok()?
+        };
+        let hub = self.stop.run_until_cancelled(Box::pin(ask)).await.flatten();
+        opened.explain(failure, reason, hub).await
     }
 
     /// Prints what is left to say about the node, then lets an embedded one linger for its peers and stops it.

@@ -79,7 +79,7 @@ impl Logins {
             {
                 question.request.url = name.clone();
                 question.request.url.set_query(url.query());
-                if let Some(reason) = steer.reason(&question).await {
+                if let Some(reason) = steer.detail(&question).await {
                     return Some(reason);
                 }
             }
@@ -115,7 +115,8 @@ impl Logins {
         else {
             return with_reason(failure);
         };
-        let explained = opened.explain(error.into(), reason).await.error;
+        let hub = Box::pin(async { steer.detail(&opened.hub_question()?).await }).await;
+        let explained = opened.explain(error.into(), reason, hub).await.error;
         Failure::new(failure.exit, explained.context(name))
     }
 }

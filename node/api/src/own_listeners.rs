@@ -4,28 +4,40 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::locality::is_own_address;
 use dfnode_source::hubs::{Hub, Place};
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use url::Url;
 
 /// The paths at which a listener stands for hubs, each with the URL of its hub.
 type Hubs = Vec<(&'static str, String)>;
 
-/// The listeners of this node's proxy. Clones share them.
+/// The listeners of this node's proxy, and the hubs behind them. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct OwnListeners(Arc<Mutex<BTreeMap<SocketAddr, Hubs>>>);
+pub struct OwnListeners {
+    listeners: Arc<Mutex<BTreeMap<SocketAddr, Hubs>>>,
+    /// The hubs of a node that has no listener.
+    configured: Arc<Mutex<Hubs>>,
+}
 
 impl OwnListeners {
+    /// Names the hubs that count while no proxy listens. A hub at one of `proxies`, the addresses at which this host's
+    /// daemon would listen, counts as not set. It blocks as [`leads_to`] does.
+    pub fn configure(&self, mut hubs: Hubs, proxies: &[SocketAddr]) {
+        let is_own = |url: Url| proxies.iter().any(|listen| leads_to(&url, *listen));
+        hubs.retain(|(_, hub)| !hub.parse().is_ok_and(is_own));
+        *self.configured.lock() = hubs;
+    }
+
     /// Adds a listener, or replaces its hubs.
     pub fn set(&self, listen: SocketAddr, hubs: Hubs) {
-        self.0.lock().insert(listen, hubs);
+        self.listeners.lock().insert(listen, hubs);
     }
 
     /// Removes a listener that has closed.
     pub fn remove(&self, listen: SocketAddr) {
-        self.0.lock().remove(&listen);
+        self.listeners.lock().remove(&listen);
     }
 
     /// The listener that `url` leads to. It blocks to look up a name, but only if a listener has the URL's port.
@@ -42,7 +54,7 @@ impl OwnListeners {
         self.at_port_of(&named).first()?;
         let (all, path) = (self.clone(), named.path().to_owned());
         let listen = spawn_blocking(move || all.find(&named)).await.ok()??;
-        let hubs = self.0.lock().get(&listen)?.clone();
+        let hubs = self.listeners.lock().get(&listen)?.clone();
         (_, place.endpoint) = hubs.into_iter().find(|(own, _)| *own == path)?;
         place.url().ok()
     }
@@ -52,7 +64,7 @@ impl OwnListeners {
         self.hub_at("/hf")
     }
 
-    /// `url` at the hub of the proxy's clients, if it names no endpoint and that hub is not the vendor's.
+    /// `url` at this node's hub, if it names no endpoint and that hub is not the vendor's.
     pub(crate) fn upstream(&self, url: &Url) -> Option<Url> {
         let usual = Place::of(url)?
             .ok()
@@ -67,14 +79,20 @@ impl OwnListeners {
     }
 
     fn hub_at(&self, own: &str) -> Option<String> {
-        let all = self.0.lock();
-        let found = all.values().flatten().find(|(path, _)| *path == own);
+        let (listeners, configured) = (self.listeners.lock(), self.configured.lock());
+        let mut all = listeners.values().flatten().chain(configured.iter());
+        let found = all.find(|(path, _)| *path == own);
         found.map(|(_, hub)| hub.clone())
     }
 
     fn at_port_of(&self, url: &Url) -> Vec<SocketAddr> {
         let has_port = |listen: &SocketAddr| url.port_or_known_default() == Some(listen.port());
-        self.0.lock().keys().copied().filter(has_port).collect()
+        self.listeners
+            .lock()
+            .keys()
+            .copied()
+            .filter(has_port)
+            .collect()
     }
 }
 

@@ -103,6 +103,7 @@ impl Sources {
     ///
     /// # Errors
     /// If the request is malformed, or a hub fails or refuses it.
+    #[dfnode_base::compiled_once]
     pub async fn prepare(
         &self,
         settings: SourceSettings,
@@ -168,6 +169,7 @@ impl Sources {
     ///
     /// # Errors
     /// If the hub fails, refuses the caller, or has no such file.
+    #[dfnode_base::compiled_once]
     pub async fn describe(
         &self,
         request: &Fetch,
@@ -182,6 +184,7 @@ impl Sources {
     ///
     /// # Errors
     /// If the allowlist forbids a hop, or the source fails or refuses.
+    #[dfnode_base::compiled_once]
     pub async fn confine(&self, request: &mut Fetch) -> Result<(), GetError> {
         let limit = request.timeout.unwrap_or(Duration::MAX);
         let checked = timeout(limit, self.confinement.check(&self.source, request));
@@ -192,6 +195,7 @@ impl Sources {
     ///
     /// # Errors
     /// With a message for the operator, if the URL is malformed or the credential cannot be had.
+    #[dfnode_base::compiled_once]
     pub async fn with_own_key(
         &self,
         settings: SourceSettings,
@@ -208,6 +212,7 @@ impl Sources {
     ///
     /// # Errors
     /// If the request is malformed, or the source fails, refuses it, or asks for a pause beyond the request's timeout.
+    #[dfnode_base::compiled_once]
     pub async fn list(
         &self,
         settings: SourceSettings,
@@ -243,6 +248,7 @@ impl Sources {
     ///
     /// # Errors
     /// If the request is malformed, or the source fails or refuses it.
+    #[dfnode_base::compiled_once]
     pub async fn inspect(
         &self,
         settings: SourceSettings,
@@ -256,6 +262,7 @@ impl Sources {
     }
 
     /// See [`StandIn::recall`].
+    #[dfnode_base::compiled_once]
     pub async fn recall(
         &self,
         settings: SourceSettings,
@@ -277,6 +284,7 @@ impl Sources {
     }
 
     /// A request of the local user `uid` with the server and the credential that the node gives it.
+    #[dfnode_base::compiled_once]
     pub async fn directed(
         &self,
         settings: SourceSettings,
@@ -290,6 +298,7 @@ impl Sources {
     }
 
     /// The reason with which a store or hub has just answered this request of the local user `uid` with `status`.
+    #[dfnode_base::compiled_once]
     pub async fn reason(
         &self,
         settings: SourceSettings,
@@ -312,6 +321,7 @@ impl Sources {
     }
 
     /// The URL that names the task of `url`, or `url` itself if that is malformed.
+    #[dfnode_base::compiled_once]
     pub async fn name(&self, settings: SourceSettings, url: &Url) -> Url {
         let upstream = self.upstream(&settings, url);
         let url = upstream.as_ref().unwrap_or(url);
@@ -322,6 +332,7 @@ impl Sources {
 
     /// `url` with the full name of its model, if it lacks an owner and the notes or the hub know one. The hub is that of
     /// the URL, or else the proxy's. With a final slash the name may be an owner's, so no hub is asked.
+    #[dfnode_base::compiled_once]
     pub async fn with_owner(&self, settings: SourceSettings, url: &Url) -> Option<Url> {
         Place::of(url)?.ok().filter(|place| !place.has_owner())?;
         let mut place = Place::of(&self.name(settings, url).await)?.ok()?;
@@ -355,7 +366,7 @@ impl Sources {
             None if request.source == SourcePolicy::Never => Ok(None),
             None => {
                 let read = request.for_source(Extent::Probe, Vec::new());
-                Box::pin(self.source.with_owner(&read, place)).await
+                self.source.with_owner(&read, place).await
             }
         }
     }
@@ -367,8 +378,14 @@ impl Sources {
         (!settings.keys.values().any(|key| key.covers(&normal))).then_some(upstream)
     }
 
+    /// The hub to which a request for `url` would [move](Self::move_to_upstream).
+    pub fn upstream_hub(&self, settings: &SourceSettings, url: &Url) -> Option<String> {
+        Some(Place::of(&self.upstream(settings, url)?)?.ok()?.endpoint)
+    }
+
     /// Moves a request that names no hub to this node's upstream, and returns the URL that it had. It loses its
     /// credentials, which are meant for the vendor's hub. If it cannot do without them, it names that hub instead.
+    #[dfnode_base::compiled_once]
     pub async fn move_to_upstream(
         &self,
         settings: &SourceSettings,
@@ -392,6 +409,7 @@ impl Sources {
 
     /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint
     /// or none, it goes to the hub behind that, and the URL that it had is returned.
+    #[dfnode_base::compiled_once]
     async fn direct(
         &self,
         settings: &SourceSettings,
@@ -399,7 +417,7 @@ impl Sources {
         request: &mut Fetch,
         waiter: &Waiter,
     ) -> Result<Option<Url>, GetError> {
-        let bare = Box::pin(self.move_to_upstream(settings, request)).await;
+        let bare = self.move_to_upstream(settings, request).await;
         self.log_in(settings, uid, request).await?;
         let behind = self.own.behind(&request.url).await;
         // An allowlist was checked against the URL as the caller wrote it.

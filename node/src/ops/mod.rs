@@ -45,7 +45,7 @@ use self::notes::{FindFiles, FindNotes, KeepNotes, SentNote};
 pub(crate) use self::notes::{Silent, Topic};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 #[doc(hidden)]
-pub use self::reasons::ShowReason;
+pub use self::reasons::{ShowReason, ShowUpstreamHub};
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
 use self::row::Row;
 pub(crate) use self::table::Table;
@@ -82,6 +82,7 @@ crate::operations! {
         "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
         "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
+        "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    reasons::upstream_hub;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
         "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
         "remove-copies":     RemoveCopies     => Removed,                             Member, everywhere::remove_copies;
@@ -169,6 +170,7 @@ mod tests {
                     "recall",
                     "inspect",
                     "reason",
+                    "upstream-hub",
                     "layers"
                 ]
             ]

@@ -29,5 +29,21 @@ pub(super) async fn show(
         rustix::process::getuid().as_raw()
     };
     let settings = node.settings.borrow().of_sources();
-    Ok(Box::pin(node.sources.reason(settings, uid, request, status)).await)
+    Ok(node.sources.reason(settings, uid, request, status).await)
+}
+
+/// Asks to which upstream hub the node sends a request without its credentials, if to any.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ShowUpstreamHub {
+    /// The request. Only its URL counts.
+    pub request: Fetch,
+}
+
+pub(super) async fn upstream_hub(
+    node: Arc<Operations>,
+    _: Principal,
+    ShowUpstreamHub { request }: ShowUpstreamHub,
+) -> Result<Option<String>, OpError> {
+    let settings = node.settings.borrow().of_sources();
+    Ok(node.sources.upstream_hub(&settings, &request.url))
 }

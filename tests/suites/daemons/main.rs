@@ -37,3 +37,4 @@ mod streams;
 mod table;
 mod view;
 mod watching;
+mod without_daemon;

@@ -223,3 +223,52 @@ fn an_edit_in_a_snapshot_is_set_aside() {
     let failed = node.run(&get);
     assert!(failed.stderr.contains("  a: cannot write"), "{failed:#?}");
 }
+
+#[test]
+fn the_first_refusal_names_token_and_endpoint() {
+    let cluster = Cluster::prepare(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit("team/secret", &[("config.json", b"{}")]);
+    hub.make_private("team/secret", "right");
+    let check = |verb| {
+        let mut command = node.command(&[verb, "hf://team/secret", "--data"]);
+        command.arg(node.data()).env_remove("HF_ENDPOINT");
+        let said = Job::new(command).run().stderr;
+        assert!(
+            said.contains("HF_TOKEN") && said.contains("HF_ENDPOINT=http://hub.test"),
+            "{said}"
+        );
+    };
+    check("get");
+    cluster.start_first(1);
+    check("get");
+    check("pin");
+}
+
+#[test]
+fn get_names_the_files_that_are_not_listed() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    let named = |flags: &[&str]| {
+        let done = node.run(&[&["get", "hf://team/model"], flags].concat());
+        let said = &done.expect_success("get").stderr;
+        let (_, names) = said.split_once("in place: ").unwrap_or_default();
+        names.trim().to_owned()
+    };
+    hub.commit(
+        "team/model",
+        &[("a.json", b"{}"), ("old.bin", b"1"), ("onnx/old", b"2")],
+    );
+    assert_eq!(named(&[]), "");
+    assert_eq!(named(&["--include=*.json"]), "");
+    hub.commit("team/model", &[("a.json", b"{}"), ("new.bin", b"3")]);
+    fs::write(node.path("model/.hidden"), "").unwrap();
+    assert_eq!(named(&[]), "model/old.bin, model/onnx/old");
+    assert_eq!(named(&["--include=*.bin"]), "model/old.bin");
+    assert_eq!(named(&["--exclude=onnx"]), "model/old.bin");
+    assert_eq!(named(&["--quiet"]), "");
+    for number in 0..10 {
+        fs::write(node.path(&format!("model/mine-{number}")), "").unwrap();
+    }
+    assert!(named(&[]).ends_with("model/mine-9 and 2 more"));
+}

@@ -19,7 +19,7 @@ use crate::key::{self, Membership};
 use crate::log;
 use crate::services::{Services, ServicesConfig};
 use crate::settings::{Scope, keys, keys_with};
-use crate::start::node_config;
+use crate::start::{apply_live, node_config};
 use crate::text_file::MAX_FILE_BYTES;
 
 /// A daemon's settings: those of its start, and the live ones of its last reload.
@@ -165,8 +165,7 @@ impl Running {
         let of_services = ServicesConfig::of(&live, &self.roots)?;
         log::set_level(live.values.log_level.as_deref())?;
         // Nothing fails from here on.
-        node.update(|settings| *settings = live.values.live(&of_node))
-            .await;
+        apply_live(&live.values, &of_node, node).await;
         services.update(of_services, &live);
         Ok(())
     }

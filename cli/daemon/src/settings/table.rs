@@ -2,6 +2,7 @@
 //!
 //! A row has the help, the flag and `name: Type = default, Scope;`. The flag, the variable and the key of the file share
 //! that name. The default is what `config print` shows; leave it out if it follows from the host or from a library.
+//! Each row also needs one in `tests/suites/daemons/without_daemon.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -61,3 +61,18 @@ fn get_works_beside_a_stopped_daemons_settings() {
         "{said}"
     );
 }
+
+#[test]
+fn a_slurm_step_leaves_no_cache_behind() {
+    let Some(_turn) = share_turn(&["useradd", "curl"]) else {
+        return;
+    };
+    let host = SharedHost::new();
+    host.ask("root", "mkdir -m 700 /own; chown 4200 /own");
+    let job = "HOME=/own SLURM_STEP_NODELIST=127.0.0.1,other DFNODE_OPEN=true DFNODE_LINGER=0s";
+    for _ in 0..2 {
+        let said = get_as(&host, 4200, job);
+        assert!(said.contains("B from the source"), "{said}");
+    }
+    assert_eq!(host.ask("root", "ls -A /own"), "");
+}
