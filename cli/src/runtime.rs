@@ -1,5 +1,6 @@
 //! The runtime on which a command runs.
 
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use dfnode_daemon::log;
@@ -17,6 +18,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// Dropping the runtime would wait forever for a thread blocked on a pipe that nobody reads.
 pub(crate) fn run_on<T>(runtime: Runtime, command: impl Future<Output = T>) -> T {
+    run_erased(runtime, pin!(command))
+}
+
+/// Tokio's schedulers are compiled for each type of future that they run.
+fn run_erased<T>(runtime: Runtime, command: Pin<&mut dyn Future<Output = T>>) -> T {
     let outcome = runtime.block_on(async {
         signals::ignore_sigxfsz();
         command.await

@@ -91,6 +91,7 @@ impl HostLocal {
         }
     }
 
+    #[dfnode_base::compiled_once]
     async fn resolves_host_local(&self, name: &str, url: &Url) -> bool {
         let before = self.known.lock().get(name).copied();
         if let Some((is_here, since)) = before

@@ -109,7 +109,8 @@ impl<'a> Hooks<'a> {
     }
 
     /// Offers peers a whole version under its own id. Returns `false` if it is missing, or callers are in its task.
-    pub async fn offer_version(self, task: TaskId, version: VersionId) -> bool {
+    #[dfnode_base::compiled_once]
+    pub async fn offer_version(&self, task: TaskId, version: VersionId) -> bool {
         let command = |reply| Command::OfferVersion(task, version, reply);
         self.0.ops.ask_driver(command).await.unwrap_or(false)
     }
@@ -120,7 +121,8 @@ impl<'a> Hooks<'a> {
     }
 
     /// Removes the earlier versions of these tasks that have a whole successor and no hold.
-    pub async fn retire_earlier(self, tasks: &[TaskId]) {
+    #[dfnode_base::compiled_once]
+    pub async fn retire_earlier(&self, tasks: &[TaskId]) {
         for &task in tasks {
             if self
                 .store()
@@ -150,7 +152,7 @@ impl<'a> Hooks<'a> {
     /// `url` in the spelling and with the endpoint that a download would give it.
     pub async fn normalized(self, url: &Url) -> Url {
         let settings = self.0.ops.settings.borrow().of_sources();
-        Box::pin(self.0.ops.sources.name(settings, url)).await
+        self.0.ops.sources.name(settings, url).await
     }
 
     /// Describes those of a few tasks that the node knows.
@@ -176,7 +178,8 @@ impl<'a> Hooks<'a> {
     ///
     /// # Errors
     /// If no peer has it, it does not fit, or it is blocked.
-    pub async fn replicate(self, replica: Replica) -> Result<(), GetError> {
+    #[dfnode_base::compiled_once]
+    pub async fn replicate(&self, replica: Replica) -> Result<(), GetError> {
         let command = |reply| Command::Replicate(Box::new(replica), reply);
         let outcome = self.0.ops.ask_driver(command).await;
         outcome.unwrap_or(Err(GetError::Cancelled))
@@ -187,8 +190,9 @@ impl<'a> Hooks<'a> {
     ///
     /// # Errors
     /// If it is no readable regular file, changes meanwhile, or does not fit.
+    #[dfnode_base::compiled_once]
     pub async fn offer_share(
-        self,
+        &self,
         file: Arc<Descriptor>,
         key: Option<Key>,
     ) -> Result<Offered, OpError> {
@@ -197,7 +201,8 @@ impl<'a> Hooks<'a> {
     }
 
     /// The task of a URL, as a download would name it.
-    pub async fn task_of(self, mut name: TaskName) -> Option<TaskId> {
+    #[dfnode_base::compiled_once]
+    pub async fn task_of(&self, mut name: TaskName) -> Option<TaskId> {
         self.0.ops.normalize(&mut name).await;
         self.0.ops.host_local.localise_name(&mut name).await;
         let command = |reply| Command::Name(name, reply);
@@ -221,7 +226,7 @@ impl<'a> Hooks<'a> {
     /// The request of the user `uid` with the URL and the credential that its source would get.
     pub async fn as_sent(self, uid: u32, request: Fetch) -> Option<Fetch> {
         let settings = self.0.ops.settings.borrow().of_sources();
-        Box::pin(self.0.ops.sources.directed(settings, uid, request)).await
+        self.0.ops.sources.directed(settings, uid, request).await
     }
 
     /// The notes on this host.
@@ -230,7 +235,8 @@ impl<'a> Hooks<'a> {
     }
 
     /// Gives notes the form in which a job carries them.
-    pub async fn for_job(self, topic: &Url, notes: Vec<(String, Note)>) -> Vec<JobNote> {
+    #[dfnode_base::compiled_once]
+    pub async fn for_job(&self, topic: &Url, notes: Vec<(String, Note)>) -> Vec<JobNote> {
         let topic = ops::Topic::here(&self.0.ops, topic).await;
         let carried = |(name, note): (String, Note)| JobNote::new(&topic.name(&name), note);
         notes.into_iter().map(carried).collect()
@@ -238,8 +244,9 @@ impl<'a> Hooks<'a> {
 
     /// Says of each file whether a cache has all of one of its tasks. That is `None` if the file was not found, but some
     /// members were not asked, have not answered, or are too old to tell.
+    #[dfnode_base::compiled_once]
     pub async fn find_files(
-        self,
+        &self,
         topic: &Url,
         files: &[Vec<ops::Sought>],
         asks_members: bool,
@@ -258,7 +265,8 @@ impl<'a> Hooks<'a> {
     }
 
     /// The notes of the authorities that hold the content of `task`, all of which the caller has just downloaded.
-    pub async fn proofs(self, task: TaskId, with_supplier: bool) -> Vec<JobNote> {
+    #[dfnode_base::compiled_once]
+    pub async fn proofs(&self, task: TaskId, with_supplier: bool) -> Vec<JobNote> {
         let stored = self.store().and_then(|store| store.summary(task));
         match stored.and_then(|stored| crate::proofs::of(&stored, with_supplier)) {
             Some((topic, notes)) => self.for_job(&topic, notes).await,
@@ -267,13 +275,15 @@ impl<'a> Hooks<'a> {
     }
 
     /// Whether `who` may know that the bytes of each of these tasks are here. That says nothing about their URLs.
-    pub async fn may_see(self, who: Principal, tasks: Vec<TaskId>) -> bool {
+    #[dfnode_base::compiled_once]
+    pub async fn may_see(&self, who: Principal, tasks: Vec<TaskId>) -> bool {
         let command = |reply| Command::MaySee(who, tasks, reply);
         self.0.ops.ask_driver(command).await.unwrap_or(false)
     }
 
     /// Fails the downloads that the policy blocks.
-    pub async fn end_blocked_downloads(self) {
+    #[dfnode_base::compiled_once]
+    pub async fn end_blocked_downloads(&self) {
         self.send(Command::EndBlocked).await;
     }
 
@@ -308,7 +318,8 @@ impl<'a> Hooks<'a> {
     ///
     /// # Errors
     /// If the task is unknown or in use, or the node is stopping.
-    pub async fn remove(self, who: Principal, task: TaskId) -> Result<u64, RemoveError> {
+    #[dfnode_base::compiled_once]
+    pub async fn remove(&self, who: Principal, task: TaskId) -> Result<u64, RemoveError> {
         let outcome = self.0.call(who, ops::Remove(TaskName::Id(task))).await;
         let outcome = outcome.map_err(|error| RemoveError::Internal {
             what: error.message,
@@ -325,8 +336,9 @@ impl<'a> Hooks<'a> {
     ///
     /// # Errors
     /// If the node is stopping.
+    #[dfnode_base::compiled_once]
     pub async fn remove_copies(
-        self,
+        &self,
         copies: RemoveCopies,
         until_ms: u64,
     ) -> Result<Removed, OpError> {
@@ -385,7 +397,8 @@ impl Mesh<'_> {
     }
 
     /// Connects to another member. Returns `None` if that fails. The caller limits the time.
-    pub async fn connect(self, member: &Member) -> Option<Connected> {
+    #[dfnode_base::compiled_once]
+    pub async fn connect(&self, member: &Member) -> Option<Connected> {
         let transport = self.0.ops.ask_driver(Command::Transport).await.ok()?;
         let opening = Box::pin(requests::open(&transport, member.peer, &member.addrs));
         opening.await.ok().map(Connected)

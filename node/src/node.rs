@@ -146,7 +146,7 @@ impl Node {
     pub async fn start_with(config: Config, options: StartOptions) -> Result<Self, StartError> {
         let cache = config.data.join(CACHE_FOLDER);
         for _ in 0..full_disk::MAX_REMOVED_FILES {
-            match Box::pin(Self::begin(config.clone(), &options)).await {
+            match Self::begin(config.clone(), &options).await {
                 // Some file systems need free space even to open a file, so evict from the cache and retry.
                 Err(error)
                     if full_disk::can_cache_make_room(&error, &cache)
@@ -154,7 +154,7 @@ impl Node {
                 outcome => return outcome,
             }
         }
-        Box::pin(Self::begin(config, &options)).await
+        Self::begin(config, &options).await
     }
 
     /// Empties the cache in the data folder of a node that will not run again.
@@ -166,6 +166,7 @@ impl Node {
         clear(&data.join(CACHE_FOLDER))
     }
 
+    #[dfnode_base::compiled_once(Sync)]
     async fn begin(config: Config, options: &StartOptions) -> Result<Self, StartError> {
         let now = Clock::now();
         let resources = Resources::open(&config, options)?;
@@ -307,6 +308,7 @@ impl Node {
         self.end().await;
     }
 
+    #[dfnode_base::compiled_once(Sync)]
     async fn end(&self) {
         self.stop.cancel();
         self.transport.shutdown().await;

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::private_file;
 use dfnode_gossip::{MAX_ZONE_BYTES, Zone};
 use dfnode_node::Handle;
 use dfnode_node::discovery::JoinTarget;
 use serde::Deserialize;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::Handle;
 use sd_notify::NotifyState;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::warn;
 

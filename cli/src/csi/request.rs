@@ -44,7 +44,7 @@ pub(super) async fn read(
             "volumeAttributes needs a `source` such as hf://OWNER/MODEL, s3://BUCKET/FOLDER/ or dfnode://NAME; an image cannot be mounted",
         )
     })?;
-    let applied = Box::pin(apply_secret(&url, &call.secrets)).await;
+    let applied = apply_secret(&url, &call.secrets).await;
     let source = match applied.map_err(Status::invalid)? {
         (url, Some(auth)) => Fetch::new(url).with_auth(auth),
         (url, None) => Fetch::new(url),

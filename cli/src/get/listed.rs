@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::notes::is_of_nothing;
 use dfnode_content::destination::Destination;
 use dfnode_node::get::{Fetch, GetError, GetSummary};
@@ -17,7 +18,6 @@ use dfnode_node::ops::Meaning;
 use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES, is_hash};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Entry, check_scheme};
-use tokio::task::spawn_blocking;
 
 use super::listing;
 use super::shared::Shared;

@@ -1,13 +1,13 @@
 //! Lists folders as the user of a command: through the node or a helper, or on this host.
 
 use anyhow::anyhow;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::{Access, Selection, local};
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_node::ops::{Inspect, Inspection, ListFolder, Meaning, Page, Recall};
 use dfnode_source::hubs::Place;
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Pause, Redacted};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use url::Url;
 

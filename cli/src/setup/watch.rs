@@ -5,11 +5,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_engines::inspect::Survey;
 use dfnode_engines::{Plan, apply, probe, report};
 use tokio::net::lookup_host;
 use tokio::runtime::Builder;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::pull_test::PullTest;

@@ -43,6 +43,7 @@ impl Steering {
     ///
     /// # Errors
     /// If the node's key cannot be read again.
+    #[dfnode_base::compiled_once]
     pub async fn start(
         saved: Saved,
         config: Config,

@@ -74,6 +74,7 @@ impl Helper {
     ///
     /// # Errors
     /// If the program fails, or a line is malformed.
+    #[dfnode_base::compiled_once]
     pub async fn list(&self, folder: &Url) -> Result<Page, SourceFailure> {
         let text = link::outcome(
             self.run(&["list", folder.as_str()], MAX_LISTING_BYTES)

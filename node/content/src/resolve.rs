@@ -178,7 +178,7 @@ impl File {
     pub async fn request(&self) -> Result<Fetch, GetError> {
         match &self.source {
             Source::Url(base) | Source::Listed(base, _) => Ok(moved(base, self.entry.url.clone())),
-            Source::Image(_, reader, part) => Ok(Box::pin(reader.request(part)).await?.0),
+            Source::Image(_, reader, part) => Ok(reader.request(part).await?.0),
         }
     }
 }
@@ -201,7 +201,7 @@ pub async fn resolve<A: Access>(
             folder(access.request(url)?, selection, access).await
         }
         Target::Image(name) => {
-            let reading = Box::pin(image(name, access.image(name)?, &selection.platforms));
+            let reading = image(name, access.image(name)?, &selection.platforms);
             let contents = reading.await;
             contents.map_err(|error| access.failed(name.to_string(), error))
         }
@@ -252,6 +252,7 @@ async fn folder<A: Access>(
     })
 }
 
+#[dfnode_base::compiled_once]
 async fn image(
     name: &ImageName,
     reader: ImageReader,

@@ -197,6 +197,7 @@ impl HttpClient {
         }
     }
 
+    #[dfnode_base::compiled_once]
     async fn send_to(
         &self,
         origin: Origin,
@@ -291,12 +292,13 @@ impl HttpClient {
     ) -> BoxFuture<'a, Result<Connection, HttpError>> {
         Box::pin(async move {
             let began = Instant::now();
-            let dialed = Box::pin(self.dialer().dial_origin(origin, self.trust())).await?;
+            let dialed = self.dialer().dial_origin(origin, self.trust()).await?;
             self.greet(origin, dialed, began, request).await
         })
     }
 
     /// Starts TLS and HTTP on a connection whose dialling `began` then.
+    #[dfnode_base::compiled_once]
     async fn greet(
         &self,
         origin: &Origin,

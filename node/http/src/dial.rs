@@ -208,6 +208,7 @@ impl Dialer {
     }
 
     /// Opens a raw byte stream to `authority`. `trust` verifies an `https://` upstream proxy.
+    #[dfnode_base::compiled_once]
     pub(super) async fn open(
         &self,
         authority: &Authority,
@@ -240,6 +241,7 @@ impl Dialer {
 
     /// Opens a connection for requests to `origin`. An upstream proxy forwards plain HTTP request by request, because
     /// many allow CONNECT only to port 443.
+    #[dfnode_base::compiled_once]
     pub(super) async fn dial_origin(
         &self,
         origin: &Origin,
@@ -332,6 +334,7 @@ impl Dialer {
         DialError::Silent(authority.to_string(), self.config.connect_limit)
     }
 
+    #[dfnode_base::compiled_once]
     async fn reach(
         &self,
         authority: &Authority,
@@ -352,6 +355,7 @@ impl Dialer {
         connected
     }
 
+    #[dfnode_base::compiled_once]
     async fn resolve(
         &self,
         authority: &Authority,

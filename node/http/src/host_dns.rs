@@ -82,6 +82,7 @@ pub(super) async fn find(
 }
 
 /// Whether this is a pod of the chart, and the cluster's DNS does not work.
+#[dfnode_base::compiled_once]
 pub async fn lacks_cluster_dns() -> bool {
     static NAMES: LazyLock<Names> = LazyLock::new(Names::default);
     *IS_IN_POD && is_cluster_dns_down(&NAMES).await

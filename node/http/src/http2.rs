@@ -36,6 +36,7 @@ impl Http2Link {
     ///
     /// # Errors
     /// See [`HttpError`].
+    #[dfnode_base::compiled_once]
     pub async fn send(
         &self,
         client: &HttpClient,

@@ -215,6 +215,7 @@ impl Source {
     /// # Errors
     /// If the source fails, or has no listing there.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn list(
         &self,
         request: &ReadRequest,
@@ -229,6 +230,7 @@ impl Source {
     /// # Errors
     /// If the source fails, refuses the caller, or has no such file.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn inspect(&self, request: &ReadRequest) -> Result<Inspection, SourceFailure> {
         let requester = self.requester(request)?;
         Box::pin(Inspection::of(&requester)).await

@@ -54,6 +54,7 @@ impl<'a> Requester<'a> {
     }
 
     /// Sends a request to `url`, which must belong to the caller's source.
+    #[dfnode_base::compiled_once]
     pub(crate) async fn ask(
         &self,
         method: Method,
@@ -130,6 +131,7 @@ impl<'a> Requester<'a> {
     }
 
     /// Reads the response to a request for `asked`.
+    #[dfnode_base::compiled_once]
     pub(crate) async fn document(
         &self,
         mut answer: FinalResponse,

@@ -53,6 +53,7 @@ pub(super) struct Hop {
 }
 
 /// Sends a request with `extra` headers, following redirects.
+#[dfnode_base::compiled_once]
 pub(super) async fn send(
     client: &Client,
     patience: Patience,

@@ -8,10 +8,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::{ambient, private_file};
 use dfnode_transport::discovery::{JoinFile, JoinTarget};
 use tokio::sync::{Mutex, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
 pub(crate) use self::hosts::ClusterView;

@@ -296,6 +296,7 @@ impl Client {
         read_reply(&mut self.channel).await
     }
 
+    #[dfnode_base::compiled_once(Sync)]
     async fn send(&mut self, request: &Request) -> Result<(), ClientError> {
         let frame = encode(request, MAX_REQUEST_BYTES).ok_or(ClientError::TooLong)?;
         timeout(RESPONSE_TIMEOUT, self.channel.write(&frame, None))
@@ -306,6 +307,7 @@ impl Client {
 }
 
 /// Connects without blocking, because the listen backlog of a suspended node stays full.
+#[dfnode_base::compiled_once(Sync)]
 async fn connect(path: &Path) -> io::Result<UnixStream> {
     let dial = async {
         loop {
@@ -339,6 +341,7 @@ fn not_connected(error: io::Error) -> ClientError {
     }
 }
 
+#[dfnode_base::compiled_once(Sync)]
 async fn read_reply(channel: &mut Channel) -> Result<Reply, ClientError> {
     let body = timeout(RESPONSE_TIMEOUT, channel.read(MAX_REPLY_BYTES))
         .await

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_store::{Portion, Store};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// How often a tight disk is measured. The cache's copy of a layer must go before containerd has unpacked its own, or the

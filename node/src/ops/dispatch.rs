@@ -85,7 +85,7 @@ impl Operations {
     pub(crate) async fn normalize(&self, name: &mut TaskName) {
         if let TaskName::Url { url, .. } = name {
             let settings = self.settings.borrow().of_sources();
-            *url = Box::pin(self.sources.name(settings, url)).await;
+            *url = self.sources.name(settings, url).await;
         }
     }
 }

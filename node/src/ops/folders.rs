@@ -50,11 +50,11 @@ pub(super) async fn inspect(
     Inspect { request }: Inspect,
 ) -> Result<Result<Inspection, GetError>, OpError> {
     let settings = node.settings.borrow().of_sources();
-    let url = Box::pin(node.sources.name(settings.clone(), &request.url)).await;
+    let url = node.sources.name(settings.clone(), &request.url).await;
     if let Err(blocked) = node.policy.check_url(&url) {
         return Ok(Err(blocked.into()));
     }
-    Ok(Box::pin(node.sources.inspect(settings, uid_of(who), request)).await)
+    Ok(node.sources.inspect(settings, uid_of(who), request).await)
 }
 
 pub(super) async fn recall(
@@ -94,7 +94,7 @@ pub(super) async fn list(
         Err(_) => {}
     }
     if let (Ok(page), Some(observer)) = (&listed, node.observer.get())
-        && let Some(request) = Box::pin(node.sources.directed(settings, uid, request)).await
+        && let Some(request) = node.sources.directed(settings, uid, request).await
     {
         observer.listed(Some(uid), request, cursor, page).await;
     }

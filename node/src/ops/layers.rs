@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use dfnode_api::get::Role;
 use dfnode_api::principal::Principal;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_store::Store;
 use dfnode_store::containerd::{Layers, Scanner};
 use dfnode_store::outside::{HashedFile, OfferError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tracing::{debug, info};
 
 use super::dispatch::Operations;

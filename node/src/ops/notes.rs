@@ -187,6 +187,7 @@ impl<'a> Topic<'a> {
     }
 
     /// Returns the notes of each name.
+    #[dfnode_base::compiled_once]
     pub(crate) async fn find(&self, names: &[String], reach: Reach) -> Vec<Found> {
         let names: Vec<_> = names.iter().map(|name| self.name(name)).collect();
         let mut found: Vec<_> = names
@@ -220,6 +221,7 @@ impl<'a> Topic<'a> {
     }
 
     /// Finds out which members are silent, so that the next searches do not wait for them.
+    #[dfnode_base::compiled_once]
     pub(crate) async fn find_silent(&self) {
         let (Some(transport), Ok(call)) = (&self.transport, Call::of(&FindNotes(Vec::new())))
         else {
@@ -237,6 +239,7 @@ impl<'a> Topic<'a> {
     }
 
     /// See [`Hooks::find_files`](crate::hooks::Hooks::find_files).
+    #[dfnode_base::compiled_once]
     pub(crate) async fn find_files(&self, files: &[Vec<Sought>]) -> Vec<Option<bool>> {
         let mut lacking = BTreeSet::new();
         let mut sought = Vec::new();
@@ -309,6 +312,7 @@ impl<'a> Topic<'a> {
     }
 
     /// Writes this host's notes, and sends the keepers those that travel and have no age yet.
+    #[dfnode_base::compiled_once]
     pub(crate) async fn write(&self, notes: Vec<(String, Note)>) {
         let mut news = Vec::new();
         for (name, note) in notes {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::plain;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
 use dfnode_base::limits::Limiter;
 use dfnode_source::share::{Address, Key};
@@ -18,7 +19,6 @@ use dfnode_store::{Against, Store, UnsavedHold};
 use dfnode_tracker::{Digest, TaskId};
 use rustix::fs::{Access, MemfdFlags, access, memfd_create};
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 

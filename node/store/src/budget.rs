@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tokio::task::spawn_blocking;
+use dfnode_base::blocking::spawn_blocking;
 
 use crate::catalog::Catalog;
 use crate::entry::Entry;

@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dfnode_base::ambient;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_tracker::{Digest, MAX_SMALL_FILE_BYTES, TaskId};
 use rustix::fs::{Mode, OFlags, open};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
@@ -121,6 +121,7 @@ impl Scanner {
 
     /// Waits for the next layer that matches its digest and is not offered yet. Without a root, it ends the references to
     /// containerd's files and returns `None`.
+    #[dfnode_base::compiled_once]
     pub async fn next(&mut self) -> Option<HashedFile> {
         loop {
             if let Some(file) = self.next_of_scan().await {

@@ -6,8 +6,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
-use tokio::task::spawn_blocking;
 
 use super::Store;
 use super::inner::Inner;
@@ -60,6 +60,7 @@ impl Handover {
     }
 
     /// Call this before the client gets `bytes`, wherever they come from. On a crowded disk, idle files leave first.
+    #[dfnode_base::compiled_once]
     pub async fn make_way(&self, bytes: u64) {
         let Some(store) = self.store.upgrade() else {
             return;

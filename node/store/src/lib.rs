@@ -62,10 +62,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 
 pub use self::about::About;
 pub use self::backlog::StoredTasks;

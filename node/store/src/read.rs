@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use super::entry::{BlockLocation, Opening};
 use super::files::is_unusable;

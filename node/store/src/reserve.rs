@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::eviction::Standing;
 use dfnode_tracker::{Meta, TaskId};
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::entry::Opening;

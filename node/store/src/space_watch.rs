@@ -3,8 +3,8 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::inner::Inner;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::Store;

@@ -24,6 +24,7 @@ const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Shared {
     /// Accepts connections and checks links until the transport stops.
+    #[dfnode_base::compiled_once(Sync)]
     pub(super) async fn serve(self: Arc<Self>) {
         let _ends = self.ended.clone().drop_guard();
         let mut sweep = interval(SWEEP_INTERVAL);

@@ -88,6 +88,7 @@ impl ConnectError {
 }
 
 /// Returns the open link to `expect`, or the first link that one of `addrs` leads to.
+#[dfnode_base::compiled_once(Sync)]
 pub(super) async fn connect(
     shared: &Arc<Shared>,
     addrs: &[SocketAddr],

@@ -165,6 +165,7 @@ fn encode(request: &impl Serialize) -> Result<Vec<u8>, RequestError> {
     request.ok_or(RequestError::Malformed)
 }
 
+#[dfnode_base::compiled_once(Sync)]
 pub(crate) async fn connect(
     shared: &Shared,
     peer: PeerId,

@@ -67,7 +67,7 @@ pub(crate) async fn serve(
     // The client would follow it past the check, and the node may have failed because the file there is wrong.
     if described.is_some()
         && answer.status().is_redirection()
-        && let Ok(last) = Box::pin(redirect::send(&shared.client, &site.origin, copy(&asked))).await
+        && let Ok(last) = redirect::send(&shared.client, &site.origin, copy(&asked)).await
         && last.answer.status().is_success()
     {
         answer = relay::respond(shared, Ok(last.answer), None);

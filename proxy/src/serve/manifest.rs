@@ -47,7 +47,7 @@ pub(crate) async fn serve(
     // resolved first, because its digest may be blocked.
     let relaying = async {
         sleep(2 * Wait::LATE).await;
-        let answer = Box::pin(shared.client.send(origin, copy(request), None)).await;
+        let answer = shared.client.send(origin, copy(request), None).await;
         answer.ok().filter(|answer| answer.status().is_success())
     };
     let fetched = select! {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::Selection;
 use dfnode_node::get::{CacheFile, GetSummary, SourcePolicy};
 use dfnode_source::hubs::{Place, is_hash};
-use tokio::task::spawn_blocking;
 
 use super::{Attempt, Session};
 use crate::checksum::Checksum;

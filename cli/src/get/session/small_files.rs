@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::get::{Fetch, GetEvent, SourcePolicy};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use url::Url;
 

@@ -9,10 +9,10 @@
 
 use std::ops::Range;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_store::outside::{Descriptor, Fallback, Invitation, Placement};
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 
 use super::download::merge_runs;
 

@@ -57,7 +57,7 @@ impl Refusals {
             Ok(page) => page,
             Err(SourceFailure::Refused { .. }) => return Some(true),
             Err(SourceFailure::NotFound) => {
-                let is_down = Box::pin(source.is_hub_replaced(&read, top)).await;
+                let is_down = source.is_hub_replaced(&read, top).await;
                 return (!is_down).then_some(true);
             }
             Err(_) => return None,
@@ -78,7 +78,7 @@ impl Refusals {
             max_age: Duration::ZERO,
             wants_details: false,
         };
-        let is_refused = match Box::pin(source.describe(&read, &file, question)).await {
+        let is_refused = match source.describe(&read, &file, question).await {
             Ok(_) | Err(SourceFailure::NotFound) => false,
             Err(SourceFailure::Refused { .. }) => true,
             Err(_) => return None,

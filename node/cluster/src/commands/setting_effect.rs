@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::store::disk_bytes;
 use dfnode_record::Entry;
@@ -11,7 +12,6 @@ use dfnode_view::{Names, Text, counted};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use super::report::take;

@@ -402,7 +402,8 @@ async fn replicate(
         Held::Bytes(bytes) => Some(bytes),
         Held::Other => Some(jobs.cx.node.hooks().store()?.summary(file.task)?.bytes),
     };
-    let copying = Box::pin(jobs.cx.node.hooks().replicate(replica));
+    let hooks = jobs.cx.node.hooks();
+    let copying = hooks.replicate(replica);
     tokio::select! {
         biased;
         () = another_version(jobs, file), if offered.is_none() && !follows(job, file) => Err(GetError::Changed),

@@ -193,7 +193,7 @@ impl Found {
         let Some(subject) = Subject::of(contents, sent) else {
             return Ok(key);
         };
-        let asking = || timeout(PUBLIC_TIMEOUT, Box::pin(subject.is_private(&jobs.notes)));
+        let asking = || timeout(PUBLIC_TIMEOUT, subject.is_private(&jobs.notes));
         if request.pin && asking().await == Ok(Some(true)) {
             let advice = match target {
                 Target::Image(_) => "; see the setting outage-pulls",

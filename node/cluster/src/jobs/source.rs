@@ -184,9 +184,9 @@ impl JobSource {
         let reads = stream::iter(reads)
             .buffer_unordered(FILES_AT_ONCE)
             .try_collect();
-        let noting = Box::pin(of_listings(&jobs.notes, &mut subjects));
+        let noting = of_listings(&jobs.notes, &mut subjects);
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
-        noted.extend(Box::pin(of_read(&jobs.notes, &subjects)).await);
+        noted.extend(of_read(&jobs.notes, &subjects).await);
         let is_exact = subjects.iter().any(Subject::has_exact_listing);
         self.has_exact_listing.store(is_exact, Ordering::Relaxed);
         self.known.lock().notes.extend(noted);

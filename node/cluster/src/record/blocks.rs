@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskName};
@@ -11,7 +12,6 @@ use dfnode_node::ops::Principal;
 use dfnode_node::store::TaskSummary;
 use dfnode_record::Entry;
 use dfnode_source::is_web;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use url::Url;
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use dfnode_base::ambient::seed;
 use dfnode_base::backoff::Backoff;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_gossip::PeerId;
 use dfnode_node::ops::{OpError, Principal};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use super::RecordStore;

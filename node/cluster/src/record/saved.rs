@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use dfnode_api::policy::Policy;
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::{private_file, text};
 use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_record::{Entry, PublicKey, Record};
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::entries::block;

@@ -11,6 +11,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::identity::Identity;
 use dfnode_record::{Applied, Budget, Draft, Entry, PublicKey, Record, Signer};
@@ -19,7 +20,6 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tracing::warn;
 

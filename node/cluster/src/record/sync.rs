@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::{self, Clock};
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_gossip::PeerId;
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::{Warning, WarningKind};
@@ -11,7 +12,6 @@ use dfnode_record::{Budget, Hint, Output, Page, Pull, Spreader};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
 use super::RecordStore;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::private_file;
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use tracing::debug;
 
 use crate::entries::share::Share;

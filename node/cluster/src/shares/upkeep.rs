@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::get::{Caller, RemoveError, RemoveRequest, TaskName};
 use dfnode_node::hooks::HoldKind;
 use dfnode_node::store::Store;
 use dfnode_record::{SHARE_PREFIX, Signer as _, shares_of};
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::Shares;

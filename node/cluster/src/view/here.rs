@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::get::Status;
 use dfnode_view::content::{Page, Query, Unnamed};
 use dfnode_view::downloads::State;
 use dfnode_view::hosts::{Cache, Load};
 use dfnode_view::traffic::Ledger;
 use dfnode_view::{Names, Question, Summary};
-use tokio::task::spawn_blocking;
 
 use super::runs::{Runs, Sight};
 use super::{View, inventory, members, problems};

@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::private_file;
 use dfnode_node::Handle;
 use dfnode_node::get::Status;
 use dfnode_view::traffic::{Ledger, Span};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 

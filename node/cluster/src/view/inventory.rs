@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_api::names::{Audience, Confidential};
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
 use dfnode_view::content::{File, Kind, Version};
-use tokio::task::spawn_blocking;
 
 use super::View;
 use super::names::{self, Address, is_public_image, kind_of};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dfnode_api::policy::plain;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::text::read_bytes;
 use dfnode_content::share::{List, MAX_LIST_BYTES, on_disk};
 use dfnode_content::{Access, Contents, Selection, Target, resolve};
@@ -16,7 +17,6 @@ use dfnode_node::ops::{ListFolder, OpError, Principal, Recall};
 use dfnode_source::share::{Address, Target as ShareTarget};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
-use tokio::task::spawn_blocking;
 use url::Url;
 
 use super::download::{self, Progress};

@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::Handle;
 use dfnode_node::get::Caller;
 use dfnode_node::hooks::{Hold, HoldError, HoldKind, Keeping};
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::layout::{Layout, NAME_DIGITS};

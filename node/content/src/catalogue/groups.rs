@@ -106,12 +106,14 @@ fn covers(key: &str, name: &str) -> bool {
 
 impl Catalogue {
     /// Reads all images and models, and `with_folders` the folders. That takes time in proportion to their files.
+    #[dfnode_base::compiled_once]
     pub async fn groups(&self, with_folders: bool) -> Vec<Group> {
         self.with_disk(move |shelf, store| groups(shelf, store, with_folders))
             .await
     }
 
     /// The cached tasks of a target, whoever fetched them and from whichever endpoint.
+    #[dfnode_base::compiled_once]
     pub async fn tasks_of(&self, target: &Target) -> BTreeSet<TaskId> {
         let (target, key) = (target.clone(), target.key());
         self.with_disk(move |shelf, store| {
@@ -162,6 +164,7 @@ impl Catalogue {
 
     /// Returns those of `tasks` that another image or model needs, each with the name of that image or model. An image
     /// or model is left out if `target` names any part of it.
+    #[dfnode_base::compiled_once]
     pub async fn needed_by_others(
         &self,
         target: &Target,
@@ -190,6 +193,7 @@ impl Catalogue {
     }
 
     /// Forgets an image or a model that was removed, so that it does not count as needing the files that others kept.
+    #[dfnode_base::compiled_once]
     pub async fn forget(&self, target: &Target) {
         if let Target::Image(name) = target.clone() {
             self.with_disk(move |shelf, _| marks::put_removal(shelf, &name).ok())
@@ -216,6 +220,7 @@ impl Catalogue {
     }
 
     /// The digests or commits that a tag or branch stood for, the newest first. A hub that a user chose does not count.
+    #[dfnode_base::compiled_once]
     pub async fn versions_of(&self, target: &Target) -> Vec<String> {
         let name = target.top();
         let mut entries = self.with_disk(move |shelf, _| shelf.named(&name)).await;

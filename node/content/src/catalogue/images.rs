@@ -33,6 +33,7 @@ const MAX_MANIFESTS: usize = 256;
 impl Catalogue {
     /// Remembers that a registry answered `request` with the manifest `digest`, which has these verified `bytes`.
     /// An answer from the notes is not confirmed, and moves no tag.
+    #[dfnode_base::compiled_once]
     pub async fn saw_manifest(
         &self,
         origin: &Origin,
@@ -96,6 +97,7 @@ impl Catalogue {
     }
 
     /// Whether the repository of `name` has given an image without a login.
+    #[dfnode_base::compiled_once]
     pub async fn is_public(&self, name: &ImageName) -> bool {
         let name = name.clone();
         self.with_disk(move |shelf, _| is_public(shelf, &name))
@@ -103,6 +105,7 @@ impl Catalogue {
     }
 
     /// The digests of the manifests for this host's platform, if `name` is known to be an index.
+    #[dfnode_base::compiled_once]
     pub async fn own_manifests(&self, name: ImageName) -> Option<Vec<String>> {
         self.with_disk(move |shelf, _| {
             let mut items = listing(shelf, &by_digest(shelf, &name)?)?;
@@ -137,6 +140,7 @@ impl Catalogue {
     }
 
     /// Enters the cached manifests that have no entry, such as those of an older release. `notes` know their tags.
+    #[dfnode_base::compiled_once]
     pub async fn adopt_images(&self, notes: Vec<Note>) {
         self.with_disk(move |shelf, store| {
             let mut adopted = BTreeSet::new();

@@ -84,6 +84,7 @@ impl Observer for Catalogue {
 
 impl Catalogue {
     /// Remembers the paths of all files that a hub has named to a client of the proxy.
+    #[dfnode_base::compiled_once]
     pub async fn saw_paths(&self, request: Fetch, page: &Page) {
         self.saw_page(Form::Paths, None, request, None, page).await;
     }
@@ -175,6 +176,7 @@ impl Catalogue {
 
     /// Remembers the names of a job that began at `unix_ms`. The files of an image are known once its manifests are here.
     /// A job that `has_ended` brings back nothing that was removed since.
+    #[dfnode_base::compiled_once]
     pub async fn saw_job(
         &self,
         names: Vec<Resolved>,

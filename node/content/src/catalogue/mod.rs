@@ -56,10 +56,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::Handle;
 use dfnode_node::hooks::Local;
 use dfnode_node::store::Store;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 

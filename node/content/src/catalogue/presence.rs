@@ -23,6 +23,7 @@ const MAX_CANDIDATES: usize = 256;
 
 /// Looks for `target` on behalf of `who`. A `user` of this host also has the names that it has resolved for itself.
 /// A tag, branch or folder counts only if it was resolved `since` that time.
+#[dfnode_base::compiled_once]
 pub async fn look_for(
     node: &Handle,
     (who, user): (Principal, u32),

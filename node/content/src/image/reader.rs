@@ -93,6 +93,7 @@ impl ImageReader {
     ///
     /// # Errors
     /// If the registry fails or refuses, or the image is unusable.
+    #[dfnode_base::compiled_once]
     pub async fn parts(&self, platforms: &[String]) -> Result<Vec<Part>, GetError> {
         let own = [own_platform()];
         let platforms = if platforms.is_empty() {
@@ -140,6 +141,7 @@ impl ImageReader {
     ///
     /// # Errors
     /// If the registry fails or refuses.
+    #[dfnode_base::compiled_once]
     pub async fn digests(&self) -> Result<Vec<String>, GetError> {
         let target = format!("{}/manifests/{}", self.name.folder, self.name.reference);
         let mut has_logged_in = false;
@@ -207,6 +209,7 @@ impl ImageReader {
     ///
     /// # Errors
     /// If the registry fails or refuses.
+    #[dfnode_base::compiled_once]
     pub async fn request(&self, part: &Part) -> Result<(Fetch, Option<u64>), GetError> {
         let (registries, origin) = (&self.registries, &self.name.origin);
         let target = self.path(part);
@@ -219,7 +222,7 @@ impl ImageReader {
             // A remembered authorization would not show that the token has expired.
             let key = registries.authorizations.key(credential, origin, &target);
             registries.authorizations.remove(key);
-            let verdict = Box::pin(authorize::check(registries, origin, &request, path, key));
+            let verdict = authorize::check(registries, origin, &request, path, key);
             let (source, length) = match verdict.await {
                 Verdict::Allowed { length } => (SourcePolicy::Auto, Some(length)),
                 Verdict::Noted { .. } => (SourcePolicy::Never, None),
@@ -290,11 +293,7 @@ impl ImageReader {
     }
 
     async fn send(&self, request: &Request<()>) -> Result<Response<Body>, GetError> {
-        let sending = Box::pin(redirect::send(
-            &self.registries.client,
-            &self.name.origin,
-            copy(request),
-        ));
+        let sending = redirect::send(&self.registries.client, &self.name.origin, copy(request));
         Ok(sending.await.map_err(failed)?.answer)
     }
 

@@ -66,6 +66,7 @@ struct Search {
 
 impl StoredLogin {
     /// Takes the login for `image` from the first of the usual files that has one.
+    #[dfnode_base::compiled_once]
     pub async fn find(image: &ImageName) -> Self {
         Self::find_in(&usual_files(), image).await
     }

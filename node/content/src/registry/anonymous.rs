@@ -73,6 +73,7 @@ where
 }
 
 /// Like [`fetch_token`], but leaves a silent token server if another upstream can take the `request`.
+#[dfnode_base::compiled_once]
 async fn fetch_token_for(
     client: &Client,
     request: &Request<()>,

@@ -44,6 +44,7 @@ pub enum Verdict {
 /// Authorizes a request from the cache or with the registry. Checks for the same key take turns.
 ///
 /// Redirects are followed, because they may lead to either the blob or a login page.
+#[dfnode_base::compiled_once]
 pub async fn check(
     registries: &Arc<Registries>,
     origin: &Origin,

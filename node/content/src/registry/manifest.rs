@@ -40,6 +40,7 @@ pub enum ManifestError {
 }
 
 /// Returns the verified manifest that `request` names, with the registry's headers.
+#[dfnode_base::compiled_once]
 pub async fn fetch(
     registries: &Arc<Registries>,
     origin: &Origin,

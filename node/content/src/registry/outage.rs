@@ -152,6 +152,7 @@ pub async fn ask(
 }
 
 /// Whether the token server at `url` is down.
+#[dfnode_base::compiled_once]
 async fn has_no_tokens(client: &Client, request: &Request<()>, url: &Url, wait: Wait) -> bool {
     let Some(origin) = Origin::of_url(url) else {
         return false;
@@ -207,6 +208,7 @@ fn observe(
 }
 
 /// Whether the proxy can stand in for some of the images of `origin`.
+#[dfnode_base::compiled_once]
 pub async fn has_notes(registries: &Registries, origin: &Origin) -> bool {
     if registries.images.unnoted.has(origin) {
         return false;
@@ -219,6 +221,7 @@ pub async fn has_notes(registries: &Registries, origin: &Origin) -> bool {
 }
 
 /// The content that answers `request`. The notes of a tag say whether it may be served, and the rule says with which image.
+#[dfnode_base::compiled_once]
 async fn recall(
     registries: &Registries,
     origin: &Origin,
@@ -231,6 +234,7 @@ async fn recall(
 }
 
 /// The image that a tag means, if that is not the one that was noted `last`.
+#[dfnode_base::compiled_once]
 async fn meant_instead(
     registries: &Registries,
     origin: &Origin,
@@ -261,6 +265,7 @@ async fn meant_instead(
     accepts(request.headers(), &content.media_type).then_some(content)
 }
 
+#[dfnode_base::compiled_once]
 async fn noted(
     registries: &Registries,
     origin: &Origin,

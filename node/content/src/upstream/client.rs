@@ -150,6 +150,7 @@ impl Client {
     }
 
     /// Forwards a request without its hop-by-hop headers and returns the response unchanged.
+    #[dfnode_base::compiled_once]
     pub async fn send(
         &self,
         origin: &Origin,
@@ -201,6 +202,7 @@ impl Client {
     }
 
     /// Sends a request on a client's behalf, past any cache, and waits for up to five minutes.
+    #[dfnode_base::compiled_once]
     pub async fn send_in_time(
         &self,
         origin: &Origin,
@@ -217,6 +219,7 @@ impl Client {
     }
 
     /// Starts a download of a resource or range on the node.
+    #[dfnode_base::compiled_once]
     pub async fn download(
         &self,
         mut get: Fetch,

@@ -120,6 +120,7 @@ impl Connections {
     }
 
     /// Checks that its callers may reach `origin`. Every connection is checked again.
+    #[dfnode_base::compiled_once]
     pub async fn check(&self, origin: &Origin) -> Result<(), DialError> {
         self.client.dialer().check(origin, CHECK_LIMIT).await
     }
@@ -130,6 +131,7 @@ impl Connections {
     }
 
     /// Opens a raw byte stream to `authority` for a CONNECT with these headers.
+    #[dfnode_base::compiled_once]
     pub async fn tunnel(
         &self,
         authority: &Authority,
@@ -139,6 +141,7 @@ impl Connections {
     }
 
     /// Checks that `authority` serves TLS with a trusted certificate, and pools the connection.
+    #[dfnode_base::compiled_once]
     pub async fn handshake(&self, authority: &Authority) -> Result<(), UpstreamError> {
         let origin = Origin {
             scheme: Scheme::Https,
@@ -148,12 +151,13 @@ impl Connections {
     }
 
     /// Sends a request whose URI is absolute, over its [`Http2Link`] if it has one.
+    #[dfnode_base::compiled_once]
     pub async fn send(
         &self,
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, UpstreamError> {
         let sent = match request.extensions_mut().remove::<Http2Link>() {
-            Some(link) => Box::pin(link.send(&self.client, request)).await,
+            Some(link) => link.send(&self.client, request).await,
             None => self.client.send(request).await,
         };
         Ok(sent?)

@@ -32,6 +32,7 @@ impl FinalResponse {
 }
 
 /// Sends a request without a body and follows redirects. Each hop has a timeout.
+#[dfnode_base::compiled_once]
 pub async fn send(
     client: &Client,
     origin: &Origin,

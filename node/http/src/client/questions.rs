@@ -35,6 +35,7 @@ impl HttpClient {
 
     /// Returns when something may stand in for the answer to a request for `path`. Run it beside that request.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn lapse(&self, origin: &Origin, path: &str, wait: Wait) -> Lapse {
         let (came, question) = (Instant::now(), question_for(path));
         sleep(FIRST_LOOK).await;
@@ -82,7 +83,7 @@ impl HttpClient {
 
     /// Asks the question, and records an answer. A server that says that it is too busy is alive, but gives `false`.
     async fn gets_answer(self, origin: Origin, question: &'static str) -> bool {
-        let answer = timeout(CONNECT_LIMIT, Box::pin(self.ask(&origin, question))).await;
+        let answer = timeout(CONNECT_LIMIT, self.ask(&origin, question)).await;
         let is_busy = matches!(answer, Ok(Ok(StatusCode::TOO_MANY_REQUESTS)));
         let is_alive = match answer {
             Ok(Ok(status)) => !says_down(status),
@@ -96,6 +97,7 @@ impl HttpClient {
         is_alive && !is_busy
     }
 
+    #[dfnode_base::compiled_once]
     async fn ask(&self, origin: &Origin, question: &str) -> Result<StatusCode, HttpError> {
         let reached = |stage| {
             self.health()

@@ -15,6 +15,7 @@ impl Source {
     /// # Errors
     /// If the source fails or refuses, or the request's allowlist forbids a hop.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn reach(&self, request: &ReadRequest) -> Result<Option<VersionId>, SourceFailure> {
         let endpoint = endpoint_of(&request.what.url)?;
         let requester = self.requester(request)?;

@@ -112,6 +112,7 @@ impl Source {
     /// # Errors
     /// If the hub fails, refuses the caller, or has no such file.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn describe(
         &self,
         request: &ReadRequest,
@@ -141,6 +142,7 @@ impl Source {
     /// # Errors
     /// If the hub fails, refuses the caller, or has no such file.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn head_at_hub(
         &self,
         request: &ReadRequest,
@@ -158,6 +160,7 @@ impl Source {
     /// # Errors
     /// If the hub fails, refuses the caller, or has no such repository.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn with_owner(
         &self,
         request: &ReadRequest,
@@ -169,6 +172,7 @@ impl Source {
 
     /// Whether something else than the hub answers at its address, so that a 404 says nothing about `place`.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn is_hub_replaced(&self, request: &ReadRequest, place: &Place) -> bool {
         let (Hub::HuggingFace, Ok(requester)) = (place.hub, self.requester(request)) else {
             return false;
@@ -184,6 +188,7 @@ impl Source {
     /// # Errors
     /// If the content is wrong.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once]
     pub async fn verify(
         &self,
         request: &ReadRequest,

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_base::{Warning, WarningKind};
 use dfnode_gossip::PeerId;
@@ -19,7 +20,6 @@ use futures::future::join_all;
 use hyper::header::HeaderValue;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use url::Url;
@@ -90,6 +90,7 @@ impl Parents {
     }
 
     /// Checks the parents from now on. Only a check ends a parent's failure.
+    #[dfnode_base::compiled_once]
     pub async fn keep_checking(&self) {
         join_all(self.nodes.iter().map(|it| self.keep_checking_one(it))).await;
     }

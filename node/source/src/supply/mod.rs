@@ -8,10 +8,10 @@ pub mod helper;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_tracker::{SourceFailure, VersionId};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use url::Url;
 
 use self::file::OpenFile;
@@ -45,6 +45,7 @@ impl Supply {
     ///
     /// # Errors
     /// If it is no such file.
+    #[dfnode_base::compiled_once]
     pub async fn file(
         descriptor: Arc<Descriptor>,
         url: &Url,
@@ -60,6 +61,7 @@ impl Supply {
     ///
     /// # Errors
     /// If `descriptor` is no socket, or the program refuses the caller.
+    #[dfnode_base::compiled_once]
     pub async fn helper(
         descriptor: Arc<Descriptor>,
         url: &Url,

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dfnode_api::get::{CacheFile, GetError};
 use dfnode_base::ambient;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::disk::is_full;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
-use tokio::task::spawn_blocking;
 
 /// The destination of a download's bytes.
 pub(super) enum Sink {

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
-use tokio::task::spawn_blocking;
 use tracing::debug;
 
 use super::{Hold, HoldError, file};
@@ -45,6 +45,7 @@ impl Store {
     ///
     /// # Errors
     /// If it cannot be written.
+    #[dfnode_base::compiled_once]
     pub async fn put_hold(&self, hold: Hold) -> Result<(), HoldError> {
         self.blocking(move |inner| Ok(inner.put_hold(hold)?)).await
     }
@@ -53,6 +54,7 @@ impl Store {
     ///
     /// # Errors
     /// If its file cannot be deleted.
+    #[dfnode_base::compiled_once]
     pub async fn end_hold(&self, id: &str) -> Result<(), HoldError> {
         let id = id.to_owned();
         self.blocking(move |inner| Ok(inner.end_hold(&id)?)).await
@@ -63,6 +65,7 @@ impl Store {
     ///
     /// # Errors
     /// If the store is closing.
+    #[dfnode_base::compiled_once]
     pub async fn narrow_hold(&self, id: String, tasks: Arc<[TaskId]>) -> Result<(), HoldError> {
         let narrow = move |inner: &Inner| {
             let _changing = inner.holds.changing();

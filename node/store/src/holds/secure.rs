@@ -9,9 +9,9 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
 use rustix::io::Errno;
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::{HoldError, Keeping};
@@ -40,6 +40,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`HoldError`]. A task that is missing or finds no room does not keep the others from being secured.
+    #[dfnode_base::compiled_once]
     pub async fn secure(&self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
         let (mut tasks, mut outcome) = (tasks.to_vec(), Ok(()));
         if tasks.len() <= MAX_LOOKED_FOR {
@@ -82,6 +83,7 @@ impl Store {
 
     /// Verifies the blocks of a whole copy that may have changed on disk, even if it is secured. Returns whether all are
     /// right. Damaged ones are dropped and reported as lost.
+    #[dfnode_base::compiled_once]
     pub async fn verify_copy(&self, task: TaskId) -> bool {
         let verify = move |inner: &Inner| {
             let entry = inner.entry(task).ok_or(HoldError::Missing(task))?;
@@ -93,6 +95,7 @@ impl Store {
     }
 
     /// Does the same for those of `tasks` that an earlier hold has secured, which [`Self::secure`] would trust.
+    #[dfnode_base::compiled_once]
     pub async fn verify_copies(&self, tasks: &[TaskId]) {
         for some in tasks.chunks(TASKS_PER_COMMIT) {
             let some = some.to_vec();

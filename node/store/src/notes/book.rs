@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use dfnode_base::ambient::{unix_millis, unless_future};
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::metrics::Metrics;
 use dfnode_base::{private_file, simulated};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};

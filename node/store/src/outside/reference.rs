@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dfnode_base::ambient;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::limits::Limiter;
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{
@@ -29,7 +30,6 @@ use dfnode_tracker::{
     TaskId, VersionId,
 };
 use rustix::process::{Resource, getrlimit};
-use tokio::task::spawn_blocking;
 
 use super::record;
 use crate::entry::{Custody, Entry};
@@ -98,6 +98,7 @@ impl HashedFile {
     ///
     /// # Errors
     /// The same.
+    #[dfnode_base::compiled_once(Sync)]
     pub async fn by(algorithm: Algorithm, file: File, limit: &Limiter) -> io::Result<Self> {
         let measure = move || Ok::<_, io::Error>((file.metadata()?.len(), file));
         let (length, mut file) = spawn_blocking(measure).await??;

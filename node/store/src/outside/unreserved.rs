@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::BlockIndex;
 use tokio::runtime::Handle;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::reader::MIN_OUTPUT_BYTES;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::{BlockIndex, TaskId};
 use rustix::io::Errno;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -30,6 +30,7 @@ const OTHER_DISK_IDLE_MS: u64 = 5 * 60 * 1000;
 impl Store {
     /// Looks after the outside files. Never returns.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once(Sync)]
     pub async fn tend_outside(&self) {
         let registry = &self.inner().outside;
         loop {
@@ -65,6 +66,7 @@ impl Store {
     /// Copies what a task has in outside files into the cache, and lets go of them once the copy is in the index. Blocks
     /// that have changed are lost. Returns `false` if the cache has no room; the files then stay in use.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once(Sync)]
     pub async fn copy_outside(&self, task: TaskId) -> bool {
         let Some(entry) = self
             .inner()
@@ -101,6 +103,7 @@ impl Store {
     /// Copies the held files that are deleted. This has no time limit, because a descriptor may be all that is left of
     /// the content.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once(Sync)]
     pub async fn copy_deleted(&self) {
         for entry in self.inner().outside_entries() {
             if self.is_held(entry.task) && entry.is_outside_deleted() {
@@ -115,6 +118,7 @@ impl Store {
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
     /// Also records where referenced files are, which may have been renamed, and copies the held ones that are deleted.
     #[doc(hidden)]
+    #[dfnode_base::compiled_once(Sync)]
     pub async fn recall_drafts(&self) {
         self.copy_deleted().await;
         let entries = self.inner().outside_entries();

@@ -49,11 +49,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::{BlockDigest, MIN_BLOCK_BYTES, TaskId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 pub use self::delta::{Base, DeltaRequest, Reach};
 use self::frames::{Frames, Key, Slot};

@@ -15,6 +15,7 @@ use crate::{block_stream, control, sync_stream};
 impl Link {
     /// Reports `LinkUp`, serves the link, and reports `LinkDown`. `before` is the link that this one replaces. `first`
     /// is sent before all messages.
+    #[dfnode_base::compiled_once(Sync)]
     pub(crate) async fn run(
         self,
         streams: Streams,

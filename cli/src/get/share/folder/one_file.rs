@@ -4,11 +4,11 @@ use std::fs;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::destination::Destination;
 use dfnode_content::share::{File, List};
 use dfnode_node::get::{CacheFile, Fetch, GetSummary, Started};
 use dfnode_source::share::Address;
-use tokio::task::spawn_blocking;
 
 use super::{Version, read_list};
 use crate::exit::{Exit, Failure};

@@ -337,6 +337,7 @@ pub(super) async fn note(
 }
 
 /// What the folder of `request` means, with its listing.
+#[dfnode_base::compiled_once]
 pub(super) async fn recall(
     notes: &Notes,
     request: &Fetch,

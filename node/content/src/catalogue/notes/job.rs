@@ -81,6 +81,7 @@ impl Subject {
     }
 
     /// Whether it may need a login, so that it will not be served during an outage. `None` if that cannot be told yet.
+    #[dfnode_base::compiled_once]
     pub async fn is_private(&self, notes: &Notes) -> Option<bool> {
         if let Source::Image(_, reader, _) = &self.source {
             return reader.is_private().await;
@@ -158,6 +159,7 @@ impl Subject {
 }
 
 /// The notes of the public folders, models and hubs' files, and the claims of the tags. This uses up the listings.
+#[dfnode_base::compiled_once]
 pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<JobNote> {
     let mut all = Vec::new();
     if notes.node.settings().outage_pulls() == OutagePulls::Off {
@@ -184,6 +186,7 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<Jo
 }
 
 /// The notes of the images, and those that say which listings are exact. All files have been read.
+#[dfnode_base::compiled_once]
 pub async fn of_read(notes: &Notes, subjects: &[Subject]) -> Vec<JobNote> {
     let mut all = Vec::new();
     for subject in subjects {

@@ -38,6 +38,7 @@ impl Notes {
     }
 
     /// What `target` would mean to a download without filters, if its source were down.
+    #[dfnode_base::compiled_once]
     pub async fn would_mean(self: &Arc<Self>, target: &Target) -> Option<Meaning> {
         if let Target::Image(name) = target {
             return Box::pin(tag::would_mean(&self.node, name)).await;
@@ -57,6 +58,7 @@ impl Notes {
     }
 
     /// Whether this host has all of what a model or a store's folder would mean, if that can be told.
+    #[dfnode_base::compiled_once]
     pub async fn has_folder(self: &Arc<Self>, target: &Target) -> Option<bool> {
         let url = self.node.hooks().normalized(target.url()?).await;
         if let Some(place) = Target::of_url(&url, false).place() {
@@ -84,7 +86,7 @@ impl Notes {
             let (commit, tree, meaning) =
                 repository.recall_tree(Wanted::Selected(selection)).await?;
             let mut meaning = meaning?;
-            meaning.may_be_outdated |= Box::pin(repository.has_moved_past(&commit)).await;
+            meaning.may_be_outdated |= repository.has_moved_past(&commit).await;
             return Some((page_of(&place, commit, tree)?, meaning));
         }
         let recalled = repository
@@ -92,7 +94,7 @@ impl Notes {
             .await?;
         let file = recalled.file?;
         let mut meaning = recalled.meaning?;
-        meaning.may_be_outdated |= Box::pin(repository.has_moved_past(&recalled.commit)).await;
+        meaning.may_be_outdated |= repository.has_moved_past(&recalled.commit).await;
         let url = place.at(&recalled.commit, &place.path).url().ok()?;
         let entry = Entry {
             length: file.length,

@@ -164,18 +164,21 @@ impl Repository {
     }
 
     /// Notes the [`Record::File`] or [`Record::Absent`] of the place.
+    #[dfnode_base::compiled_once]
     pub async fn write_file(&self, commit: &str, record: &Record) {
         self.write(vec![text(self.file_name(commit), record)], Some(commit))
             .await;
     }
 
     /// Notes the [`Record::Page`] or [`Record::Absent`] of a path and query, which may name the revision's `commit`.
+    #[dfnode_base::compiled_once]
     pub async fn write_page(&self, target: &str, record: &Record, commit: Option<&str>) {
         self.write(vec![text(format!("page {target}"), record)], commit)
             .await;
     }
 
     /// Records that the branch has a `commit` that is already known for it, which may be a rollback.
+    #[dfnode_base::compiled_once]
     pub async fn confirm(&self, commit: &str) {
         let closure = self.topic.closure(CLOSED, Reach::Here).await;
         let claims = self.known(closure, Reach::Here).await.counting(false);
@@ -185,6 +188,7 @@ impl Repository {
     }
 
     /// Notes all that lies in the place's folder.
+    #[dfnode_base::compiled_once]
     pub async fn write_tree(&self, commit: &str, tree: &Tree) {
         self.write(self.tree_texts(commit, tree).await, Some(commit))
             .await;
@@ -208,6 +212,7 @@ impl Repository {
     }
 
     /// Notes that the hub has refused a caller without a login. No earlier note counts.
+    #[dfnode_base::compiled_once]
     pub async fn close(&self) {
         self.topic.close().await;
     }
@@ -401,6 +406,7 @@ impl Repository {
     }
 
     /// What the notes say of the file at the place.
+    #[dfnode_base::compiled_once]
     pub async fn recall_file(&self, wanted: Wanted<'_>, reach: Reach) -> Option<Recalled> {
         let closure = self.topic.closure(CLOSED, reach).await;
         let (commit, meaning) = self.commit(wanted, closure, reach).await?;
@@ -450,6 +456,7 @@ impl Repository {
     }
 
     /// The commit that the place means, all that lies in its folder, and the reason if the place names a branch.
+    #[dfnode_base::compiled_once]
     pub async fn recall_tree(&self, wanted: Wanted<'_>) -> Option<(String, Tree, Option<Meaning>)> {
         let closure = self.topic.closure(CLOSED, Reach::Wide).await;
         let (commit, meaning) = self.commit(wanted, closure, Reach::Wide).await?;
@@ -458,6 +465,7 @@ impl Repository {
     }
 
     /// What was noted for a path and query.
+    #[dfnode_base::compiled_once]
     pub async fn recall_page(&self, target: &str) -> Option<Record> {
         let name = format!("page {target}");
         let (note, closure) = tokio::join!(
@@ -468,6 +476,7 @@ impl Repository {
     }
 
     /// The place with the owner that it lacks.
+    #[dfnode_base::compiled_once]
     pub async fn recall_owner(&self, reach: Reach) -> Option<Place> {
         let note = self.topic.current(FULL_NAME, reach).await?;
         let Ok(Record::FullName(name)) = serde_json::from_str(&note.text) else {

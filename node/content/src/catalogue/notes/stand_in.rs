@@ -124,6 +124,7 @@ impl Notes {
     }
 
     /// Whether the source of a folder, a model or one of its files fails, or stays silent.
+    #[dfnode_base::compiled_once]
     pub async fn is_down(&self, request: &Fetch) -> bool {
         let mut folder = request.clone();
         if let Some(Ok(place)) = Place::of(&request.url)
@@ -132,12 +133,13 @@ impl Notes {
             folder.url = top;
         }
         let read = probe(&folder);
-        let listing = Box::pin(self.node.sources().source().list(&read, None));
+        let listing = self.node.sources().source().list(&read, None);
         let answer = timeout(Wait::PATIENT.silence, listing).await;
         answer.ok().is_none_or(|it| is_down(&it))
     }
 
     /// Whether something else than the hub answers at its address, so that a 404 says nothing about `place`.
+    #[dfnode_base::compiled_once]
     pub async fn is_hub_replaced(&self, request: &Fetch, place: &Place) -> bool {
         Box::pin(
             self.node
@@ -152,6 +154,7 @@ impl Notes {
     ///
     /// # Errors
     /// With what the notes say, if the hub is down.
+    #[dfnode_base::compiled_once]
     pub async fn describe(
         self: &Arc<Self>,
         request: &Fetch,
@@ -196,7 +199,7 @@ impl Notes {
         if answer == Err(SourceFailure::NotFound)
             && !request.is_background()
             && let Some(Recalled { file: Some(_), .. }) =
-                Box::pin(repository.recall_file(Wanted::File, Reach::Here)).await
+                repository.recall_file(Wanted::File, Reach::Here).await
             && self.is_hub_replaced(request, place).await
             && let Some(recalled) = recall(Allowed::All, None).await
         {
@@ -275,7 +278,7 @@ impl Notes {
     ) -> Result<Page, SourceFailure> {
         let read = probe(request);
         let asked = Instant::now();
-        let mut asking = Box::pin(self.node.sources().source().list(&read, None));
+        let mut asking = self.node.sources().source().list(&read, None);
         let answered = select! {
             biased;
             answer = &mut asking => Ok(answer),
@@ -313,6 +316,7 @@ impl Notes {
     ///
     /// # Errors
     /// If the hub is down, and the notes do not tell.
+    #[dfnode_base::compiled_once]
     pub async fn find_owner(
         self: &Arc<Self>,
         request: &Fetch,
@@ -336,7 +340,7 @@ impl Notes {
             return Ok(known.and_then(|name| place.in_repository(&name)));
         }
         let read = probe(request);
-        let asking = Box::pin(self.node.sources().source().with_owner(&read, place));
+        let asking = self.node.sources().source().with_owner(&read, place);
         let full = match self
             .ask_or_recall(
                 &place.endpoint,

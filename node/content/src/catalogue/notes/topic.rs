@@ -72,7 +72,10 @@ impl Topic {
         files: &[Vec<Sought>],
         asks_members: bool,
     ) -> Vec<Option<bool>> {
-        Box::pin(self.node.hooks().find_files(&self.url, files, asks_members)).await
+        self.node
+            .hooks()
+            .find_files(&self.url, files, asks_members)
+            .await
     }
 
     /// Waits for `lapsing`. If the source is slow, finds out meanwhile which members are silent, because the client will

@@ -124,6 +124,7 @@ impl Repository {
     }
 
     /// Whether any host has seen the branch at a later commit, even one whose word does not move the branch.
+    #[dfnode_base::compiled_once]
     pub async fn has_moved_past(&self, commit: &str) -> bool {
         let known = self.known(Closure::default(), Reach::Keepers).await;
         let claims = rule::in_order(&known.counting(true));
