@@ -9,6 +9,7 @@ mod pace;
 mod priorities;
 mod record;
 mod replays;
+mod samples;
 mod sources;
 mod trial;
 mod view;

@@ -30,6 +30,7 @@ mod day;
 mod event_queue;
 mod links;
 mod node;
+#[cfg(feature = "plots")]
 mod plot;
 mod preheat;
 mod record;
@@ -42,10 +43,11 @@ mod world;
 pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
 pub use day::{Day, DayProgress, DayReport, Snapshot, run_day};
-pub use plot::{Crowd, PlotError, plot_crowd, plot_growth};
+#[cfg(feature = "plots")]
+pub use plot::{PlotError, plot_crowd, plot_growth};
 pub use preheat::{Preheat, PreheatReport, run_preheat};
 pub use record::{RecordReport, run_record};
-pub use report::{Outcome, Report, Sample, Traffic};
+pub use report::{Crowd, Outcome, Report, Sample, Traffic};
 pub use scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
 pub use view::{ViewReport, run_view};
 pub use world::{Progress, run, run_with_progress};

@@ -4,6 +4,17 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use crate::scenario::Scenario;
+
+/// A scenario and its report.
+#[derive(Debug, Clone)]
+pub struct Crowd {
+    /// The scenario that ran.
+    pub scenario: Scenario,
+    /// Its results.
+    pub report: Report,
+}
+
 /// One node's result.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Outcome {

@@ -3,10 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use dfnode_simulations::{
-    Crowd, Fault, Membership, Scenario, SourceKind, When, plot_crowd, run_with_progress,
-};
+use dfnode_simulations::{Crowd, Fault, Membership, Scenario, SourceKind, When, run_with_progress};
 
 use super::progress::Line;
 use super::setting::Setting;
@@ -91,7 +88,7 @@ pub(crate) struct FlashCrowd {
     #[arg(long)]
     log: bool,
     /// Write SVG and PNG plots of finish times and block distribution to this directory.
-    #[arg(long)]
+    #[arg(long, value_parser = super::plot::parse)]
     plot: Option<PathBuf>,
     /// Print one JSON object.
     #[arg(long)]
@@ -114,8 +111,9 @@ impl FlashCrowd {
         if self.traffic {
             table::print_traffic(&crowd.report);
         }
+        #[cfg(feature = "plots")]
         if let Some(dir) = &self.plot {
-            plot_crowd(&crowd, dir).context("cannot create the plots")?;
+            dfnode_simulations::plot_crowd(&crowd, dir)?;
         }
         Ok(())
     }

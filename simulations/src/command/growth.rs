@@ -3,8 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
-use dfnode_simulations::{Crowd, Report, check_invariants, plot_growth, run_with_progress};
+use dfnode_simulations::{Crowd, Report, check_invariants, run_with_progress};
 use serde::Serialize;
 
 use super::progress::Line;
@@ -23,7 +22,7 @@ pub(crate) struct Growth {
     #[arg(long, default_value = "1..3", value_parser = seeds::parse)]
     seeds: Range<u64>,
     /// Write SVG and PNG plots to this directory: time, copies, control traffic and the largest crowd's finish times.
-    #[arg(long)]
+    #[arg(long, value_parser = super::plot::parse)]
     plot: Option<PathBuf>,
     /// Print one JSON object.
     #[arg(long)]
@@ -60,8 +59,9 @@ impl Growth {
         } else {
             print(&crowds);
         }
+        #[cfg(feature = "plots")]
         if let Some(dir) = &self.plot {
-            plot_growth(&crowds, dir).context("cannot create the plots")?;
+            dfnode_simulations::plot_growth(&crowds, dir)?;
         }
         judge(&crowds)
     }

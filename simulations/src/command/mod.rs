@@ -3,6 +3,7 @@
 pub(crate) mod day;
 pub(crate) mod flash_crowd;
 pub(crate) mod growth;
+mod plot;
 pub(crate) mod preheat;
 mod progress;
 pub(crate) mod record;

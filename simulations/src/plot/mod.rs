@@ -13,17 +13,7 @@ use std::path::{Path, PathBuf};
 
 use plotters::drawing::DrawingAreaErrorKind;
 
-use crate::report::Report;
-use crate::scenario::Scenario;
-
-/// A scenario and its report.
-#[derive(Debug, Clone)]
-pub struct Crowd {
-    /// The scenario that ran.
-    pub scenario: Scenario,
-    /// Its results.
-    pub report: Report,
-}
+use crate::report::Crowd;
 
 /// A plot could not be made. Plots written earlier are complete and are kept.
 #[derive(Debug, thiserror::Error)]

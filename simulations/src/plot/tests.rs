@@ -42,32 +42,6 @@ fn crowds_that_grow_have_their_pictures() {
 }
 
 #[test]
-fn sampling_does_not_change_the_run() {
-    let (plain, watched) = (small(6, false).report, small(6, true).report);
-    assert_eq!(plain.trace_hash, watched.trace_hash);
-    assert!(plain.samples.is_empty());
-    let unwatched = crate::Report {
-        samples: Vec::new(),
-        ..watched
-    };
-    assert_eq!(plain, unwatched, "only the samples differ");
-}
-
-#[test]
-fn samples_cover_the_whole_run() {
-    let report = small(6, true).report;
-    let (first, last) = (&report.samples[0], report.samples.last().unwrap());
-    assert!(first.holders.iter().all(|holders| *holders == 0));
-    assert!(last.holders.iter().all(|holders| *holders == 6));
-    assert!((100..=400).contains(&report.samples.len()));
-    assert!(
-        report
-            .samples
-            .is_sorted_by(|one, next| one.seconds <= next.seconds)
-    );
-}
-
-#[test]
 fn the_block_map_requires_samples() {
     let dir = tempfile::tempdir().unwrap();
     let error = plot_crowd(&small(2, false), dir.path()).unwrap_err();

@@ -3,7 +3,6 @@
 //! ```text
 //! cargo test --release -p dfnode-cli --test bench -- flash-crowd --hosts 8 --mbit 100 --file 100MB
 //! ```
-//! A plain `cargo test` runs this too, without arguments: then it only prints a usage hint.
 #![expect(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -98,16 +97,6 @@ enum Benchmark {
 
 fn main() {
     dfnode_tests::run_helper_if_requested();
-    // `cargo test` runs every test binary, and passes flags that are meant for the others.
-    let asked = std::env::args()
-        .nth(1)
-        .is_some_and(|first| !first.starts_with('-') || first == "--help");
-    if !asked {
-        println!(
-            "bench: skipped; to measure, run e.g. `cargo test --release -p dfnode-cli --test bench -- flash-crowd`"
-        );
-        return;
-    }
     let arguments = Arguments::parse();
     if let Some(program) = &arguments.program {
         binary::select_dfnode(program);
