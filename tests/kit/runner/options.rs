@@ -4,6 +4,7 @@ use std::env;
 use std::num::NonZeroUsize;
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct Options {
     /// The arguments that select tests. The suite itself applies them.
     pub(crate) selection: Vec<String>,
@@ -11,6 +12,8 @@ pub(crate) struct Options {
     pub(crate) runs_ignored: bool,
     pub(crate) shows_output: bool,
     pub(crate) is_quiet: bool,
+    /// The tests come from other runners, so none is left again.
+    pub(crate) takes_left: bool,
 }
 
 impl Options {

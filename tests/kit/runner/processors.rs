@@ -44,10 +44,6 @@ impl Processors {
         }
     }
 
-    pub(crate) fn takes_only_one(&self) -> bool {
-        self.max_tests == 1
-    }
-
     /// Whether a test may start beside `running` others.
     pub(crate) fn has_room(&mut self, running: usize) -> bool {
         let has_room = running < self.min_tests || self.has_further_room(running);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use crate::options::Options;
-use crate::suite::Outcome;
+use crate::process::{Cost, Outcome};
 
 /// Shorter durations are not printed.
 const NOTABLE: Duration = Duration::from_secs(1);
@@ -23,23 +23,19 @@ pub(crate) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(crate) fn begin(options: &'a Options, selected: usize, all: usize) -> Self {
-        println!(
-            "\nrunning {selected} test{}",
-            if selected == 1 { "" } else { "s" }
-        );
+    pub(crate) fn begin(options: &'a Options, filtered_out: usize) -> Self {
         Self {
             options,
             began: Instant::now(),
             passed: 0,
             ignored: 0,
-            filtered_out: all - selected,
+            filtered_out,
             failures: Vec::new(),
             lacks_something: false,
         }
     }
 
-    pub(crate) fn add(&mut self, name: String, outcome: Outcome, took: Duration) {
+    pub(crate) fn add(&mut self, name: String, outcome: Outcome, cost: &Cost) {
         let line = format!("test {name} ...");
         let words = match outcome {
             Outcome::Passed => {
@@ -64,8 +60,12 @@ impl<'a> Report<'a> {
         if !self.options.is_quiet {
             println!("{line} {words}");
             // A line of its own leaves libtest's line as other programs expect it.
-            if took >= NOTABLE {
-                println!("     took {:.1} s", took.as_secs_f64());
+            if cost.wall >= NOTABLE {
+                println!(
+                    "     took {:.1} s, and {:.1} s of processor time",
+                    cost.wall.as_secs_f64(),
+                    cost.processor.as_secs_f64()
+                );
             }
         }
     }

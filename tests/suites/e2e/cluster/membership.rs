@@ -5,7 +5,7 @@ use std::{fs, thread};
 
 use dfnode_tests::checks::as_float;
 use dfnode_tests::cluster::{Cluster, Node, Options, dfnode, write_key};
-use dfnode_tests::lab::{Host, Lab, Process, Shape, share_turn};
+use dfnode_tests::lab::{Host, Lab, Process, Shape, share_turn, take_turn};
 use dfnode_tests::sizes::full;
 
 /// The README's promises.
@@ -19,7 +19,7 @@ const TIMEOUT_FACTOR: u32 = 4;
 
 #[test]
 fn membership_converges_quickly_and_idles_cheaply() {
-    let Some(_turn) = share_turn(&[]) else { return };
+    let Some(_turn) = take_turn(&[]) else { return };
     let (nodes, seconds) = if full() { (20, 60) } else { (10, 30) };
     let factor = if full() { 1 } else { TIMEOUT_FACTOR };
     let lab = Lab::new(nodes, Shape::Mbit(100), Shape::Mbit(100));

@@ -149,10 +149,12 @@ enum Form {
 impl Form {
     /// Reports the test as skipped if it is not.
     fn is_selected(self) -> bool {
+        let folders = ["clients", "modelscope", "s3fs", "runai", "data", "managers"];
+        let is_installed = |folder| stores::tool(&format!("{folder}.done")).exists();
         match self {
             Short => return true,
             Long if !full() => skip("needs DFNODE_FULL=1"),
-            Long if stores::tool("managers.done").exists() => return true,
+            Long if folders.into_iter().all(is_installed) => return true,
             Long => skip_unless_ci("needs the clients that DFNODE_FULL=1 .ci/store-tools installs"),
         }
         false

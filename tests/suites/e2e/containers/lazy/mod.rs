@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use dfnode_testkit::skip::skip_unless_ci;
 use dfnode_tests::files::noise;
 use dfnode_tests::lab::{Host, Job, Lab, Process, Shape, share_turn};
 use dfnode_tests::proxy_nodes;
@@ -58,6 +59,9 @@ fn sent_to(registries: &Registries, host: &Host) -> u64 {
 fn check(format: &str) {
     if skips_long_form() || !has_tools() {
         return;
+    }
+    if !tool("stargz.done").exists() || !tool("nydus.done").exists() {
+        return skip_unless_ci("needs stargz and Nydus from DFNODE_FULL=1 .ci/store-tools");
     }
     let Some(_turn) = share_turn(&registries::PROGRAMS) else {
         return;

@@ -11,7 +11,7 @@ use dfnode_tests::checks::{ONE_COPY, expect_copies, expect_right, output};
 use dfnode_tests::cluster::{Cluster, Node, Options, dfnode, summary};
 use dfnode_tests::disks::one_disk::{NAME, OneDisk, PROGRAMS};
 use dfnode_tests::files::{noise, sha256};
-use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn};
+use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 
@@ -64,7 +64,7 @@ fn begin(scene: &OneDisk<'_>, name: &str) -> Process {
 
 #[test]
 fn the_disk_grows_by_one_length() {
-    let Some(_turn) = share_turn(PROGRAMS) else {
+    let Some(_turn) = take_turn(PROGRAMS) else {
         return;
     };
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);

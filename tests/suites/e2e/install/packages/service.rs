@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dfnode_tests::engines::{Client, Engines, Way};
-use dfnode_tests::lab::{Process, share_turn};
+use dfnode_tests::lab::{Process, share_turn, take_turn};
 use dfnode_tests::sizes::{full, skips_long_form};
 
 use super::systemd::Systemd;
@@ -46,7 +46,7 @@ fn the_deb_serves_from_installation_to_removal() {
 
 #[test]
 fn the_service_writes_another_users_output_once() {
-    let Some(_turn) = share_turn(&Scene::programs(&["dpkg-deb"])) else {
+    let Some(_turn) = take_turn(&Scene::programs(&["dpkg-deb"])) else {
         return;
     };
     let scene = Scene::with_packages(&["deb"]);

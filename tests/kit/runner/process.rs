@@ -1,15 +1,17 @@
-//! Lists the tests of one libtest program, and runs one of them.
+//! Runs one test in a process of its own, and reads its outcome.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 use std::{env, io};
 
-use crate::notes;
 use crate::options::Options;
+use crate::test::Test;
+use crate::{notes, queue};
 
 pub(crate) enum Outcome {
     Passed,
@@ -21,54 +23,70 @@ pub(crate) enum Outcome {
     Lacks(BTreeSet<String>),
 }
 
-pub(crate) struct Suite<'a> {
-    program: &'a str,
+impl Outcome {
+    /// Whether root, who has the tools, may get further. A long form is one for root too.
+    pub(crate) fn may_be_for_root(&self) -> bool {
+        matches!(self, Self::Lacks(needs) if needs.iter().any(|need| !need.starts_with("DFNODE_FULL")))
+    }
+}
+
+pub(crate) struct Cost {
+    pub(crate) wall: Duration,
+    /// Of the test, and of the processes that it has waited for.
+    pub(crate) processor: Duration,
+}
+
+pub(crate) struct Processes<'a> {
     options: &'a Options,
     /// Holds the tests' outputs and notes. A pipe would wait for every process that a test has left behind.
     folder: PathBuf,
     runs: AtomicUsize,
+    /// The processor time that earlier tests have been charged with.
+    charged_millis: AtomicU64,
 }
 
-impl<'a> Suite<'a> {
-    pub(crate) fn new(program: &'a str, options: &'a Options) -> io::Result<Self> {
-        let random = RandomState::new().hash_one(program);
+impl<'a> Processes<'a> {
+    pub(crate) fn new(options: &'a Options) -> io::Result<Self> {
+        let random = RandomState::new().hash_one(0);
         let folder = env::temp_dir().join(format!("dfnode-tests-{random:x}"));
         fs::create_dir(&folder)?;
         Ok(Self {
-            program,
             options,
             folder,
             runs: AtomicUsize::new(0),
+            charged_millis: AtomicU64::new(children_millis()),
         })
     }
 
-    pub(crate) fn list(&self, selection: &[String]) -> io::Result<VecDeque<String>> {
-        let mut command = Command::new(self.program);
-        command.args(["--list", "--format=terse"]).args(selection);
-        let listed = command.stderr(Stdio::inherit()).output()?;
-        let text = String::from_utf8_lossy(&listed.stdout);
-        let names = text
-            .lines()
-            .map(|line| line.strip_suffix(": test").map(str::to_owned));
-        let names = names
-            .collect::<Option<_>>()
-            .filter(|_| listed.status.success());
-        names.ok_or_else(|| io::Error::other(format!("{} does not list its tests", self.program)))
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
     }
 
-    /// Returns `None` if the test wants to run alone and is not.
-    pub(crate) fn run(&self, name: &str, is_alone: bool) -> Option<Outcome> {
-        self.try_run(name, is_alone)
-            .unwrap_or_else(|error| Some(Outcome::Failed(format!("cannot run it: {error}"))))
+    /// There is no outcome if the test wants to run alone and is not.
+    pub(crate) fn run(&self, test: &Test, is_alone: bool) -> (Option<Outcome>, Cost) {
+        let began = Instant::now();
+        let outcome = self
+            .try_run(test, is_alone)
+            .unwrap_or_else(|error| Some(Outcome::Failed(format!("cannot run it: {error}"))));
+        let used = children_millis();
+        let charged = self.charged_millis.fetch_max(used, Ordering::Relaxed);
+        let cost = Cost {
+            wall: began.elapsed(),
+            processor: Duration::from_millis(used.saturating_sub(charged)),
+        };
+        (outcome, cost)
     }
 
-    fn try_run(&self, name: &str, is_alone: bool) -> io::Result<Option<Outcome>> {
+    fn try_run(&self, test: &Test, is_alone: bool) -> io::Result<Option<Outcome>> {
+        let name = test.name.as_str();
         let number = self.runs.fetch_add(1, Ordering::Relaxed);
         let paths =
             ["out", "err", "notes"].map(|kind| self.folder.join(format!("{number}.{kind}")));
         let [stdout, stderr, noted] = &paths;
         File::create(noted)?;
-        let mut command = Command::new(self.program);
+        let mut command = Command::new(&test.program);
+        // A runner that a test starts would wait for that test.
+        command.current_dir(&test.folder).env_remove(queue::FOLDER);
         // With one thread, libtest would print the test's name and its output on one line.
         command.args(["--exact", name, "--nocapture", "--test-threads=2"]);
         command.args(self.options.runs_ignored.then_some("--include-ignored"));
@@ -121,10 +139,21 @@ impl<'a> Suite<'a> {
     }
 }
 
-impl Drop for Suite<'_> {
+impl Drop for Processes<'_> {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.folder);
     }
+}
+
+/// Returns the processor time of the children that have ended. Linux counts it in hundredths of a second.
+fn children_millis() -> u64 {
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
+    let user_and_system = fields
+        .skip(13)
+        .take(2)
+        .filter_map(|ticks| ticks.parse::<u64>().ok());
+    user_and_system.sum::<u64>() * 10
 }
 
 /// Removes the lines that libtest prints around the test `name`.
