@@ -67,7 +67,7 @@ async fn unused_proxy(client: &mut Client) -> Option<String> {
     let is_unused = tools.authority.is_some() && seen.pulls.is_empty() && seen.unshared.is_empty();
     is_unused.then(|| {
         format!(
-            "pulls      none shared yet; dockerd itself must run with HTTPS_PROXY=http://{}, or with the node as its mirror\n",
+            "pulls      none shared yet; dockerd itself must run with HTTPS_PROXY=http://{}, or with the node as its mirror; if it does, the node may need --cacert for the registry\n",
             tools.proxy
         )
     })

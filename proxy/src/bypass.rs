@@ -24,7 +24,7 @@ const MAX_LOSSES: usize = 1024;
 const NOT_INSTALLED: &str = "the system does not trust the node's certificate authority; run `sudo dfnode ca install`, \
     then restart docker or the other client";
 const NOT_RESTARTED: &str = "a client does not trust the node's certificate authority, although the system does; \
-    restart docker or the other client, so that it reads the trust store again";
+    restart docker or the other client, so that it reads the trust store again, and then the node if this warning stays";
 
 /// Words in the names of headers with which gateways rewrite a request, such as `X-Original-URL` and `X-Forwarded-Host`.
 /// The registry would then authorize another resource.
@@ -50,6 +50,8 @@ pub(crate) enum Bypass {
     NoContent,
     /// A `NoRegistry` that `--packages` would intercept.
     PackageServer,
+    /// A `NoRegistry` whose examination failed or is late.
+    Unexamined,
     /// A `NoContent` that `--packages` would share.
     Package,
     /// A `NoContent` that `--store` would share.
@@ -94,7 +96,9 @@ impl Bypass {
     /// The metric's label, and an explanation if content that could be shared is lost.
     pub(crate) const fn words(self) -> (&'static str, Option<&'static str>) {
         let (label, why) = match self {
-            Self::NoRegistry | Self::PackageServer => return ("no-registry", None),
+            Self::NoRegistry | Self::PackageServer | Self::Unexamined => {
+                return ("no-registry", None);
+            }
             Self::NoContent | Self::Package | Self::UnlistedStore => return ("no-content", None),
             Self::Refused => return ("refused", None),
             Self::FromNode => return ("from-node", None),

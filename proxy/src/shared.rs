@@ -26,6 +26,7 @@ use crate::hub::Hubs;
 use crate::intercept::ca::Ca;
 use crate::intercept::distrust::Distrust;
 use crate::intercept::leaf::LeafCache;
+use crate::missing_steps::Reviews;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::pulls::Pulls;
 use crate::s3::{Grants, Readers};
@@ -47,6 +48,7 @@ pub(crate) struct ProxyContext {
     /// The version of each file that its source last gave to a pod.
     pub(crate) given_to_pods: Recent<TaskId, VersionId>,
     pub(crate) distrust: Distrust,
+    pub(crate) reviews: Reviews,
     pub(crate) probing: KeyedLocks<Authority>,
     pub(crate) corrupt_blobs: CorruptBlobs,
     pub(crate) rules: watch::Sender<Vec<Rule>>,
@@ -134,6 +136,7 @@ impl ProxyContext {
             client,
             given_to_pods: Recent::new(Duration::MAX),
             distrust: Distrust::default(),
+            reviews: Reviews::default(),
             probing: KeyedLocks::default(),
             corrupt_blobs: CorruptBlobs::default(),
             rules: watch::Sender::new(config.rules),
@@ -232,7 +235,7 @@ impl ProxyContext {
             match Ca::load(&certificates.data) {
                 Ok(Some(ca)) => {
                     info!(
-                        "found a certificate authority: dockerd shares its pulls once it is restarted with HTTPS_PROXY=http://{}",
+                        "found a certificate authority: dockerd shares its pulls once the system trusts the authority and dockerd is restarted with HTTPS_PROXY=http://{}",
                         self.listen
                     );
                     let leaves = LeafCache::new(ca, Arc::clone(&certificates.provider));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dfnode_content::upstream::{ListUnshared, Unshared};
 use dfnode_node::Handle;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::bypass::Bypass;
 use crate::missing_steps;
@@ -17,6 +17,8 @@ use crate::shared::ProxyContext;
 
 /// Maximum number of hosts and reasons that a reply lists as unshared. The most frequent are kept.
 const MAX_UNSHARED: usize = 16;
+/// How long a list waits for a review. A disk that hangs must not hide the losses.
+const REVIEW_WAIT: Duration = Duration::from_millis(500);
 
 /// What one host's proxy has seen. It names registries, but no repositories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +88,7 @@ async fn losses(shared: Weak<ProxyContext>) -> Vec<Unshared> {
         .bypasses
         .has(|why| why == Bypass::NoAuthority || why.is_distrust())
     {
-        missing_steps::review(&shared).await;
+        let _ = timeout(REVIEW_WAIT, missing_steps::review(&shared)).await;
     }
     shared.bypasses.unshared()
 }

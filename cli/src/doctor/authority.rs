@@ -59,14 +59,22 @@ pub(super) fn check(subject: &Subject, needs_trust: bool, has_client: bool) -> V
         Ok(Some(pem)) => certificate(&pem, needs_trust, &install)
             .unwrap_or_else(|| Check::fail(TOPIC, "the authority's certificate is damaged", RENEW)),
     }];
-    checks.extend(proxy.and_then(|proxy| list(&proxy.tunnelled)).map(|hosts| {
+    // No step here helps with a registry that wants client certificates. The check of sharing names it.
+    let tunnelled = proxy.into_iter().flat_map(|proxy| &proxy.tunnelled);
+    let distrusted = tunnelled.filter(|host| {
+        let mut losses = subject.unshared.iter();
+        !losses.any(|it| it.host == **host && it.reason == "client-certificate")
+    });
+    checks.extend(list(distrusted).map(|hosts| {
         let is_installed = in_use.is_some_and(|pem| is_trusted(pem));
-        let step = if is_installed { "restart the engine" } else { &install };
+        let step = if is_installed {
+            "restart the engine"
+        } else {
+            &install
+        };
         Check::fail(
             TOPIC,
-            format!(
-                "pulls from {hosts} are not shared: a client distrusted the authority, or the registry wants client certificates"
-            ),
+            format!("pulls from {hosts} are not shared: a client distrusted the authority"),
             format!("{step}; any other client is tried again after ten minutes or more"),
         )
     }));

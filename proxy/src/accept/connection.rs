@@ -9,6 +9,7 @@ use dfnode_content::upstream::hosts::Verdict;
 use dfnode_http::BodyError;
 use dfnode_node::outbound::Stream;
 use hyper::HeaderMap;
+use hyper::header::USER_AGENT;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use rustls::server::Accepted;
@@ -111,9 +112,13 @@ impl Connection {
         drop(there);
         let examining = shared.drain.connection(DOWNLOAD_PAUSE);
         examining.begin(1);
-        let obstacle = examine::obstacle(shared, target).await;
+        let obstacle = examine::obstacle_in_time(shared, target).await;
         examining.finish(1);
-        match obstacle.inspect_err(|error| record_failure(shared, target, error))? {
+        let obstacle = obstacle.unwrap_or_else(|error| {
+            record_failure(shared, target, &error);
+            Some(Bypass::Unexamined)
+        });
+        match obstacle {
             Some(why) => self.tunnel(client, &received, None, why).await,
             None => self.intercept(client, received, hello, &leaves).await,
         }
@@ -127,7 +132,17 @@ impl Connection {
         there: Stream,
     ) -> Result<(), BodyError> {
         let (shared, target) = (&self.shared, &self.target);
+        // All engines are Go programs. The user is known only while the client is connected.
+        let agent = self.headers.get(USER_AGENT);
+        let is_go = agent.is_some_and(|it| it.as_bytes().starts_with(b"Go-http-client/"));
+        let user = self.socket.filter(|_| is_go).and_then(ClientSocket::user);
+        let noting = async {
+            if let Some(user) = user {
+                shared.reviews.note_early_pull(target, user).await;
+            }
+        };
         if shared.client.hosts.verdict(target) == Some(Verdict::Registry) {
+            noting.await;
             return self
                 .tunnel(client, received, Some(there), Bypass::NoAuthority)
                 .await;
@@ -137,6 +152,7 @@ impl Connection {
         let counting = async {
             if examine::classify(shared, &examine::https(target)).await == Verdict::Registry {
                 self.account.correct(target, assumed, Bypass::NoAuthority);
+                noting.await;
                 self.count(Bypass::NoAuthority);
             } else {
                 self.count(assumed);
@@ -198,16 +214,15 @@ impl Connection {
         self.count(why);
         let there = match there {
             Some(there) => there,
-            None => {
-                shared
-                    .client
-                    .connections
-                    .tunnel(target, &self.headers)
-                    .await?
-            }
+            None => shared
+                .client
+                .connections
+                .tunnel(target, &self.headers)
+                .await
+                .inspect_err(|error| record_failure(shared, target, error))?,
         };
-        // A client that distrusts is tunnelled even while the server is known to be down.
-        if !why.is_distrust() {
+        // These are tunnelled even while the server is known to be down.
+        if !why.is_distrust() && why != Bypass::Unexamined {
             record_tunnel(&shared.client, target, None);
         }
         self.copy(client, received, there, why).await

@@ -1,6 +1,8 @@
 //! Examines whether connections to a server can be intercepted.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_content::registry::outage;
 use dfnode_content::registry::patience::DOCKER_PING_TIMEOUT;
@@ -9,14 +11,18 @@ use dfnode_content::upstream::hosts::Verdict;
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::outbound::HttpError;
 use tokio::select;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::bypass::Bypass;
-use crate::intercept::probe;
+use crate::intercept::{host_trust, probe};
 use crate::origin::{Authority, Origin, Scheme};
 use crate::shared::ProxyContext;
 use crate::tools::packages;
+
+/// How long a client in its handshake waits to hear whether the cluster can stand in for a late server.
+const STAND_IN_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) fn https(target: &Authority) -> Origin {
     Origin {
@@ -68,7 +74,9 @@ pub(super) async fn obstacle(
         }
         Err(error) if error.is_tls() => {
             debug!(host = %target, %error, "cannot intercept");
-            if verdict.is_some() {
+            let server = target.clone();
+            let is_registry = move || host_trust::is_private_registry(Path::new("/"), &server);
+            if verdict.is_some() || spawn_blocking(is_registry).await.unwrap_or(false) {
                 return Ok(Some(Bypass::UntrustedHost));
             }
             hosts.set_verdict(target.clone(), Verdict::Unclear);
@@ -84,6 +92,28 @@ pub(super) async fn obstacle(
         return Ok(None);
     }
     Ok(unless_registry(classify(shared, &origin).await))
+}
+
+/// Like [`obstacle`], for a client that has begun its handshake, to which Go gives ten seconds. A late examination goes on
+/// for later clients.
+pub(super) async fn obstacle_in_time(
+    shared: &Arc<ProxyContext>,
+    target: &Authority,
+) -> Result<Option<Bypass>, UpstreamError> {
+    let (context, server) = (Arc::clone(shared), target.clone());
+    let mut examining = Box::pin(async move { obstacle(&context, &server).await });
+    if let Ok(outcome) = timeout(probe::CLIENT_WAIT, &mut examining).await {
+        return outcome;
+    }
+    if let Some(permit) = shared.try_permit() {
+        shared.spawn(async move {
+            let _ = examining.await;
+            drop(permit);
+        });
+    }
+    let origin = https(target);
+    let is_known = timeout(STAND_IN_WAIT, can_stand_in(shared, &origin)).await;
+    Ok((!is_known.unwrap_or(false)).then_some(Bypass::Unexamined))
 }
 
 /// Awaits an `attempt` to reach `origin`. Returns `None` if that is down or silent, and the cluster may stand in for it.

@@ -31,6 +31,8 @@ use crate::usage::Account;
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A client that leaves this soon after the handshake, without a request, may have rejected the certificate.
 const REJECTION_TIME: Duration = Duration::from_secs(3);
+/// A client that the proxy has kept waiting this long may have left before it saw the certificate.
+const LONG_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) type Client = TokioIo<Upgraded>;
 
@@ -54,6 +56,7 @@ impl Interception {
         accepted: Accepted,
         leaves: &LeafCache,
     ) -> Result<(), BodyError> {
+        let has_waited = self.opened.elapsed() >= LONG_WAIT;
         let hello = accepted.client_hello();
         // Clients that connect to an IP address may send no SNI.
         let name = hello.server_name().unwrap_or_else(|| self.target.host());
@@ -64,7 +67,10 @@ impl Interception {
             Err(error) => {
                 // A pod has its own trust store.
                 let user = self.user.filter(|_| self.shared.client.allowlist.is_none());
-                self.note(Sign::of_failed_handshake(&error, self.opened, user));
+                let sign = Sign::of_failed_handshake(&error, self.opened, user);
+                if !has_waited || !matches!(sign, Sign::Silence(_)) {
+                    self.note(sign);
+                }
                 if self.shared.distrust.may_be_engine(&self.target, self.kind) {
                     missing_steps::review(&self.shared).await;
                 }
@@ -82,9 +88,11 @@ impl Interception {
         let (link, has_asked, began) =
             (Http2Link::default(), AtomicBool::new(false), Instant::now());
         let service = |request: Request<Incoming>| {
-            if !has_asked.swap(true, Ordering::Relaxed)
-                && self.shared.distrust.note_request(&self.target, self.kind)
-            {
+            let is_first = !has_asked.swap(true, Ordering::Relaxed);
+            if is_first && let Some(user) = self.user {
+                self.shared.reviews.note_request(&self.target, user);
+            }
+            if is_first && self.shared.distrust.note_request(&self.target, self.kind) {
                 let name = self.shared.client.hosts.public_name(&self.target);
                 self.shared
                     .bypasses

@@ -93,7 +93,14 @@ impl Ca {
     /// Names the command that installs the CA of a data directory, for use after "run".
     #[doc(hidden)]
     pub fn install_command(data: &Path) -> String {
-        let command = format!("dfnode ca install --data {}", data.display());
+        let mut path = data.display().to_string();
+        if !path
+            .chars()
+            .all(|it| it.is_alphanumeric() || "/._-".contains(it))
+        {
+            path = format!("'{}'", path.replace('\'', r"'\''"));
+        }
+        let command = format!("dfnode ca install --data {path}");
         let is_of_root = fs::metadata(data).is_ok_and(|it| it.uid() == 0);
         if data == Path::new(SYSTEM_DATA) {
             USUAL_INSTALL.to_owned()
@@ -366,5 +373,11 @@ mod tests {
             assert!(accepts(host), "{host}");
             assert!(!accepts("other.example"), "{host}");
         }
+    }
+
+    #[test]
+    fn the_install_command_quotes_its_path() {
+        let command = Ca::install_command(Path::new("/Jo's data"));
+        assert!(command.contains(r"--data '/Jo'\''s data'`"), "{command}");
     }
 }

@@ -29,6 +29,8 @@ const SPARE_TIME: Duration = Duration::from_secs(15);
 /// a pause. Programs on libcurl reject a certificate like that, and some give up after the fourth try.
 const CONVINCING_TRIES: u32 = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// How long a missing step is still watched and named after an engine's tunnelling, because its next pull would fail.
+pub(crate) const STEP_MEMORY: Duration = Duration::from_hours(1);
 
 /// A sign that a client has rejected a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,11 +113,14 @@ impl Record {
     }
 
     fn missing_step(&self) -> Option<Bypass> {
-        Some(if self.trust?.is_installed {
-            Bypass::NotRestarted
-        } else {
-            Bypass::NotInstalled
-        })
+        self.watched_user()
+            .and(self.trust)
+            .map(HostTrust::missing_step)
+    }
+
+    fn watched_user(&self) -> Option<u32> {
+        self.engine_user
+            .filter(|_| self.noted.elapsed() < self.tunnel_time + STEP_MEMORY)
     }
 
     fn is_tunnelled(&self) -> bool {
@@ -131,19 +136,19 @@ impl Distrust {
         record.is_tunnelled().then_some(reason)
     }
 
-    /// Whether this client distrusts, and a change of the host may end that.
+    /// Whether this client is tunnelled, and a change of the host may end that.
     pub(crate) fn may_be_engine(&self, host: &Authority, client: ClientKind) -> bool {
         let records = self.0.lock();
         let record = records.get(&(host.clone(), client));
-        record.is_some_and(|it| it.engine_user.is_some())
+        record.is_some_and(|it| it.engine_user.is_some() && it.is_tunnelled())
     }
 
-    /// The users of all such clients.
+    /// The users of all clients that have lately been such.
     pub(crate) fn users_of_engines(&self) -> BTreeSet<u32> {
         self.0
             .lock()
             .values()
-            .filter_map(|it| it.engine_user)
+            .filter_map(Record::watched_user)
             .collect()
     }
 
@@ -197,7 +202,7 @@ impl Distrust {
         (record.noted, record.weight, record.tries) = (Instant::now(), 0, None);
         record.tunnel_time = TUNNEL_TIMES.delay(record.earlier_tunnellings);
         if let Sign::EngineAlert(user) = sign {
-            record.engine_user = Some(user);
+            (record.engine_user, record.trust) = (Some(user), None);
         }
         record.earlier_tunnellings += u32::from(!record.has_trusted);
         true
@@ -308,5 +313,17 @@ mod tests {
         assert_eq!(distrust.recent_hosts(), [host.clone()].into());
         distrust.note_request(&host, NPM);
         assert!(distrust.recent_hosts().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_engine_that_stays_away_is_no_longer_watched() {
+        let (distrust, host) = (Distrust::default(), host());
+        distrust.note_rejection(&host, ENGINE, Sign::EngineAlert(0));
+        distrust.update(0, HostTrust::default());
+        advance(TUNNEL_TIME).await;
+        assert!(!distrust.may_be_engine(&host, ENGINE));
+        assert_eq!(distrust.missing_steps().len(), 1);
+        advance(STEP_MEMORY).await;
+        assert!(distrust.users_of_engines().is_empty() && distrust.missing_steps().is_empty());
     }
 }

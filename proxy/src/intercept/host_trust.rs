@@ -8,6 +8,15 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use crate::bypass::Bypass;
+use crate::origin::{Authority, Scheme};
+
+/// These have a folder for each registry with a certificate authority of its own.
+const REGISTRY_FOLDERS: [&str; 3] = [
+    "etc/docker/certs.d",
+    "etc/containers/certs.d",
+    "etc/containerd/certs.d",
+];
 /// All engines are Go programs, which trust these files and every file in these folders.
 const BUNDLES: [&str; 4] = [
     "etc/ssl/certs/ca-certificates.crt",
@@ -44,11 +53,19 @@ impl HostTrust {
             |path: PathBuf| fs::read_to_string(path).is_ok_and(|it| compact(&it).contains(&wanted));
         let bundles = BUNDLES.iter().map(|it| root.join(it));
         let singles = FOLDERS.iter().flat_map(|it| entries(&root.join(it)));
+        Self {
+            is_installed: bundles.chain(singles).any(has_it),
+            ..Self::of_daemons(root, user)
+        }
+    }
+
+    /// The same while there is no authority.
+    pub(crate) fn of_daemons(root: &Path, user: u32) -> Self {
         let made = |file: &str| fs::metadata(root.join(file)).ok()?.modified().ok();
         let files = DAEMONS.iter().filter_map(|(_, file)| made(file));
         let processes = entries(&root.join("proc"));
         Self {
-            is_installed: bundles.chain(singles).any(has_it),
+            is_installed: false,
             newest_process: processes.filter_map(|it| daemon_start(&it, user)).max(),
             newest_file: files.max().filter(|_| user == 0),
         }
@@ -59,9 +76,34 @@ impl HostTrust {
         let has_restarted =
             self.newest_process > before.newest_process || self.newest_file > before.newest_file;
         // podman and skopeo read the store each time.
-        let has_daemon = self.newest_process.is_some() || self.newest_file.is_some();
-        self.is_installed && (has_restarted || !(before.is_installed || has_daemon))
+        self.is_installed && (has_restarted || !(before.is_installed || self.has_daemon()))
     }
+
+    pub(crate) const fn has_daemon(self) -> bool {
+        self.newest_process.is_some() || self.newest_file.is_some()
+    }
+
+    /// What an engine that distrusts the authority needs next.
+    pub(crate) const fn missing_step(self) -> Bypass {
+        if self.is_installed {
+            Bypass::NotRestarted
+        } else {
+            Bypass::NotInstalled
+        }
+    }
+}
+
+/// Whether an engine has a certificate authority for `server`, or a folder for it that the node cannot read. It blocks.
+pub(crate) fn is_private_registry(root: &Path, server: &Authority) -> bool {
+    let short = (server.port() == Scheme::Https.port()).then(|| server.host().to_owned());
+    let is_authority = |file: PathBuf| file.extension().is_some_and(|end| end == "crt");
+    short.into_iter().chain([server.to_string()]).any(|name| {
+        REGISTRY_FOLDERS.iter().any(|it| {
+            let folder = root.join(it).join(&name);
+            folder.is_dir()
+                && (fs::read_dir(&folder).is_err() || entries(&folder).any(is_authority))
+        })
+    })
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -115,5 +157,16 @@ mod tests {
         assert!(before.has_mended(HostTrust::default()) && !before.has_mended(before));
         write(folder.path(), "run/docker.pid", "1");
         assert!(read(0).has_mended(before) && !read(1).has_mended(before));
+    }
+
+    #[test]
+    fn an_engines_certificate_marks_a_registry() {
+        let folder = tempfile::tempdir().unwrap();
+        write(folder.path(), "etc/docker/certs.d/own/ca.crt", "");
+        write(folder.path(), "etc/docker/certs.d/plain/hosts.toml", "");
+        for name in ["own", "own:5000", "plain", "other"] {
+            let server = Authority::parse(name, Some(443)).unwrap();
+            assert_eq!(is_private_registry(folder.path(), &server), name == "own");
+        }
     }
 }

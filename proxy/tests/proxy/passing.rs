@@ -148,6 +148,28 @@ async fn plain_services_get_only_their_clients_bytes() {
     assert_eq!(world.host(0).unshared().await, []);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_examination_ends_in_a_tunnel() {
+    let world = World::start(1).await;
+    let registry = world.registry(Kind::default()).await;
+    let mut url = url::Url::parse(&registry.url("/v2/")).unwrap();
+    let behind = ("127.0.0.1", url.port().unwrap());
+    let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    url.set_port(Some(front.local_addr().unwrap().port()))
+        .unwrap();
+    tokio::spawn(async move {
+        let _unused = front.accept().await.unwrap();
+        let _examined = front.accept().await.unwrap();
+        while let Ok((mut near, _)) = front.accept().await {
+            let mut far = TcpStream::connect(behind).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+        }
+    });
+    let client = world.host(0).untrusting_client(&world.public_ca);
+    let got = timeout(Duration::from_secs(10), collect(client.get(url.as_str()))).await;
+    assert_eq!(got.unwrap().unwrap().status, StatusCode::OK);
+}
+
 async fn pass(from: &mut TcpStream, to: &mut TcpStream, text: &str) {
     from.write_all(text.as_bytes()).await.unwrap();
     let mut seen = vec![0; text.len()];
