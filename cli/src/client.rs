@@ -92,9 +92,9 @@ impl Steer {
     pub(crate) async fn detail<Q: Operation<Reply = Option<String>>>(
         &self,
         question: &Q,
-    ) -> Option<String> {
+    ) -> Option<Q::Reply> {
         let mut client = Client::connect(&self.data_dir.socket()).await.ok()?;
-        client.call(question).await.ok()?.ok()?
+        client.call(question).await.ok()?.ok()
     }
 
     /// Runs a command, and prints its reply as JSON or as `text` gives it.

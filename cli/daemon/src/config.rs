@@ -32,6 +32,7 @@ pub use file::{DEFAULT_PATH, read as read_valid};
 pub(crate) use folders::FOLDER_MODE;
 use folders::data_folder;
 pub use folders::{SYSTEM_DATA, absolute, fallback_folders, temporary_folders, user_folders};
+pub(crate) use upstream::DEFAULT_LISTEN;
 pub use upstream::{Choice, ProxyVariables, Upstream, routes, without_login};
 
 /// Where a value comes from.

@@ -22,7 +22,9 @@ use dfnode_proxy::{Config as ProxyConfig, HUB_PATH, MODELSCOPE_PATH, Proxy};
 use rustix::io::Errno;
 use tokio::net::TcpSocket;
 
-use crate::config::{FOLDER_MODE, Origin, Settings, absolute, certificates, routes};
+use crate::config::{
+    DEFAULT_LISTEN, FOLDER_MODE, Origin, Settings, absolute, certificates, routes,
+};
 use crate::exit::{Exit, Failure};
 use crate::key::Membership;
 use crate::settings::{NodeArgs, Span, StatusAddr};
@@ -89,15 +91,21 @@ pub async fn apply_live(values: &NodeArgs, config: &Config, node: &Handle) {
         .iter()
         .filter_map(|(path, hub)| Some((*path, hub.as_ref()?.to_string())))
         .collect();
-    let mut proxies = Vec::new();
-    for proxy in [&values.proxy, &values.pod_proxy] {
-        if let Some(StatusAddr::At(address)) = proxy {
-            proxies.push(*address);
-        }
-    }
+    let proxies = proxy_addresses(values);
     node.sources().own_listeners().configure(hubs, &proxies);
     node.update(|settings| *settings = values.live(config))
         .await;
+}
+
+/// The addresses at which the proxies of a daemon with these settings listen.
+fn proxy_addresses(values: &NodeArgs) -> Vec<SocketAddr> {
+    let mut addresses = Vec::from_iter(values.proxy.is_none().then_some(DEFAULT_LISTEN));
+    for proxy in [&values.proxy, &values.pod_proxy] {
+        if let Some(StatusAddr::At(address)) = proxy {
+            addresses.push(*address);
+        }
+    }
+    addresses
 }
 
 /// Reads the token for the node's parents, if it has any.
@@ -332,6 +340,11 @@ fn set<T>(target: &mut T, value: Option<T>) {
 mod tests {
     use super::*;
     use crate::config::tests::loaded;
+
+    #[test]
+    fn an_unset_proxy_has_the_default_address() {
+        assert_eq!(proxy_addresses(&NodeArgs::default()), [DEFAULT_LISTEN]);
+    }
 
     #[test]
     fn an_embedded_node_avoids_the_default_port() {

@@ -199,15 +199,6 @@ impl Opened {
         })
     }
 
-    /// Says how a token gets to the node's upstream `hub`. Only the user knows for which hub a token is.
-    fn hub_advice(&self, hub: &str) -> String {
-        let variable = match self.request.url.scheme() {
-            "hf" => "HF_ENDPOINT",
-            _ => "MODELSCOPE_ENDPOINT",
-        };
-        format!("; a token for this node's upstream hub also needs {variable}={hub}")
-    }
-
     /// Whether a hub's branch may have moved after the hub named the file's digest.
     pub(super) fn has_moved(&self, failure: &Failure) -> bool {
         let is_mismatch = matches!(
@@ -253,11 +244,11 @@ impl Opened {
         &self,
         failure: Failure,
         reason: Option<String>,
-        hub: Option<String>,
+        hub: Option<HubReply>,
     ) -> Failure {
         let said = reason.as_deref().map(quoted).unwrap_or_default();
         let (url, error) = (&self.request.url, &failure.error);
-        let upstream = hub.map(|hub| self.hub_advice(&hub)).unwrap_or_default();
+        let upstream = hub_advice(url, self.auth.is_some(), hub);
         let explained = match (error.downcast_ref(), &self.login) {
             (Some(GetError::SourceRefused { status }), Some(login)) => {
                 // A 401 is about the credential, whatever its reason.
@@ -318,6 +309,29 @@ pub(crate) fn quoted(reason: &str) -> String {
     format!("; it says \"{reason}\"")
 }
 
+/// The node's upstream hub, if it has one.
+type HubReply = Option<String>;
+
+/// Says how a token gets to the node's upstream `hub`. Only the user knows for which hub a token is.
+fn hub_advice(url: &Url, has_token: bool, hub: Option<HubReply>) -> String {
+    let is_hf = url.scheme() == "hf";
+    let variable = if is_hf {
+        "HF_ENDPOINT"
+    } else {
+        "MODELSCOPE_ENDPOINT"
+    };
+    match hub {
+        Some(Some(hub)) => {
+            format!("; a token for this node's upstream hub also needs {variable}={hub}")
+        }
+        // Daemons up to 0.4.0 do not answer the question.
+        None if has_token && is_hf && Place::lacks_endpoint(url) => {
+            "; if your token is for the node's hub-upstream, set HF_ENDPOINT to that hub".to_owned()
+        }
+        Some(None) | None => String::new(),
+    }
+}
+
 fn not_found_advice(url: &Url) -> String {
     let normal = normalize(url).unwrap_or_else(|_| url.clone());
     let endpoint = normal.query_pairs().find(|(name, _)| name == "endpoint");
@@ -353,4 +367,16 @@ pub(super) fn unreadable(error: io::Error, url: &Url) -> Failure {
     let exit = exits.into_iter().find(|(kind, _)| *kind == error.kind());
     let exit = exit.map_or(Exit::SourceFailed, |(_, exit)| exit);
     Failure::new(exit, anyhow!(error).context(format!("cannot read {url}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_daemon_may_have_an_upstream_hub() {
+        let url = Url::parse("hf://team/model/a").unwrap();
+        assert!(hub_advice(&url, true, None).contains("HF_ENDPOINT"));
+        assert_eq!(hub_advice(&url, true, Some(None)), "");
+    }
 }

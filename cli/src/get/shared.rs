@@ -59,7 +59,7 @@ impl Shared {
         );
         let ask = async {
             let question = opened.hub_question().filter(|_| is_of_source)?;
-            self.finder.lock().await.run(&question).await.ok()?.ok()?
+            self.finder.lock().await.run(&question).await.ok()?.ok()
         };
         let hub = self.stop.run_until_cancelled(Box::pin(ask)).await.flatten();
         opened.explain(failure, reason, hub).await

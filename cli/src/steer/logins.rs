@@ -79,7 +79,7 @@ impl Logins {
             {
                 question.request.url = name.clone();
                 question.request.url.set_query(url.query());
-                if let Some(reason) = steer.detail(&question).await {
+                if let Some(reason) = steer.detail(&question).await.flatten() {
                     return Some(reason);
                 }
             }

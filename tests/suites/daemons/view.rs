@@ -54,6 +54,8 @@ fn four_questions_take_one_command_each() {
         &["the source is the limit: source.test sends"],
     );
     b.wait_for_line(&["why", "missing"], &["error", name_b, "404"]);
+    let hidden = a.run(&["why", "missing"]).stderr;
+    assert!(hidden.contains("as its user on its host"), "{hidden}");
     b.wait_for_line(&["top"], &["running", "the source", "slow.iso"]);
     let maps = a.json(&["why", &url("slow.iso"), "--host", name_b]);
     assert_eq!(maps["hosts"][0]["name"], name_b);

@@ -15,7 +15,7 @@ use dfnode_daemon::start::{node_config, proxy_config, start_options};
 use dfnode_node::get::Role;
 use parking_lot::Mutex;
 
-use self::Proof::{Configured, OnlyDaemon, Tried};
+use self::Proof::{Configured, OnlyDaemon, OnlyProxy, Tried};
 use self::scene::Scene;
 
 /// The trials mostly wait.
@@ -26,6 +26,8 @@ enum Proof {
     Tried(fn(&Scene)),
     /// The effect shows only under load or on a real network. This value must change what both kinds of node start with.
     Configured(&'static str),
+    /// The setting concerns only the proxy, which `exec` has and `get` lacks. This value must change its configuration.
+    OnlyProxy(&'static str),
     /// The setting concerns no download of `get` or `exec`.
     OnlyDaemon,
 }
@@ -50,11 +52,13 @@ const ROWS: &[(&str, Proof)] = &[
         Tried(trials::exec),
     ),
     (
-        "no-mdns leech no-compression standard-tls no-hard-links prefetch",
+        "no-mdns leech no-compression standard-tls no-hard-links",
         Configured("true"),
     ),
     ("listen advertise", Configured("127.0.0.1:7")),
-    ("data zone registry", Configured("name")),
+    ("data zone", Configured("name")),
+    ("prefetch", OnlyProxy("true")),
+    ("registry", OnlyProxy("name")),
     (
         "total-limit local-limit cache-size keep-free keep-free-in-use",
         Configured("7M"),
@@ -103,7 +107,9 @@ fn settings_work_with_and_without_a_daemon() {
                 while let Some(((names, proof), has_daemon)) = next() {
                     match proof {
                         Tried(trial) => trial(&Scene::new(has_daemon)),
-                        Configured(value) => expect_changes(names, value, has_daemon),
+                        Configured(value) | OnlyProxy(value) => {
+                            expect_changes(names, proof, value, has_daemon);
+                        }
                         OnlyDaemon => {}
                     }
                 }
@@ -112,7 +118,7 @@ fn settings_work_with_and_without_a_daemon() {
     });
 }
 
-fn expect_changes(names: &str, value: &str, has_daemon: bool) {
+fn expect_changes(names: &str, proof: &Proof, value: &str, has_daemon: bool) {
     let role = if has_daemon {
         Role::Daemon
     } else {
@@ -126,13 +132,13 @@ fn expect_changes(names: &str, value: &str, has_daemon: bool) {
             .chain(flag);
         let flags = Flags::isolated(words.map(Into::into).collect()).unwrap();
         let settings = Settings::load(flags).unwrap();
+        if matches!(proof, OnlyProxy(_)) {
+            return format!("{:?}", proxy_config(&settings).unwrap());
+        }
         let config = node_config(&settings, Membership::Open, role).unwrap();
         let tls = start_options(&settings, role).unwrap().standard_tls;
-        let (live, proxy) = (
-            settings.values.live(&config),
-            proxy_config(&settings).unwrap(),
-        );
-        format!("{config:?} {tls} {live:?} {proxy:?}")
+        let live = settings.values.live(&config);
+        format!("{config:?} {tls} {live:?}")
     };
     let usual = started_with(None);
     assert_eq!(started_with(None), usual);

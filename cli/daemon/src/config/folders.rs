@@ -70,13 +70,15 @@ fn home_folder() -> Option<PathBuf> {
 
 /// Returns the temporary folders to try, typically largest first.
 fn temp_dirs() -> Vec<PathBuf> {
-    let named = ["TMPDIR", "XDG_RUNTIME_DIR"]
-        .into_iter()
-        .filter_map(folder_in);
-    // `/dev/shm` is in memory, so it works when the disk is full.
-    let usual = ["/tmp", "/var/tmp", "/dev/shm"].map(PathBuf::from);
+    let disks = ["/tmp", "/var/tmp"].map(PathBuf::from);
+    let disks = folder_in("TMPDIR").into_iter().chain(disks);
+    // These are small, but work when the disk is full.
+    let in_memory = [
+        folder_in("XDG_RUNTIME_DIR"),
+        Some(PathBuf::from("/dev/shm")),
+    ];
     let mut parents: Vec<PathBuf> = Vec::new();
-    for parent in named.chain(usual) {
+    for parent in disks.chain(in_memory.into_iter().flatten()) {
         if !parents.contains(&parent) {
             parents.push(parent);
         }

@@ -65,7 +65,7 @@ pub struct BlockView {
     pub rule: String,
     /// The reason that clients see when their download is refused.
     pub reason: String,
-    /// The name of the key or host that signed it.
+    /// The name of the key that signed it.
     pub by: String,
     /// When, in milliseconds since 1970.
     pub unix_ms: u64,
@@ -292,12 +292,12 @@ pub(crate) async fn list(
     _: Actor,
     _: ListBlocks,
 ) -> Result<Vec<BlockView>, Error> {
-    let (roster, record) = (record.members.roster(), record.lock());
+    let record = record.lock();
     let view = |(entry, block): (&Arc<Entry>, Block)| BlockView {
         rule: block.rule,
         reason: block.reason.unwrap_or_default(),
         also: block.also,
-        by: crate::record::audit::author_of(&record, &roster, &entry.author),
+        by: crate::record::audit::name_of(&record, &entry.author),
         unix_ms: entry.body.number,
     };
     let mut views: Vec<_> = blocks(&record).map(view).collect();

@@ -334,7 +334,7 @@ pub(crate) async fn explain(
     let (asker, name) = (Asker::new(view, actor)?, searchable(&request.name));
     let unknown = || {
         Error::NotFound(format!(
-            "no host remembers a download of {name} that you may see; `dfnode top` lists the last ones, and `dfnode ls --all` what is cached; the private downloads of other hosts need a viewer's --access-key, and a busy host may not have answered in time"
+            "no host remembers a download of {name} that you may see; `dfnode top` lists the last ones, and `dfnode ls --all` what is cached; if a download is private or its source has sent no content, ask as its user on its host, or with a viewer's --access-key; a busy host may not have answered in time"
         ))
     };
     let (mut id, mut matches, mut time) = (name.clone(), Vec::new(), TIME_LIMIT);

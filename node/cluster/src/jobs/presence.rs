@@ -23,7 +23,7 @@ use crate::entries::job::{File, Job};
 use crate::error::Error;
 
 /// Says whether the asked host has all of something. A job of that name says what the name means.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Has {
     /// An image, a URL, or a job's id.
@@ -55,6 +55,17 @@ pub struct HasReply {
 }
 
 pub(crate) async fn has(jobs: Arc<Jobs>, actor: Actor, request: Has) -> Result<HasReply, Error> {
+    let reply = Box::pin(answer(&jobs, &actor, request.clone())).await?;
+    if !reply.has || request.is_offline {
+        return Ok(reply);
+    }
+    let Ok(share::Target::Name(name) | share::Target::Labelled(name, _)) =
+        request.name.parse::<share::Target>()
+    else {
+        return Ok(reply);
+    };
+    // `get` asks the name's host for a version that has not spread yet, so a yes must be about that version too.
+    Box::pin(shares::catch_up(&jobs, &name)).await;
     Box::pin(answer(&jobs, &actor, request)).await
 }
 
@@ -77,10 +88,6 @@ async fn answer(
         && let Some(job) = jobs.all().values().find(|it| shares::is_at(it, &address))
     {
         return Ok(plain(here::here(jobs, job).is_ready));
-    }
-    // `get` asks the name's host for a version that has not spread yet, so a yes must be about that version too.
-    if let Ok(share::Target::Name(shared) | share::Target::Labelled(shared, _)) = name.parse() {
-        Box::pin(shares::catch_up(jobs, &shared)).await;
     }
     let is_id = name.parse::<u32>().is_ok();
     let mut target: Target = name.parse().map_err(Error::Invalid)?;

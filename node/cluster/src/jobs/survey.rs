@@ -171,10 +171,10 @@ async fn look(jobs: &Jobs, asked: Vec<Arc<Job>>) -> Vec<JobView> {
 }
 
 fn signers(jobs: &Jobs, asked: &[Arc<Job>]) -> Vec<String> {
-    let (roster, record) = (jobs.members.roster(), jobs.record.lock());
+    let record = jobs.record.lock();
     asked
         .iter()
-        .map(|job| crate::record::audit::author_of(&record, &roster, &job.entries[0].author))
+        .map(|job| crate::record::audit::name_of(&record, &job.entries[0].author))
         .collect()
 }
 

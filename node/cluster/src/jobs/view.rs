@@ -45,7 +45,7 @@ pub struct JobView {
     /// The flags that select its files and platforms, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filters: String,
-    /// The name of the key or host that signed it.
+    /// The name of the key that signed it.
     pub by: String,
     /// When it began, in milliseconds since 1970.
     pub created_unix_ms: u64,

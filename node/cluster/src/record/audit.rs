@@ -19,7 +19,6 @@ use tracing::{info, warn};
 
 use crate::entries::{block, describe, share};
 use crate::error::printable;
-use crate::members::roster::Roster;
 
 const FILE: &str = "audit.log";
 const OLDER_FILE: &str = "audit.log.1";
@@ -74,14 +73,6 @@ pub(crate) fn name_of(record: &Record, key: &PublicKey) -> String {
         Some(grant) => printable(&grant.name),
         None if record.admins().is_empty() => format!("node {short}"),
         None => format!("key {short}"),
-    }
-}
-
-/// Like [`name_of`], but a member's own key appears as its host. The log keeps the key, because a host chooses its name.
-pub(crate) fn author_of(record: &Record, roster: &Roster, key: &PublicKey) -> String {
-    match roster.get(&key.peer()) {
-        Some(host) => format!("host {}", printable(&host.name())),
-        None => name_of(record, key),
     }
 }
 

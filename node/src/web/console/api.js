@@ -29,6 +29,8 @@ export class NoCluster extends Error {}
 export let lastAsked = /** @type {Api.Asked | undefined} */ (undefined);
 /** How far the node's clock is ahead of the browser's. */
 let clockAheadMs = 0;
+/** How each author is shown. The list of hosts is too long to read at each refresh. */
+const authors = /** @type {Map<string, string>} */ (new Map());
 
 /** The token lasts as long as the browser's tab. */
 let token = stored(() => sessionStorage.getItem(TOKEN_KEY)) ?? "";
@@ -73,6 +75,22 @@ export async function read(route, parameters = {}) {
     if (error instanceof Refusal && error.status === 401) signOut();
     throw error;
   }
+}
+
+/**
+ * Names the host of each author that is a host's own key. The key stays, because a host chooses its name.
+ * @template {{ by: string }} Signed
+ * @param {Signed[]} all
+ * @returns {Promise<Signed[]>}
+ */
+export async function withHosts(all) {
+  const unknown = all.filter(({ by }) => /^(node|admin|key) \w+$/.test(by) && !authors.has(by));
+  const hosts = unknown.length > 0 ? await read("hosts") : [];
+  for (const { by } of unknown) {
+    const host = hosts.find(({ peer }) => peer.startsWith(by.slice(by.indexOf(" ") + 1)));
+    authors.set(by, host ? `host ${host.name} (${by})` : by);
+  }
+  return all.map((signed) => ({ ...signed, by: authors.get(signed.by) ?? signed.by }));
 }
 
 /**

@@ -225,7 +225,7 @@ fn shows_a_filtered_pin(browser: &Browser<'_>, node: &Node<'_>, origin: &Origin)
         ],
     );
     visit(browser, "Jobs", "*.json");
-    browser.wait_for_text("tbody", "by host peer-a");
+    browser.wait_for_text("tbody", "by host peer-a (");
     visit(browser, "Content", "tree/set/");
     browser.wait_for(
         "[...document.querySelectorAll('tr')].some(it => /tree.set.*3 hosts in part/s.test(it.textContent))",

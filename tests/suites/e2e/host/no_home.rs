@@ -68,11 +68,19 @@ fn a_slurm_step_leaves_no_cache_behind() {
         return;
     };
     let host = SharedHost::new();
-    host.ask("root", "mkdir -m 700 /own; chown 4200 /own");
-    let job = "HOME=/own SLURM_STEP_NODELIST=127.0.0.1,other DFNODE_OPEN=true DFNODE_LINGER=0s";
+    host.ask(
+        "root",
+        "mkdir -m 700 /own /small; chown 4200 /own /small; touch -d @0 /small",
+    );
+    let job = "HOME=/own XDG_RUNTIME_DIR=/small SLURM_STEP_NODELIST=127.0.0.1,other DFNODE_OPEN=true DFNODE_LINGER=0s";
     for _ in 0..2 {
         let said = get_as(&host, 4200, job);
         assert!(said.contains("B from the source"), "{said}");
     }
     assert_eq!(host.ask("root", "ls -A /own"), "");
+    assert_eq!(
+        host.ask("root", "stat -c %Y /small"),
+        "0",
+        "the cache belongs on a disk"
+    );
 }

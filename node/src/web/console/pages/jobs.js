@@ -1,7 +1,7 @@
 // The cluster's preheats and pins.
 
 import { endJob, startJob } from "../actions.js";
-import { read } from "../api.js";
+import { read, withHosts } from "../api.js";
 import { h } from "../dom.js";
 import { count, duration, moment, size } from "../format.js";
 import { button, meter, name, prose, state } from "../parts/bits.js";
@@ -44,7 +44,7 @@ export const jobs = {
   searchHint: "Name, state or user",
   actions: () => [button("Pin", () => startJob("Pin")), button("Preheat", () => startJob("Preheat"), "primary")],
   async load() {
-    const all = (await read("jobs")).toSorted((a, b) => b.created_unix_ms - a.created_unix_ms);
+    const all = (await withHosts(await read("jobs"))).toSorted((a, b) => b.created_unix_ms - a.created_unix_ms);
     const texts = (/** @type {Api.JobView} */ job) => [
       job.id,
       ...job.names,

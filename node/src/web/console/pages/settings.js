@@ -1,7 +1,7 @@
 // The cluster's settings, and what it blocks.
 
 import { block, set, unblock, unset } from "../actions.js";
-import { read } from "../api.js";
+import { read, withHosts } from "../api.js";
 import { h } from "../dom.js";
 import { moment } from "../format.js";
 import { button, name } from "../parts/bits.js";
@@ -48,7 +48,7 @@ export const settings = {
     const [values, blocks] = await Promise.all([read("settings"), read("blocks")]);
     return [
       searchedTable(SETTINGS, values, Object.values),
-      searchedTable(BLOCKS, blocks, (blocked) => [blocked.rule, blocked.reason, blocked.by]),
+      searchedTable(BLOCKS, await withHosts(blocks), (blocked) => [blocked.rule, blocked.reason, blocked.by]),
     ];
   },
 };
