@@ -1,5 +1,6 @@
 //! The persistent index of tasks and their durable blocks. Only this module uses redb.
 
+mod database;
 mod spare;
 
 use std::collections::BTreeMap;
@@ -13,11 +14,12 @@ use dfnode_base::disk::is_full;
 use dfnode_base::private_file;
 use dfnode_tracker::{BlockIndex, BlockSet, Holds, SignedBatch, TaskId};
 use redb::{
-    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageError, TableDefinition,
-    TableError, WriteTransaction,
+    ReadTransaction, ReadableDatabase, ReadableTable, StorageError, TableDefinition, TableError,
+    WriteTransaction,
 };
 use tracing::warn;
 
+use self::database::Database;
 use super::backlog::Backlog;
 use super::record::{BegunBlock, BegunRecord, TaskRecord, Unreadable, frame, unframe};
 
@@ -244,13 +246,14 @@ fn guarded<T>(work: impl FnOnce() -> Result<T, IndexError>) -> Result<T, IndexEr
 fn open_database(path: &Path) -> Result<Database, IndexError> {
     guarded(|| {
         let file = private_file::open(path).map_err(StorageError::from)?;
-        let database = Database::builder()
+        let database = redb::Database::builder()
             .set_cache_size(if path.ends_with(INDEX_FILE) {
                 PAGE_CACHE_BYTES
             } else {
                 SPARE_PAGE_CACHE_BYTES
             })
-            .create_file(file)?;
+            .create_file(file)
+            .map(Database::from)?;
         if !has_tables(&database) {
             let transaction = begin(&database)?;
             transaction.open_table(TASKS)?;
