@@ -219,7 +219,11 @@ impl<'a> Hooks<'a> {
     /// `request` at this node's upstream hub and without its credentials, if it names no hub and needs none of them.
     pub async fn at_upstream(self, mut request: Fetch) -> Fetch {
         let settings = self.0.ops.settings.borrow().of_sources();
-        Box::pin(self.0.ops.sources.move_to_upstream(&settings, &mut request)).await;
+        self.0
+            .ops
+            .sources
+            .move_to_upstream(&settings, &mut request)
+            .await;
         request
     }
 

@@ -384,7 +384,7 @@ impl Sources {
     }
 
     /// Moves a request that names no hub to this node's upstream, and returns the URL that it had. It loses its
-    /// credentials, which are meant for the vendor's hub. If it cannot do without them, it names that hub instead.
+    /// credentials, which are meant for the vendor's hub. If only that hub can serve it, it names that hub instead.
     #[dfnode_base::compiled_once]
     pub async fn move_to_upstream(
         &self,
@@ -398,7 +398,12 @@ impl Sources {
         let mut moved = request.clone();
         moved.drop_credentials();
         moved.url = upstream;
-        if request.has_credentials() && self.refusals.covers(&self.source, &moved).await {
+        if request.has_credentials()
+            && self
+                .refusals
+                .lead_to_vendor(&self.source, &moved, &request.url)
+                .await
+        {
             Place::name_endpoint(&mut request.url);
             return None;
         }

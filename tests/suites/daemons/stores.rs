@@ -188,6 +188,26 @@ fn an_unnamed_upstream_hub_gets_no_token() {
 }
 
 #[test]
+fn no_open_namesake_replaces_a_refused_model() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    for model in ["team/secret", "team/listed-but-gated"] {
+        source.hub.commit(model, &[("config.json", b"{}")]);
+        source.hub.make_private(model, "right");
+        source.vendor.commit(model, &[("config.json", b"[]")]);
+        let output = node.path("model");
+        let mut command = node.command(&["get", &format!("hf://{model}"), "-o", &output]);
+        command.env("HF_TOKEN", "right").env_remove("HF_ENDPOINT");
+        let done = Job::new(command).run();
+        assert!(
+            done.stderr.contains("HF_ENDPOINT=http://hub.test"),
+            "{done:#?}"
+        );
+        assert!(fs::read(format!("{output}/config.json")).is_err());
+    }
+}
+
+#[test]
 fn an_edit_in_a_snapshot_is_set_aside() {
     let cluster = Cluster::start(&[""]);
     let ([node], hub) = (cluster.each(), &cluster.source.hub);

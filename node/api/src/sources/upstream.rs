@@ -1,4 +1,4 @@
-//! Finds out whether the node's upstream hub gives a repository without a credential.
+//! Finds out whether a hub gives a repository without a credential.
 //!
 //! The answer is for the whole repository, because a hub shows the listing and the card of a gated one to anybody.
 
@@ -9,15 +9,24 @@ use dfnode_source::Source;
 use dfnode_source::hubs::{Place, Question, may_be_on_display};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::time::timeout;
+use url::Url;
 
 use crate::get::{Fetch, SourcePolicy};
 
 /// After this time without an answer, the request itself goes to the upstream.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether the upstream has withheld a revision, by the hash of its top folder.
+/// What a hub does with a request that has no credential.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Answer {
+    Gives,
+    Refuses,
+    Lacks,
+}
+
+/// The hubs' answers for a revision, by the hash of its top folder.
 #[derive(Debug)]
-pub(super) struct Refusals(Recent<[u8; 32], bool>);
+pub(super) struct Refusals(Recent<[u8; 32], Answer>);
 
 fn key_of(top: &Place) -> [u8; 32] {
     blake3::hash(format!("{top:?}").as_bytes()).into()
@@ -28,37 +37,47 @@ impl Refusals {
         Self(Recent::new(AUTHORIZATION_TTL))
     }
 
-    /// Whether the hub of `request`, which has no credential, refuses or lacks its repository.
+    /// Whether a caller with a credential goes to the vendor's hub. `moved` is its request to the upstream, which has no
+    /// credential, and `bare` is its own URL.
     ///
-    /// An outage is no refusal: the same name may be a stranger's repository at another hub.
-    pub(super) async fn covers(&self, source: &Source, request: &Fetch) -> bool {
-        let Some(Ok(place)) = Place::of(&request.url) else {
-            return false;
-        };
+    /// The same name may be a stranger's repository there. So an outage is no reason, and a refusal is one only if the
+    /// vendor refuses too: a mirror would give what the vendor gives to anybody.
+    pub(super) async fn lead_to_vendor(&self, source: &Source, moved: &Fetch, bare: &Url) -> bool {
+        match self.answer(source, moved).await {
+            Some(Answer::Lacks) => true,
+            Some(Answer::Refuses) => {
+                let mut at_vendor = moved.clone();
+                at_vendor.url.clone_from(bare);
+                self.answer(source, &at_vendor).await == Some(Answer::Refuses)
+            }
+            Some(Answer::Gives) | None => false,
+        }
+    }
+
+    async fn answer(&self, source: &Source, request: &Fetch) -> Option<Answer> {
+        let place = Place::of(&request.url)?.ok()?;
         let top = place.at(&place.revision, "");
         let known = self.0.get(&key_of(&top));
         if known.is_some() || request.source == SourcePolicy::Never {
-            return known == Some(true);
+            return known;
         }
         let asking = timeout(PROBE_TIMEOUT, Box::pin(self.probe(source, request, &top)));
-        let answer = asking.await.unwrap_or(Some(false));
-        if let Some(is_refused) = answer {
-            self.0.insert(key_of(&top), is_refused);
-        }
-        answer == Some(true)
+        let answer = asking.await.unwrap_or(Some(Answer::Gives))?;
+        self.0.insert(key_of(&top), answer);
+        Some(answer)
     }
 
     /// Lists the repository, and asks for the head of one file. Returns `None` if the hub fails.
-    async fn probe(&self, source: &Source, request: &Fetch, top: &Place) -> Option<bool> {
+    async fn probe(&self, source: &Source, request: &Fetch, top: &Place) -> Option<Answer> {
         let mut request = request.clone();
         request.url = top.url().ok()?;
         let read = request.for_source(Extent::Probe, Vec::new());
         let page = match source.list(&read, None).await {
             Ok(page) => page,
-            Err(SourceFailure::Refused { .. }) => return Some(true),
+            Err(SourceFailure::Refused { .. }) => return Some(Answer::Refuses),
             Err(SourceFailure::NotFound) => {
                 let is_down = source.is_hub_replaced(&read, top).await;
-                return (!is_down).then_some(true);
+                return (!is_down).then_some(Answer::Lacks);
             }
             Err(_) => return None,
         };
@@ -69,7 +88,7 @@ impl Refusals {
             .filter(|it| !it.path.ends_with('/') && !may_be_on_display(&it.path))
             .min_by_key(|it| it.length);
         let Some(entry) = smallest else {
-            return Some(false);
+            return Some(Answer::Gives);
         };
         let file = Place::of(&entry.url)?.ok()?;
         request.url.clone_from(&entry.url);
@@ -78,14 +97,13 @@ impl Refusals {
             max_age: Duration::ZERO,
             wants_details: false,
         };
-        let is_refused = match source.describe(&read, &file, question).await {
-            Ok(_) | Err(SourceFailure::NotFound) => false,
-            Err(SourceFailure::Refused { .. }) => true,
+        let answer = match source.describe(&read, &file, question).await {
+            Ok(_) | Err(SourceFailure::NotFound) => Answer::Gives,
+            Err(SourceFailure::Refused { .. }) => Answer::Refuses,
             Err(_) => return None,
         };
         // The requests for the listed files name the commit.
-        self.0
-            .insert(key_of(&top.at(&file.revision, "")), is_refused);
-        Some(is_refused)
+        self.0.insert(key_of(&top.at(&file.revision, "")), answer);
+        Some(answer)
     }
 }
