@@ -2,14 +2,14 @@
 //!
 //! A test binary of its own with one test, because it counts the heap of the whole process.
 
-use std::alloc::System;
 use std::time::Duration;
 
 use cap::Cap;
 use dfnode_simulations::{Day, DayReport, run_day};
+use mimalloc::MiMalloc;
 
 #[global_allocator]
-static HEAP: Cap<System> = Cap::new(System, usize::MAX);
+static HEAP: Cap<MiMalloc> = Cap::new(MiMalloc, usize::MAX);
 
 fn simulate(day: &Day) -> DayReport {
     run_day(day, || HEAP.allocated(), &mut |_| {})

@@ -14,3 +14,7 @@ mod sources;
 mod trial;
 mod view;
 mod zones;
+
+/// With the system's allocator, a scenario spends a quarter of its time there.
+#[global_allocator]
+static HEAP: mimalloc::MiMalloc = mimalloc::MiMalloc;

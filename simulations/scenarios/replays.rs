@@ -1,14 +1,15 @@
 //! Equal seeds give equal runs.
 
 use dfnode_simulations::{Membership, Report, Scenario};
+use dfnode_testkit::sizes::full;
 
 use crate::trial::{Trial, seed};
 
-fn two_hundred(seed: u64) -> Report {
+fn crowd(seed: u64) -> Report {
     let trial = Trial::of(
-        "a_run_of_200_nodes_can_be_replayed",
+        "a_run_with_gossip_can_be_replayed",
         &Scenario {
-            nodes: 200,
+            nodes: if full() { 200 } else { 50 },
             file_bytes: 5_000_000,
             host_bits_per_sec: 200_000_000,
             source_bits_per_sec: 4_000_000_000,
@@ -22,11 +23,11 @@ fn two_hundred(seed: u64) -> Report {
 }
 
 #[test]
-fn a_run_of_200_nodes_can_be_replayed() {
+fn a_run_with_gossip_can_be_replayed() {
     let seed = seed(42);
-    let (once, again) = (two_hundred(seed), two_hundred(seed));
+    let (once, again) = (crowd(seed), crowd(seed));
     assert_eq!(once, again, "seed {seed}: the same run twice");
-    let other = two_hundred(seed + 1);
+    let other = crowd(seed + 1);
     assert_ne!(
         once.trace_hash, other.trace_hash,
         "another seed is another run"

@@ -51,11 +51,8 @@ conformance! {
 }
 
 fn conforms(kind: Kind) {
-    // The others are further servers of S3, or are dear to install or to run.
-    let is_short = matches!(
-        kind,
-        Kind::Minio | Kind::WebDav | Kind::Nas | Kind::StandIn(_)
-    );
+    // One store, one file system and one hub stand for the others.
+    let is_short = matches!(kind, Kind::Minio | Kind::Nas | Kind::StandIn("hf"));
     if !is_short && skips_long_form() {
         return;
     }
