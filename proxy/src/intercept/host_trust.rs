@@ -119,8 +119,8 @@ fn daemon_start(process: &Path, user: u32) -> Option<u64> {
     DAEMONS.iter().find(|(daemon, _)| *daemon == name)?;
     // Unlike `ns/net`, this file identifies the namespace to every user.
     let network = |it: &Path| fs::metadata(it.join("net/dev")).ok().map(|it| it.ino());
-    let start = fields.split_whitespace().nth(START_FIELD)?.parse().ok()?;
-    (network(process) == network(&process.with_file_name("self"))).then_some(start)
+    let ticks = fields.split_whitespace().nth(START_FIELD)?.parse().ok()?;
+    (network(process) == network(&process.with_file_name("self"))).then_some(ticks)
 }
 
 #[cfg(test)]

@@ -37,7 +37,11 @@ async fn serve(tls: Option<TlsAcceptor>, handler: Handler) -> SocketAddr {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             let stream = match &tls {
-                Some(tls) => Either::Left(tls.accept(stream).await.unwrap()),
+                Some(tls) => match tls.accept(stream).await {
+                    Ok(stream) => Either::Left(stream),
+                    // The proxy closes a tunnel unused when it goes on to examine the server.
+                    Err(_) => continue,
+                },
                 None => Either::Right(stream),
             };
             let connection = Connection::default();
