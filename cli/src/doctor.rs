@@ -62,13 +62,13 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     checks.extend(tools::check(&subject));
     checks.extend(sharing::check(&subject.unshared));
     checks.extend(engines::check(&subject, args, &reports, root).await);
+    let install = authority::install_step(&subject);
     // Another host's death does not fail the check of this one.
-    checks.extend(
-        subject
-            .problems
-            .iter()
-            .map(|it| Check::of(it).mild_if(it.kind == ProblemKind::HostDown)),
-    );
+    checks.extend(subject.problems.iter().map(|it| {
+        Check::of(it)
+            .with_remedy(sharing::remedy(it, &install))
+            .mild_if(it.kind == ProblemKind::HostDown)
+    }));
     show(
         args,
         &checks,

@@ -12,6 +12,9 @@ use crate::journal::Journal;
 use crate::plan::{Context, Plan, Scope};
 use crate::{containerd, docker, podman, proxy_mode, report, usage};
 
+/// The remedy for an engine whose files are right, but that lacks trust. It assumes the service's data folder.
+pub const INSTALL_AUTHORITY: &str = "run `sudo dfnode ca install`, then restart the engines";
+
 /// The state of one engine.
 #[derive(Debug)]
 pub struct EngineReport {
@@ -79,10 +82,13 @@ fn only_serves_docker(host: &Host, engine: Engine, plan: &Plan) -> bool {
 }
 
 fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
+    let lacks_only_trust =
+        plan.untrusted && survey.host.is_local() && plan.pending().next().is_none();
     let remedy = match survey.hosts_dir {
         Some(_) => {
             "see why in the log of the container `mirror`, or of `dfnode setup --watch`".to_owned()
         }
+        None if lacks_only_trust => INSTALL_AUTHORITY.to_owned(),
         None => format!("run as root: dfnode setup {} --write", name(engine)),
     };
     let is_set_up =
@@ -100,7 +106,13 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
         })
         .chain(plan.untrusted.then_some(report::UNTRUSTED))
         .map(|problem| Finding::new(problem, &remedy))
-        .chain(plan.manual.iter().map(|(_, step)| step.clone()))
+        .chain(plan.manual.iter().map(|(scope, step)| {
+            if lacks_only_trust && plan.runs_with_proxy && *scope == Scope::Reload {
+                Finding::new(&step.problem, &remedy)
+            } else {
+                step.clone()
+            }
+        }))
         .collect();
     EngineReport {
         engine,

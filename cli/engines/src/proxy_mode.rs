@@ -257,8 +257,11 @@ pub(crate) fn check_running(
     };
     let loaded = loaded.or_else(|| Some(uses_node(context, &process.variables(host)?)));
     plan.runs_with_proxy = loaded == Some(true);
-    let mut files = vec![Store::of(host).path];
-    files.extend(plan.changes.iter().map(|change| change.path.clone()));
+    let mut files = plan
+        .changes
+        .iter()
+        .map(|change| change.path.clone())
+        .collect::<Vec<_>>();
     if loaded.is_none() {
         files.extend(
             service
@@ -267,12 +270,21 @@ pub(crate) fn check_running(
                 .map(|proxy| proxy.source.clone()),
         );
     }
-    if loaded == Some(false)
-        || plan.untrusted
-        || files.iter().any(|file| process.predates(host, file))
-    {
-        plan.needs_restart(&service.restart());
-    }
+    let is_stale = loaded == Some(false) || files.iter().any(|file| process.predates(host, file));
+    let why = if is_stale {
+        if plan.pending().next().is_none() {
+            return plan.needs_restart(&service.restart());
+        }
+        "after its files are changed"
+    } else if plan.untrusted {
+        "after the authority is installed"
+    } else if process.predates(host, &Store::of(host).path) {
+        "to load the node's certificate authority"
+    } else {
+        return;
+    };
+    let problem = format!("the running {} needs a restart {why}", plan.name);
+    plan.lacks(Scope::Reload, problem, service.restart());
 }
 
 /// Reports proxy variables that get in the way of a mirror.

@@ -4,7 +4,7 @@ use crate::engine::Mode;
 use crate::plan::{Plan, Scope};
 
 /// The problem of a plan that lacks trust.
-pub(crate) const UNTRUSTED: &str = "this host does not trust the node's certificate authority";
+pub(crate) const UNTRUSTED: &str = "this host does not trust any certificate authority of the node";
 
 /// Returns what is missing, followed by the verdict.
 pub fn describe(plan: &Plan) -> String {

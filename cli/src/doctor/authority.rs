@@ -21,10 +21,7 @@ const RENEWAL_SECONDS: i64 = 30 * 24 * 3600;
 
 /// `needs_trust` tells whether this system must trust the authority, and `has_client` whether an engine uses the proxy.
 pub(super) fn check(subject: &Subject, needs_trust: bool, has_client: bool) -> Vec<Check> {
-    let install = format!(
-        "run {}, then restart the engines",
-        Ca::install_command(&subject.data)
-    );
+    let install = install_step(subject);
     let is_missed = subject
         .unshared
         .iter()
@@ -79,6 +76,12 @@ pub(super) fn check(subject: &Subject, needs_trust: bool, has_client: bool) -> V
         )
     }));
     checks
+}
+
+/// The remedy for an authority that is missing, or that the system does not trust.
+pub(super) fn install_step(subject: &Subject) -> String {
+    let command = Ca::install_command(&subject.data);
+    format!("run {command}, then restart the engines")
 }
 
 fn is_trusted(pem: &str) -> bool {

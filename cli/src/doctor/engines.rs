@@ -50,7 +50,13 @@ pub(super) async fn check(
         (None, None) => Err("no node serves the test image"),
         (Some((status, _)), None) => Ok(status.peer.as_str()),
     };
-    let checks = join_all(reports.iter().map(|report| check_engine(report, peer))).await;
+    let install = super::authority::install_step(subject);
+    let checks = join_all(
+        reports
+            .iter()
+            .map(|report| check_engine(report, peer, &install)),
+    )
+    .await;
     checks.into_iter().flatten().collect()
 }
 
@@ -81,7 +87,11 @@ fn without_proxy(report: &EngineReport) -> Check {
 }
 
 /// `peer` is the node that serves the test image, or the reason not to pull.
-async fn check_engine(report: &EngineReport, peer: Result<&str, &str>) -> Vec<Check> {
+async fn check_engine(
+    report: &EngineReport,
+    peer: Result<&str, &str>,
+    install: &str,
+) -> Vec<Check> {
     if let Some(why) = report.unused {
         let name = engine::name(report.engine);
         let what = format!("not checked, because {why}; to use it, run `sudo dfnode setup {name}`");
@@ -106,7 +116,7 @@ async fn check_engine(report: &EngineReport, peer: Result<&str, &str>) -> Vec<Ch
     };
     // Such an engine was started with settings that are not in its files.
     let has_other_route = is_proven && !report.has_exceptions;
-    let mut checks: Vec<Check> = findings(report)
+    let mut checks: Vec<Check> = findings(report, install)
         .map(|check| check.noted_if(has_other_route))
         .collect();
     if is_proven || checks.is_empty() {
@@ -119,17 +129,18 @@ async fn check_engine(report: &EngineReport, peer: Result<&str, &str>) -> Vec<Ch
 }
 
 /// Returns one line for each remedy.
-fn findings(report: &EngineReport) -> impl Iterator<Item = Check> {
+fn findings(report: &EngineReport, install: &str) -> impl Iterator<Item = Check> {
     let groups = report
         .findings
         .chunk_by(|one, next| one.remedy == next.remedy);
-    groups.map(|group| {
+    groups.map(move |group| {
         let mut problems: Vec<&str> = group
             .iter()
             .map(|finding| finding.problem.as_str())
             .collect();
         problems.dedup();
-        Check::fail(&report.name, problems.join("; "), &group[0].remedy)
+        let step = group[0].remedy.replace(inspect::INSTALL_AUTHORITY, install);
+        Check::fail(&report.name, problems.join("; "), step)
     })
 }
 

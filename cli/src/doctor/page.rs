@@ -102,6 +102,14 @@ impl Check {
         self
     }
 
+    /// Replaces the remedy, if another is given.
+    pub(super) fn with_remedy(mut self, remedy: Option<String>) -> Self {
+        if let Some(remedy) = remedy {
+            self.remedy = Some(one_line(remedy));
+        }
+        self
+    }
+
     /// Adds facts about the topic to the message.
     pub(super) fn with_details(mut self, details: Option<String>) -> Self {
         self.message

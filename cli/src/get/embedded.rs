@@ -56,6 +56,9 @@ const RENEWED: &str = "another host had this node's identity, probably because b
 const ALONE_IN_POD: &str = "downloading without peers: this pod does not see its host's node; \
     mount the folder of the node's --extra-socket and name it in DFNODE_DATA, or use curl through the node's --pod-proxy";
 
+const ALONE_IN_STEP: &str = "downloading without peers: the hosts of a Slurm step share only if they have a cluster key; \
+    put `export DFNODE_CLUSTER_KEY=$(dfnode key new)` before `srun`";
+
 /// An in-process node. It has its own runtime, because `get` is otherwise single-threaded.
 #[derive(Debug)]
 pub(crate) struct Embedded {
@@ -114,6 +117,9 @@ impl Plan {
                 settings.values.join_file = None;
                 let why = format!("downloading without peers: {:#}", failure.error);
                 (Membership::Alone, Some(why))
+            }
+            Ok(Membership::Alone) if meeting::first_slurm_host().is_some() => {
+                (Membership::Alone, Some(ALONE_IN_STEP.to_owned()))
             }
             found => (found?, None),
         };

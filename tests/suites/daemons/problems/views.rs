@@ -41,7 +41,14 @@ impl Views {
         } else {
             &*problem.remedy
         };
+        let is_unshared = matches!(self.0, ProblemKind::Bypass | ProblemKind::UnsharedPulls);
         for (command, is_check) in COMMANDS {
+            // On its own host, `doctor` does not send the user to `doctor`.
+            let remedy = if is_unshared && command.contains(&"--root") {
+                "fix: remove the cause"
+            } else {
+                remedy
+            };
             wait_for(
                 &format!("{what} in {command:?}"),
                 || node.run(command),

@@ -83,4 +83,6 @@ fn a_slurm_step_leaves_no_cache_behind() {
         "0",
         "the cache belongs on a disk"
     );
+    let said = get_as(&host, 4200, "HOME=/own SLURM_STEP_NODELIST=127.0.0.1,other");
+    assert!(said.contains("DFNODE_CLUSTER_KEY"), "{said}");
 }

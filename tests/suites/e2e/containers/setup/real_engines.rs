@@ -167,7 +167,8 @@ impl Scene<'_> {
         let mut said = self.setup(index, fixture, &["--write"]);
         let (shared, direct) = (fixture.values("shared"), fixture.values("direct"));
         if said.contains("Not finished") {
-            assert!(said.contains("has older settings"), "{name}: {said}");
+            let reasons = ["has older settings", "needs a restart to load"];
+            assert!(reasons.iter().any(|it| said.contains(it)), "{name}: {said}");
             assert!(!self.is_shared(index, fixture, shared[0]), "{name}: {said}");
             self.expect_doctor(index, engine, [false, true]);
             drop(daemon);
