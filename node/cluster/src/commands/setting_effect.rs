@@ -133,7 +133,9 @@ async fn ask(
     deadline: Instant,
 ) -> HostEffect {
     let why = match &host.card {
-        None => "runs a dfnode that is too old for cluster settings, or runs no daemon",
+        None => {
+            "runs a dfnode that is too old for cluster settings, runs no daemon, or has only just joined"
+        }
         Some(_) if host.down_since.is_some() => "is down, and gets the setting when it returns",
         Some(card) if card.record_format.is_none() => {
             "is too old to say whether it uses the value; `dfnode config print` there shows it"

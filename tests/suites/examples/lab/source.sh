@@ -31,7 +31,8 @@ start() (
 
 start_cluster() {
     on_all_hosts "/opt/lab/install-package; umask 077; echo $(dfnode key new) >/etc/dfnode/cluster.key"
-    on_all_hosts "systemctl start dfnode; wait_for eval 'dfnode status --json | grep \"\\\"members\\\": 3\"'"
+    # A member has its name once it has said what it can do.
+    on_all_hosts "systemctl start dfnode; wait_for eval 'dfnode hosts | grep -c ^peer- | grep -x 3'"
 }
 
 # file PATH SIZE [SEED]. The date of a file that has just changed names no version, so each gets another old one.
