@@ -116,6 +116,12 @@ impl Gossip {
         self.swim.has_left(peer)
     }
 
+    /// Sets how long the members' answers wait in queues, so that an overloaded cluster does not take them for dead.
+    #[doc(hidden)]
+    pub const fn set_delay(&mut self, delay: std::time::Duration) {
+        self.swim.set_delay(delay);
+    }
+
     /// Takes the newest rival of this node's record that has arrived since the last call.
     pub fn take_rival(&mut self) -> Option<Rival> {
         self.swim.take_rival()

@@ -198,6 +198,10 @@ impl Swim {
         self.after(now);
     }
 
+    pub(crate) const fn set_delay(&mut self, delay: Duration) {
+        self.health.delay = delay;
+    }
+
     fn handle_timer(&mut self, now: Now, late: Duration, timer: Timer<Identity>) {
         self.health.timer_was_late(now, late);
         let forgotten = match &timer {

@@ -6,22 +6,26 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use crate::announced::Announced;
+use crate::detours::{Detour, Detours};
 use crate::ids::TaskId;
 use crate::inventory::Churn;
 use crate::ledger::Verify;
 use crate::message::Message;
 use crate::output::{BlameReason, Output};
-use crate::pauses::Pauses;
 use crate::priority::Priorities;
 use crate::races::Races;
+use crate::responses::{Responses, Standing};
 use crate::rng::Rng;
 use crate::slots::Slots;
 use crate::small_files::SmallFiles;
+use crate::starts::Starts;
+use crate::stretch::Stretch;
 use crate::view::View;
 
 /// The latest activity on an open link. It is tracked per link because the blocks of all tasks share one queue.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LinkActivity {
+    pub(crate) opened: Now,
     /// When block data was last received.
     pub(crate) moved: Now,
     /// When the peer last acknowledged block data.
@@ -33,6 +37,7 @@ pub(crate) struct LinkActivity {
 impl LinkActivity {
     pub(crate) const fn new(now: Now) -> Self {
         Self {
+            opened: now,
             moved: now,
             taken: now,
             round_trip: Duration::ZERO,
@@ -56,7 +61,9 @@ pub(crate) struct Context<'a> {
     pub(crate) priorities: &'a mut Priorities,
     pub(crate) small_files: &'a mut SmallFiles,
     pub(crate) races: &'a mut Races,
-    pub(crate) pauses: &'a mut Pauses,
+    pub(crate) responses: &'a mut Responses,
+    pub(crate) detours: &'a mut Detours,
+    pub(crate) starts: &'a mut Starts,
     pub(crate) announced: &'a mut Announced,
     pub(crate) rng: &'a mut Rng,
     pub(crate) out: &'a mut VecDeque<Output>,
@@ -73,6 +80,44 @@ impl Context<'_> {
         } else if !self.isolated.contains_key(&to) {
             self.out.push_back(Output::Send { to, message });
         }
+    }
+
+    pub(crate) fn stretch(&self) -> Stretch {
+        self.responses.stretch(self.now)
+    }
+
+    pub(crate) fn stretch_for(&self, peer: &PeerId) -> Stretch {
+        self.responses.stretch_for(self.now, peer)
+    }
+
+    /// Why `peer` has not answered the request that was sent at `asked`.
+    pub(crate) fn standing(&mut self, peer: PeerId, asked: Now) -> Standing {
+        self.standing_since(peer, (asked, asked))
+    }
+
+    fn standing_since(&mut self, peer: PeerId, owed: (Now, Now)) -> Standing {
+        if peer == self.view.me() {
+            return Standing::CaughtUp;
+        }
+        self.responses.standing(self.now, self.rng, peer, owed)
+    }
+
+    /// Decides whether to keep waiting for `peer`, where giving up costs a read of the source. `owed` is since when it
+    /// owes a message, and when it was last asked. The wait lasts at least until `until`. Returns when to ask again.
+    pub(crate) fn keep_waiting(
+        &mut self,
+        peer: PeerId,
+        owed: (Now, Now),
+        until: Now,
+    ) -> Option<Now> {
+        match self.standing_since(peer, owed) {
+            Standing::Behind | Standing::Paused => Some(self.responses.next_look(self.now)),
+            Standing::CaughtUp | Standing::Gone => (self.now < until).then_some(until),
+        }
+    }
+
+    pub(crate) fn allow_detour(&mut self, detour: Detour) -> bool {
+        self.detours.allow(self.now, self.stretch(), detour)
     }
 
     /// The coordinators of a task, best first, excluding isolated peers. See [`View::coordinators`].

@@ -9,6 +9,7 @@ mod blocks;
 mod confirmation;
 mod context;
 mod coordinator;
+mod detours;
 mod events;
 #[doc(hidden)]
 pub mod eviction;
@@ -25,12 +26,12 @@ mod meta;
 mod output;
 #[doc(hidden)]
 pub mod packed;
-mod pauses;
 mod priority;
 mod races;
 mod rate_limit;
 mod reads;
 mod registration;
+mod responses;
 mod rng;
 mod scope;
 mod session;
@@ -38,6 +39,8 @@ mod signed_url;
 mod slots;
 mod small_files;
 pub mod source_retries;
+mod starts;
+mod stretch;
 mod task;
 mod tracker;
 mod version_rule;
@@ -48,6 +51,8 @@ pub mod wire;
 
 pub use blocks::BlockSet;
 pub use confirmation::Confirmation;
+#[doc(hidden)]
+pub use detours::Detour;
 pub use events::Progress;
 pub use holds::Holds;
 pub use ids::{

@@ -12,7 +12,8 @@
 //! 1. A host asks for the turn if, by the best of its last three seconds, it will wait over ten seconds in all. It does
 //!    not ask if it uses over half of its limit, if its processors are overloaded, or if it trails three equally fast
 //!    neighbours. If deltas have saved over four fifths of its bytes and its neighbours have the rest, it asks only if
-//!    that rest will take over a minute.
+//!    that rest will take over a minute. In a crowd, a short file is raced only after ten seconds, against three times
+//!    the best rate.
 //! 2. The coordinator gives the turn to one host at a time, and only if nothing is left to lease. It gives none to a
 //!    crowd that spans zones. Coordinators up to 0.3.0 do not answer, so no race begins.
 //! 3. The host reads the last 0.5 % of the file that it lacks. The read wins if it is 1.5 times as fast as all other
@@ -48,12 +49,6 @@ const MIN_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(32);
 /// Downloads that follow each other within this time count as one wait, like the layers of an image.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
-/// Timers are this late even on an idle host.
-const USUAL_LATENESS: Duration = Duration::from_millis(2);
-/// A longer delay is a pause of the process, and says nothing more about its load.
-const MAX_LATENESS: Duration = Duration::from_millis(200);
-/// The processors limit a host's rate if it receives this many bytes in the time by which its timers are late.
-const OVERLOAD_BYTES: u64 = 32 * 1024;
 /// Maximum number of messages that wait for the driver. Any of them may be lost.
 const MAX_QUEUED_MESSAGES: usize = 256;
 
@@ -89,6 +84,8 @@ pub(crate) fn bytes_in(time: Duration, rate: u64) -> u64 {
 pub(crate) struct Races {
     /// The number of a recent second, and the bytes that arrived in it other than by races.
     seconds: [(u64, u64); RATED_SECONDS + 1],
+    /// The most bytes of one such second since the host began to wait.
+    pub(crate) best_rate: u64,
     /// The bytes that all races have read.
     pub(crate) raced_bytes: u64,
     /// The bytes of the reads that have won in a row.
@@ -98,8 +95,6 @@ pub(crate) struct Races {
     backoff: Duration,
     waiting_since: Now,
     waiting_until: Now,
-    /// The moving average of the time by which timers are late.
-    lateness: Duration,
     outbox: VecDeque<(PeerId, RaceMessage)>,
 }
 
@@ -112,6 +107,7 @@ impl Races {
             self.seconds[0] = (second, 0);
         }
         self.seconds[0].1 += bytes;
+        self.best_rate = self.best_rate.max(self.seconds[0].1);
     }
 
     /// The bytes per second that the host receives other than by races.
@@ -121,23 +117,11 @@ impl Races {
         recent.map(|(_, bytes)| *bytes).max().unwrap_or(0)
     }
 
-    pub(crate) fn note_lateness(&mut self, late: Duration) {
-        self.lateness = (self.lateness * 31 + late.min(MAX_LATENESS)) / 32;
-    }
-
-    /// How long the host usually waits for a processor. Its measurements may be off by as much.
-    pub(crate) const fn lateness(&self) -> Duration {
-        self.lateness.saturating_sub(USUAL_LATENESS)
-    }
-
-    pub(crate) fn is_overloaded(&self, rate: u64) -> bool {
-        bytes_in(self.lateness(), rate) >= OVERLOAD_BYTES
-    }
-
     /// Notes that a download is waiting for blocks.
     pub(crate) fn note_waiting(&mut self, now: Now) {
         if now >= self.waiting_until {
             self.waiting_since = now;
+            self.best_rate = 0;
             self.not_before = now;
             self.backoff = Duration::ZERO;
         }
@@ -202,16 +186,5 @@ mod tests {
         races.note_block(at(10), 900);
         races.note_block(at(12), 100);
         assert_eq!([13, 14, 16].map(|it| races.rate(at(it))), [900, 100, 0]);
-    }
-
-    #[test]
-    fn late_timers_explain_only_a_high_rate() {
-        let mut races = Races::default();
-        assert!(!races.is_overloaded(1_000_000_000));
-        for _ in 0..100 {
-            races.note_lateness(Duration::from_millis(10));
-        }
-        assert!(races.is_overloaded(10_000_000));
-        assert!(!races.is_overloaded(1_000_000));
     }
 }

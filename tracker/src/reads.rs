@@ -1,7 +1,7 @@
 //! The state of one local source read: its progress, unsigned digests and report timer.
 //!
 //! Readers sign their blocks every `SIGN_BLOCKS` or `SIGN_DELAY`, and send `Batches` and `Have`. Among many reads, one
-//! without neighbours waits for `SIGN_BLOCKS`.
+//! without neighbours waits for `SIGN_BLOCKS`. Both grow while blocks travel in runs (`session/runs.rs`).
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use dfnode_gossip::Now;
 use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::message::{Extent, Lease};
 use crate::meta::Meta;
+use crate::stretch::Stretch;
 
 /// The number of digests per signature. While few blocks are held, batches are about half that many blocks instead,
 /// because the swarm is waiting for each one.
@@ -21,8 +22,25 @@ const SIGN_DELAY: Duration = Duration::from_millis(10);
 const MIN_REPORT_PERIOD: Duration = Duration::from_millis(50);
 /// The regular interval between progress reports.
 pub(crate) const REPORT_PERIOD: Duration = Duration::from_millis(250);
-/// A reader considers its coordinator dead if its reports go unanswered for this long.
-pub(crate) const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// When a read signs its digests.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Signing {
+    blocks: usize,
+    /// Added to [`SIGN_DELAY`] and [`MIN_REPORT_PERIOD`].
+    wait: Duration,
+}
+
+impl Signing {
+    /// For a node that has `held` blocks, and may `wait` for a `run` of so many.
+    pub(crate) fn new(held: u32, run: u32, wait: Duration) -> Self {
+        let mut blocks = SIGN_BLOCKS.max(run as usize);
+        if wait.is_zero() {
+            blocks = blocks.min(1 + held as usize / 2);
+        }
+        Self { blocks, wait }
+    }
+}
 
 /// Why this node reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +71,8 @@ pub(crate) struct Read {
     pub(crate) done_to: u32,
     pub(crate) bytes: u64,
     pub(crate) report_at: Now,
-    pub(crate) answered: Now,
+    /// When the first report was sent that the coordinator has not answered.
+    pub(crate) unanswered: Option<Now>,
     /// The request to the source was made at this time or later.
     pub(crate) asked: Now,
     /// Whether that was before the lease arrived, so that the reply proves nothing to the coordinator.
@@ -76,21 +95,21 @@ pub(crate) struct Unsigned {
 }
 
 impl Read {
-    pub(crate) fn new(lease: Lease, purpose: Purpose, now: Now) -> Self {
+    pub(crate) fn new(lease: Lease, purpose: Purpose, now: Now, stretch: Stretch) -> Self {
         let (meta, run) = match &lease.extent {
             Extent::Probe => (None, 0..0),
             Extent::Validate { meta } => (Some(meta.clone()), 0..0),
             Extent::Blocks { meta, run } => (Some(meta.clone()), run.clone()),
         };
-        Self {
+        let mut read = Self {
             purpose,
             done_to: run.start,
             meta,
             run,
             last_byte: None,
             bytes: 0,
-            report_at: now + REPORT_PERIOD,
-            answered: now,
+            report_at: now,
+            unanswered: None,
             asked: now,
             predates_lease: false,
             is_confirmed: false,
@@ -99,7 +118,20 @@ impl Read {
             unsigned_first: BlockIndex(0),
             sign_at: None,
             lease,
-        }
+        };
+        read.schedule_report(now, stretch);
+        read
+    }
+
+    /// The reports of a large file's read are not stretched, because the coordinator measures its rate by them.
+    pub(crate) fn schedule_report(&mut self, now: Now, stretch: Stretch) {
+        let is_large = self.meta.as_ref().is_some_and(|it| !it.layout.is_small());
+        let stretch = if is_large && !self.is_validation() {
+            Stretch::CALM
+        } else {
+            stretch
+        };
+        self.report_at = now + stretch.period(REPORT_PERIOD);
     }
 
     pub(crate) const fn is_validation(&self) -> bool {
@@ -140,14 +172,13 @@ impl Read {
         }
     }
 
-    /// Records the digest of a block that was read. `held` is the number of blocks already held. Returns the digests
-    /// that are due for signing.
+    /// Records the digest of a block that was read. Returns the digests that are due for signing.
     pub(crate) fn block(
         &mut self,
         now: Now,
         block: BlockIndex,
         digest: BlockDigest,
-        held: u32,
+        signing: Signing,
     ) -> Option<Unsigned> {
         let follows = u32::try_from(self.unsigned.len())
             .is_ok_and(|count| self.unsigned_first.0 + count == block.0);
@@ -158,7 +189,7 @@ impl Read {
         };
         if self.unsigned.is_empty() {
             self.unsigned_first = block;
-            self.sign_at = Some(now + SIGN_DELAY);
+            self.sign_at = Some(now + SIGN_DELAY + signing.wait);
         }
         self.unsigned.push(digest);
         self.note_done(block);
@@ -170,7 +201,7 @@ impl Read {
         {
             self.done_to >= self.run.end
         } else {
-            self.unsigned.len() >= SIGN_BLOCKS.min(1 + held as usize / 2)
+            self.unsigned.len() >= signing.blocks
         };
         cut.or_else(|| if is_due { self.take_unsigned() } else { None })
     }
@@ -186,8 +217,8 @@ impl Read {
 
     /// Whether a progress report may be sent. Early reports matter because unreported blocks are leased again if this
     /// node dies.
-    pub(crate) fn may_report(&self, now: Now) -> bool {
-        now + REPORT_PERIOD >= self.report_at + MIN_REPORT_PERIOD
+    pub(crate) fn may_report(&self, now: Now, signing: Signing) -> bool {
+        now + REPORT_PERIOD >= self.report_at + MIN_REPORT_PERIOD + signing.wait
     }
 
     /// Takes all unsigned digests.

@@ -1,23 +1,28 @@
 //! The client side of coordination: finding a task's coordinator, staying registered, and falling back to acting alone.
+//!
+//! A request is repeated only if the coordinator has [caught up](Standing) without answering it. While that is only behind,
+//! the registrant waits and sends nothing. All periods here are [stretched](Stretch).
 
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
 use crate::context::Context;
+use crate::detours::Detour;
 use crate::ids::TaskId;
 use crate::message::Outcome;
+use crate::responses::Standing;
+use crate::small_files::request_id;
+use crate::stretch::Stretch;
 
-/// The response timeout of each attempt. After the last one, the next rank is tried.
-const ATTEMPT_TIMEOUTS: [Duration; 3] = [
-    Duration::from_millis(100),
-    Duration::from_millis(100),
-    Duration::from_millis(200),
-];
+/// After this many lost requests, the next rank is tried.
+const MAX_ATTEMPTS: u32 = 3;
 /// A sentinel attempt count: the coordinator is full, so retries are pointless.
 const NO_ROOM: u32 = u32::MAX;
 /// A registrant that receives no block for this long registers again.
-const STALL_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_millis(500);
+/// While nothing happens, that time doubles up to this. A coordinator remembers a stall for two seconds.
+const MAX_BACKOFF: Duration = Duration::from_millis(1500);
 /// The retry delay after `NotYet`.
 const NOT_YET_BACKOFF: Duration = Duration::from_millis(200);
 /// The keepalive interval of a registration, so that the coordinator's table does not expire.
@@ -59,6 +64,15 @@ pub(crate) struct Registration {
     /// The id of the last request, or 0 if a new one is to be sent at `next`.
     request: u64,
     asked: Option<u32>,
+    /// When the last request was sent.
+    sent: Now,
+    /// The id of that request, until it is answered or repeated. Only such an answer shows the response time.
+    timed: Option<u64>,
+    stretch: Stretch,
+    /// How many requests in a row have only repeated that this node waits.
+    polls: u8,
+    /// Whether requests offer to [pass a small file on](crate::small_files).
+    pub(crate) offers_relay: bool,
     next: Now,
     /// When a coordinator last answered.
     answered: Now,
@@ -90,6 +104,11 @@ impl Registration {
             unanswered: Vec::new(),
             request: 0,
             asked: None,
+            sent: now,
+            timed: None,
+            stretch: Stretch::CALM,
+            polls: 0,
+            offers_relay: false,
             next: now,
             answered: now,
             unanswered_since: None,
@@ -139,6 +158,7 @@ impl Registration {
     pub(crate) const fn register_now(&mut self, now: Now) {
         self.next = now;
         self.asked = None;
+        self.polls = 0;
         self.request = 0;
     }
 
@@ -201,35 +221,82 @@ impl Registration {
         if cx.now < self.next {
             return None;
         }
+        self.stretch = self
+            .coordinator
+            .map_or_else(|| cx.stretch(), |it| cx.stretch_for(&it));
         if self.asked.is_none()
             && self.request != 0
             && self.coordinator.is_some()
             && let Some(gained) = gained
         {
             // While blocks arrive, only the keepalive is needed.
-            let due = (gained + STALL_TIMEOUT).min(self.answered + KEEPALIVE_PERIOD);
+            let due =
+                (gained + self.stretch.period(STALL_TIMEOUT)).min(self.answered + KEEPALIVE_PERIOD);
             if cx.now < due {
                 self.next = due;
+                self.polls = 0;
                 return None;
             }
         }
         if let Some(tries) = self.asked {
-            if tries as usize >= ATTEMPT_TIMEOUTS.len() {
-                return self.give_up_rank(cx, gained.is_some(), peers);
+            let awaited = self.coordinator.filter(|_| tries != NO_ROOM);
+            match awaited.map_or(Standing::Gone, |it| cx.standing(it, self.sent)) {
+                Standing::CaughtUp if tries < MAX_ATTEMPTS => self.timed = None,
+                standing if self.stays(cx, standing) => {
+                    self.next = cx.responses.next_look(cx.now);
+                    return None;
+                }
+                Standing::CaughtUp | Standing::Behind | Standing::Paused | Standing::Gone => {
+                    return self.give_up_rank(cx, gained.is_some(), peers);
+                }
             }
         } else {
-            self.request = cx.rng.draw() | 1;
+            self.request = request_id(cx.rng.draw(), self.offers_relay);
+            self.timed = Some(self.request);
+            self.polls = self.polls.saturating_add(1);
         }
         let coordinator = self.target(cx)?;
         let tries = self.asked.unwrap_or(0);
         self.asked = Some(tries + 1);
         self.sent_wants = gained.is_some();
         self.unanswered_since.get_or_insert(cx.now);
-        self.next = cx.now + ATTEMPT_TIMEOUTS[(tries as usize).min(ATTEMPT_TIMEOUTS.len() - 1)];
+        self.sent = cx.now;
+        self.next = cx.now + cx.responses.answer_time(cx.now, &coordinator);
         Some(Step::Ask {
             coordinator,
             request: self.request,
         })
+    }
+
+    /// Whether to keep waiting for the coordinator. One that has paused is left for another rank, which waits for it in
+    /// turn, but not for the source.
+    fn stays(&self, cx: &mut Context<'_>, standing: Standing) -> bool {
+        if standing != Standing::Paused {
+            return standing == Standing::Behind;
+        }
+        let mut untried = cx.coordinators(&self.task);
+        untried.retain(|it| Some(*it) != self.coordinator && !self.unanswered.contains(it));
+        // They may have paused too, and would otherwise be waited for one after another.
+        for rank in &untried {
+            cx.standing(*rank, self.sent);
+        }
+        self.was_redirected || untried.is_empty()
+    }
+
+    /// The pause before the next request that has no news. The coordinator sends its own news unasked.
+    fn backoff(&self) -> Duration {
+        let doublings = self.polls.saturating_sub(1).min(3);
+        (STALL_TIMEOUT * (1 << doublings))
+            .min(MAX_BACKOFF)
+            .max(self.stretch.period(STALL_TIMEOUT))
+    }
+
+    /// Records the response time, if `request` is the last one.
+    pub(crate) fn time_answer(&mut self, cx: &mut Context<'_>, from: PeerId, request: u64) {
+        if self.timed.take_if(|it| *it == request).is_some() && from != cx.view.me() {
+            cx.responses.note_answer(cx.now, from, self.sent);
+        }
+        self.stretch = cx.stretch_for(&from);
     }
 
     /// Returns the rank to probe, if this node acts alone and a probe is due. A rank that responds becomes the
@@ -238,7 +305,7 @@ impl Registration {
         if !self.acting || cx.now < self.next_rank_probe {
             return None;
         }
-        self.next_rank_probe = cx.now + RANK_PROBE_PERIOD;
+        self.next_rank_probe = cx.now + cx.stretch().period(RANK_PROBE_PERIOD);
         let first = cx.coordinators(&self.task).first().copied()?;
         if first == cx.view.me() {
             self.acting = false;
@@ -286,13 +353,17 @@ impl Registration {
         let silent_for = self
             .unanswered_since
             .map_or(Duration::ZERO, |since| cx.now.saturating_since(since));
-        if wants && silent_for >= ALONE_AFTER {
-            self.next = cx.now + ALONE_PERIOD;
+        if wants && silent_for >= ALONE_AFTER && (exhausted || self.was_redirected) {
+            self.next = cx.now + self.stretch.period(ALONE_PERIOD);
             // About three of the nodes without a coordinator act alone in the first second, and the number doubles
             // every second. Their total is unknown, so assume that it is the whole cluster.
             let all = peers.max(cx.view.others()) as u64;
             let doublings = silent_for.as_secs().saturating_sub(1).min(32);
-            if cx.rng.below(all + 1) < 3 << doublings {
+            let stall = Detour::Stall {
+                waited: silent_for,
+                patience: ALONE_AFTER,
+            };
+            if cx.rng.below(all + 1) < 3 << doublings && cx.allow_detour(stall) {
                 self.acting = true;
                 // All probes will share one new request id, so that late responses count.
                 self.rank_probe_request = 0;
@@ -325,7 +396,7 @@ impl Registration {
             match outcome {
                 Outcome::Welcome { .. } => {}
                 Outcome::NotYet => {
-                    self.next_rank_probe = now + NOT_YET_BACKOFF;
+                    self.next_rank_probe = now + self.stretch.period(NOT_YET_BACKOFF);
                     return false;
                 }
                 // Keep acting alone unless the rank accepts the registration.
@@ -387,7 +458,7 @@ impl Registration {
         }
         self.next = now
             + if wants {
-                STALL_TIMEOUT
+                self.backoff()
             } else if self.sent_wants {
                 // The download ended before this response. The coordinator keeps its table until it learns that.
                 Duration::ZERO
@@ -409,7 +480,7 @@ impl Registration {
         if !self.was_redirected {
             self.unanswered_since = None;
         }
-        self.next = now + NOT_YET_BACKOFF;
+        self.next = now + self.stretch.period(NOT_YET_BACKOFF);
     }
 
     /// Handles `Busy` by skipping the coordinator like an unresponsive one. A node that is not downloading needs no
@@ -417,7 +488,7 @@ impl Registration {
     pub(crate) fn full(&mut self, now: Now, wants: bool) {
         if wants {
             self.asked = Some(NO_ROOM);
-            self.next = now + NOT_YET_BACKOFF;
+            self.next = now + self.stretch.period(NOT_YET_BACKOFF);
         } else {
             self.welcomed(now, false);
         }
@@ -431,7 +502,7 @@ impl Registration {
         if self.redirects > MAX_REDIRECTS {
             self.redirects = 0;
             self.coordinator = None;
-            self.next = now + NOT_YET_BACKOFF;
+            self.next = now + self.stretch.period(NOT_YET_BACKOFF);
         } else {
             self.coordinator = Some(to);
             self.acting = false;

@@ -1,10 +1,14 @@
 //! The union of the byte ranges that a task's callers want.
 
+use std::ops::Range;
+
 use crate::blocks::BlockSet;
 use crate::layout::Layout;
 
-/// Maximum number of parts. With more, the whole file is fetched.
+/// Maximum number of parts in a registration. Callers that want more, with few gaps, get the whole file.
 pub(crate) const MAX_PARTS: usize = 64;
+/// Maximum number of parts with wide gaps. With more, the whole file is fetched.
+const MAX_SCATTERED_PARTS: usize = 4096;
 
 /// An inclusive byte range. Without a last byte, it extends to the end of the file.
 pub type Part = (u64, Option<u64>);
@@ -37,32 +41,61 @@ impl Scope {
         }
     }
 
+    /// The parts for a registration. If not all fit, those that lack a block come first.
+    pub(crate) fn to_register(&self, layout: Option<&Layout>, have: &BlockSet) -> Vec<Part> {
+        let mut parts = self.parts().to_vec();
+        if let Some(layout) = layout.filter(|_| parts.len() > MAX_PARTS) {
+            let is_here = |run: Range<u32>| have.first_absent(run.start).0 >= run.end;
+            parts.sort_by_cached_key(|part| blocks_of(*part, layout).is_none_or(is_here));
+        }
+        parts.truncate(MAX_PARTS);
+        parts
+    }
+
     /// Adds a part, or the whole file for `None`.
     pub(crate) fn add(&mut self, part: Option<Part>) {
         match (self, part) {
             (Self::Parts(parts), Some(part)) if parts.contains(&part) => {}
-            (Self::Parts(parts), Some(part)) if parts.len() < MAX_PARTS => parts.push(part),
+            (Self::Parts(parts), Some(part)) if takes_more(parts) => parts.push(part),
             (scope, _) => *scope = Self::Whole,
         }
     }
 
     /// The blocks that overlap no part. Empty if the length is unknown, because a stream is read from its start.
     pub(crate) fn outside(&self, layout: &Layout) -> BlockSet {
-        let (Self::Parts(parts), Some(blocks), Some(length)) =
-            (self, layout.blocks(), layout.length())
-        else {
+        let (Self::Parts(parts), Some(blocks)) = (self, layout.blocks()) else {
             return BlockSet::new();
         };
         let mut outside = BlockSet::all(blocks);
-        for (first, last) in parts {
-            let end = last.map_or(length, |last| last.saturating_add(1).min(length));
-            if *first < end {
-                let block = |at| layout.block_at(at).map_or(blocks, |block| block.0);
-                outside.remove_run(block(*first)..block(end - 1).saturating_add(1));
-            }
+        for run in parts.iter().filter_map(|part| blocks_of(*part, layout)) {
+            outside.remove_run(run);
         }
         outside
     }
+}
+
+/// The blocks that overlap a part, if there are any.
+fn blocks_of((first, last): Part, layout: &Layout) -> Option<Range<u32>> {
+    let last = last
+        .unwrap_or(u64::MAX)
+        .min(layout.length()?.checked_sub(1)?);
+    (first <= last).then_some(layout.block_at(first)?.0..layout.block_at(last)?.0 + 1)
+}
+
+/// Whether a further part is added to these, instead of fetching the whole file.
+fn takes_more(parts: &[Part]) -> bool {
+    let (mut wanted, mut end) = (0_u64, 0);
+    for (first, last) in parts {
+        let behind = last.unwrap_or(*first).saturating_add(1);
+        wanted = wanted.saturating_add(behind.saturating_sub(*first));
+        end = end.max(behind);
+    }
+    parts.len()
+        < if wanted < end / 2 {
+            MAX_SCATTERED_PARTS
+        } else {
+            MAX_PARTS
+        }
 }
 
 #[cfg(test)]
@@ -108,6 +141,17 @@ mod tests {
             scope.add(Some((first, Some(first))));
         }
         assert!(scope.outside(&layout).is_empty());
+    }
+
+    #[test]
+    fn many_scattered_parts_select_only_their_blocks() {
+        let parts: Vec<_> = (0..100)
+            .map(|n| (n * 64 * KIB, Some(n * 64 * KIB)))
+            .collect();
+        assert_eq!(wanted(&parts, 6400 * KIB).len(), 100);
+        let layout = Layout::of_length(6400 * KIB);
+        let told = Scope::Parts(parts.clone()).to_register(layout.as_ref(), &BlockSet::all(180));
+        assert_eq!((told.len(), &told[..10]), (MAX_PARTS, &parts[90..]));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod direction;
 mod share;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 pub(crate) use self::direction::Direction;
+use self::traffic::Rate;
 use crate::ids::TaskId;
 use crate::priority::Class;
 
@@ -18,8 +20,6 @@ use crate::priority::Class;
 pub(crate) const OVERCOMMIT: usize = 4;
 /// Added slots stay for this long after the last task has asked for them.
 const ADDED_FOR: Duration = Duration::from_millis(500);
-/// The rate is measured in this many windows per second.
-const WINDOWS_PER_SECOND: u64 = 5;
 
 /// The slots of one direction and class. Each task is limited to an equal share; otherwise a large task would immediately reuse
 /// each slot that it frees and starve small tasks.
@@ -32,14 +32,7 @@ pub(crate) struct SlotPool {
     added_until: Now,
     taken: usize,
     by_task: BTreeMap<TaskId, usize>,
-    /// The number of the window in which a block last passed.
-    window: u64,
-    /// The bytes that passed in the window before it, and in that window.
-    moved: [u64; 2],
-}
-
-const fn window_at(now: Now) -> u64 {
-    now.as_micros() / (1_000_000 / WINDOWS_PER_SECOND)
+    rate: Rate,
 }
 
 impl SlotPool {
@@ -50,30 +43,18 @@ impl SlotPool {
             added_until: Now::from_micros(0),
             taken: 0,
             by_task: BTreeMap::new(),
-            window: 0,
-            moved: [0; 2],
+            rate: Rate::new(),
         }
     }
 
     /// Counts a block that has passed.
     pub(crate) const fn note_moved(&mut self, now: Now, bytes: u64) {
-        self.moved = self.moved_at(now);
-        self.moved[1] += bytes;
-        self.window = window_at(now);
+        self.rate.add(now, bytes);
     }
 
     /// The recent rate of all tasks together, in bytes per second.
     pub(crate) fn rate(&self, now: Now) -> u64 {
-        let [before, current] = self.moved_at(now);
-        before.max(current) * WINDOWS_PER_SECOND
-    }
-
-    const fn moved_at(&self, now: Now) -> [u64; 2] {
-        match window_at(now).saturating_sub(self.window) {
-            0 => self.moved,
-            1 => [self.moved[1], 0],
-            _ => [0; 2],
-        }
+        self.rate.at(now)
     }
 
     pub(crate) const fn taken(&self) -> usize {
@@ -160,6 +141,12 @@ impl Slots {
         others.into_iter().fold(first, |one, other| {
             std::cmp::max_by_key(one, other, |pool| pool.rate(now))
         })
+    }
+
+    /// How many tasks besides `task` have lately shared a direction of the link.
+    pub(crate) fn busy_besides(&self, now: Now, task: &TaskId) -> u32 {
+        let uploading = self.uploads.busy.besides(now, task);
+        uploading.max(self.downloads.busy.besides(now, task))
     }
 
     /// Asks for so many slots beyond the configured ones, in every pool.

@@ -1,10 +1,14 @@
 //! Passes a small file in one exchange, without a session: a node asks one holder, which sends content and signed digests
 //! in one transfer. If that fails in any way, the node opens a session.
 //!
-//! A file of up to `MAX_SMALL_FILE_BYTES` has one signature and needs no session. The coordinator names a holder or the
-//! reader first. If that peer is in the same zone and has sent `Supported`, a node sends it `Ask`. It responds with one
-//! transfer, of block 2³²−1: the content, then a `Batches` message. After `Decline`, a failed check or `IDLE_TIMEOUT`,
-//! the node opens a session. A holder declines beyond `MAX_RECEIVERS`, so a crowd still forms a swarm.
+//! A file of up to `MAX_SMALL_FILE_BYTES` has one signature and needs no session. If the first peer that the coordinator
+//! names is in the same zone and sends `Supported`, a node sends it `Ask`. It responds with one transfer, of block 2³²−1:
+//! the content, then a `Batches` message. The node opens a session after `Decline` or a failed check, if that peer has
+//! paused or is gone, and after `MAX_FILE_WAIT`.
+//!
+//! A crowd passes the file down a tree (`coordinator/relays.rs`). A node offers to be part of it by an even request id in
+//! its `Register`, and the coordinator then names its supplier twice. Only such a node, and the reader, let peers wait for
+//! a file that has yet to come, so no two hosts wait for each other. Releases up to 0.4.0 use odd ids and name no peer twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -23,7 +27,7 @@ const MAX_RECEIVERS: usize = 8;
 const MAX_UPLOAD_BYTES: u64 = 16 * 1024 * 1024;
 /// Every upload counts as at least this long, which bounds their number.
 const MIN_UPLOAD_BYTES: u64 = 16 * 1024;
-/// No node waits longer for a file.
+/// No calm node waits longer for a file.
 pub(crate) const MAX_FILE_WAIT: Duration = Duration::from_secs(3);
 
 /// A message about a small file. It needs a link. See
@@ -40,12 +44,25 @@ pub enum FileMessage {
     Cancel(TaskId),
 }
 
+/// The id of a `Register`, which is never 0.
+pub(crate) const fn request_id(random: u64, offers_relay: bool) -> u64 {
+    if offers_relay {
+        (random | 2) & !1
+    } else {
+        random | 1
+    }
+}
+
+pub(crate) const fn offers_relay(request: u64) -> bool {
+    request.is_multiple_of(2)
+}
+
 /// A file that a peer has asked for.
 #[derive(Debug)]
 struct Upload {
     version: VersionId,
     bytes: u64,
-    /// When the peer asked, as long as the file is still being read.
+    /// When the peer asked, as long as the file has yet to come.
     waits_since: Option<Now>,
 }
 
@@ -54,6 +71,8 @@ struct Upload {
 pub(crate) struct SmallFiles {
     /// The linked peers that have sent [`FileMessage::Supported`].
     pub(crate) peers: BTreeSet<PeerId>,
+    /// Whether any peer ever has. If not, this node's driver may not carry these messages.
+    pub(crate) is_used: bool,
     pub(crate) outbox: VecDeque<(PeerId, FileMessage)>,
     uploads: BTreeMap<(TaskId, PeerId), Upload>,
     upload_bytes: u64,
@@ -76,7 +95,13 @@ impl SmallFiles {
         self.end_upload(task, to);
         if self.upload_bytes + bytes > MAX_UPLOAD_BYTES {
             let is_over = |since| now.saturating_since(since) > MAX_FILE_WAIT;
-            self.end_uploads(|_, upload| upload.waits_since.is_some_and(is_over));
+            let over = self
+                .uploads
+                .iter()
+                .filter(|(_, it)| it.waits_since.is_some_and(is_over));
+            for (task, to) in over.map(|(key, _)| *key).collect::<Vec<_>>() {
+                self.decline(task, to);
+            }
         }
         let receivers = self.uploads.range(keys_of(task)).count();
         if self.upload_bytes + bytes > MAX_UPLOAD_BYTES || receivers >= MAX_RECEIVERS {
@@ -92,22 +117,44 @@ impl SmallFiles {
         true
     }
 
-    /// Starts the uploads that wait for this version, which is complete and signed.
-    pub(crate) fn start_uploads(
+    /// The peers that wait for a file that has yet to come.
+    pub(crate) fn waiting(&self, task: TaskId) -> Vec<PeerId> {
+        let uploads = self.uploads.range(keys_of(task));
+        let waiting = uploads.filter(|(_, upload)| upload.waits_since.is_some());
+        waiting.map(|((_, to), _)| *to).collect()
+    }
+
+    /// Starts a waiting upload of this version, which is complete and signed. Its length may not have been known before.
+    pub(crate) fn start_upload(
         &mut self,
-        task: TaskId,
+        (task, to): (TaskId, PeerId),
         version: VersionId,
-        out: &mut VecDeque<Output>,
-    ) {
-        for (&(_, to), upload) in self.uploads.range_mut(keys_of(task)) {
-            if upload.version == version && upload.waits_since.take().is_some() {
-                out.push_back(Output::SendBlock {
-                    to,
-                    task,
-                    version,
-                    block: WHOLE_FILE,
-                });
-            }
+        length: u64,
+    ) -> Option<Output> {
+        let upload = self.uploads.get_mut(&(task, to))?;
+        let added = length.saturating_sub(upload.bytes);
+        if upload.version != version || self.upload_bytes + added > MAX_UPLOAD_BYTES {
+            return None;
+        }
+        (upload.waits_since, upload.bytes) = (None, upload.bytes + added);
+        self.upload_bytes += added;
+        Some(Output::SendBlock {
+            to,
+            task,
+            version,
+            block: WHOLE_FILE,
+        })
+    }
+
+    pub(crate) fn decline(&mut self, task: TaskId, to: PeerId) {
+        self.end_upload(task, to);
+        self.send(to, FileMessage::Decline(task));
+    }
+
+    /// Tells the waiting peers that the file will not come from here.
+    pub(crate) fn decline_waiting(&mut self, task: TaskId) {
+        for to in self.waiting(task) {
+            self.decline(task, to);
         }
     }
 
@@ -121,11 +168,7 @@ impl SmallFiles {
     /// Forgets a peer whose link has closed.
     pub(crate) fn lose(&mut self, peer: &PeerId) {
         self.peers.remove(peer);
-        self.end_uploads(|to, _| to == peer);
-    }
-
-    fn end_uploads(&mut self, is_over: impl Fn(&PeerId, &Upload) -> bool) {
-        self.uploads.retain(|(_, to), upload| !is_over(to, upload));
+        self.uploads.retain(|(_, to), _| to != peer);
         self.upload_bytes = self.uploads.values().map(|upload| upload.bytes).sum();
     }
 }

@@ -72,6 +72,8 @@ pub(super) struct LocalHealth {
     /// Zero is healthy.
     score: u32,
     changed: Now,
+    /// How long the members' answers wait in queues, as the driver has last said.
+    pub(super) delay: Duration,
 }
 
 impl LocalHealth {
@@ -81,6 +83,9 @@ impl LocalHealth {
     const LATE: Duration = Duration::from_secs(1);
     /// Time without incident that lowers the score by one. Incidents less than a quarter of this apart count once.
     const RECOVERY: Duration = Duration::from_secs(10);
+    /// Each such delay of answers counts like one in the score, up to a limit of its own.
+    const DELAY_STEP: Duration = Duration::from_millis(300);
+    const MAX_DELAY_SCORE: u32 = 4;
 
     pub(super) fn timer_was_late(&mut self, now: Now, late: Duration) {
         self.recover(now);
@@ -96,10 +101,12 @@ impl LocalHealth {
 
     /// Scales the delay `after` by the health score.
     pub(super) fn stretch(&self, timer: &Timer<Identity>, after: Duration) -> Duration {
+        let steps = (1..=Self::MAX_DELAY_SCORE).rfind(|it| self.delay >= Self::DELAY_STEP * *it);
+        let score = self.score.max(steps.unwrap_or(0));
         match timer {
             Timer::ProbeRandomMember(_)
             | Timer::SendIndirectProbe { .. }
-            | Timer::ChangeSuspectToDown { .. } => after * (self.score + 1),
+            | Timer::ChangeSuspectToDown { .. } => after * (score + 1),
             Timer::PeriodicAnnounce(_)
             | Timer::PeriodicAnnounceDown(_)
             | Timer::PeriodicGossip(_)
@@ -170,6 +177,8 @@ mod tests {
         health.timer_was_late(at(25), Duration::ZERO);
         health.timer_was_late(at(35), Duration::ZERO);
         assert_eq!(wait(&health), second);
+        health.delay = second;
+        assert_eq!(wait(&health), 4 * second);
         assert_eq!(
             health.stretch(&Timer::RemoveDown(placeholder()), second),
             second

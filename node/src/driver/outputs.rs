@@ -52,7 +52,7 @@ impl Driver {
             } else if let Some(answer) = tracker.poll_claim() {
                 self.callers.answer_claim(now, tracker, answer);
             } else if let Some(peer) = tracker.poll_host_check() {
-                self.mesh.check_host(peer);
+                self.mesh.check_host(tracker, peer);
             } else if let Some(task) = self.callers.poll_joined() {
                 self.judge_callers(now, task);
             } else if let Some(task) = self.tasks.poll_matched() {

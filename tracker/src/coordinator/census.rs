@@ -14,11 +14,11 @@ use super::table::Table;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::message::Outcome;
-use crate::pauses::CHECK_TIME;
+use crate::responses::CHECK_TIME;
 
-/// How long a registrant has to respond to a liveness check, unless it has only [paused](crate::pauses).
+/// How long a registrant has to respond to a liveness check, unless it is only [slow](crate::responses).
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A registrant that reported its blocks within this time is not asked again.
+/// A registrant that reported its blocks within this time is not asked again, unless it has read more.
 pub(super) const RECENT_REPORT: Duration = Duration::from_millis(300);
 /// Maximum number of registrants polled in one census.
 const MAX_ASKED: usize = 256;
@@ -26,26 +26,31 @@ const MAX_ASKED: usize = 256;
 impl Table {
     /// Starts a census if the registrant `waiting` may be stalled on blocks that no node holds any more.
     pub(super) fn begin_census(&mut self, cx: &mut Context<'_>, waiting: &PeerId) {
+        let recently = cx.stretch().timeout(RECENT_REPORT);
         let recent = self
             .census_ended
-            .is_some_and(|at| cx.now.saturating_since(at) < RECENT_REPORT);
+            .is_some_and(|at| cx.now.saturating_since(at) < recently);
         // While some of its blocks are unread, the registrant is only waiting for the source.
         let may_be_lost = self.leases.meta.is_some()
             && self
                 .registrants
                 .get(waiting)
-                .is_none_or(|known| !self.leases.has_unread_for(known))
+                .is_none_or(|known| !self.leases.has_unread_for(known) && !self.is_supplied(known))
             && !self.leases.has_long_lease();
         if self.census_until.is_some() || recent || !may_be_lost {
             return;
         }
         self.census_began = cx.now;
-        self.census_until = Some(cx.now + REPORT_TIMEOUT.saturating_sub(CHECK_TIME));
+        self.census_until = Some(
+            cx.now
+                + cx.stretch()
+                    .period(REPORT_TIMEOUT.saturating_sub(CHECK_TIME)),
+        );
         self.leases.fresh = BlockSet::new();
         let mut stale: Vec<(u64, PeerId)> = self
             .registrants
             .iter()
-            .filter(|(_, known)| cx.now.saturating_since(known.reported_at) > RECENT_REPORT)
+            .filter(|(_, known)| cx.now - known.reported_at > recently || known.has_read)
             .map(|(peer, _)| (cx.rng.draw(), *peer))
             .collect();
         stale.sort_unstable();
@@ -55,6 +60,19 @@ impl Table {
             }
             self.send_outcome(cx, peer, 0, Outcome::Report);
         }
+    }
+
+    /// Whether every block is with `known`, its neighbours or a reader. It is then only slow, and no census can help.
+    fn is_supplied(&self, known: &Registrant) -> bool {
+        let mut around = known.around();
+        let meta = self.leases.meta.as_ref();
+        meta.and_then(|meta| meta.layout.blocks())
+            .is_some_and(|blocks| {
+                for out in self.leases.out.values() {
+                    around.insert_run(out.run.start..out.run.end.min(blocks));
+                }
+                around.first_absent(0).0 >= blocks
+            })
     }
 
     /// Ends the census early if every registrant has responded.
@@ -71,7 +89,7 @@ impl Table {
         let silent = self.registrants.iter();
         let waits = silent
             .filter(|(_, known)| known.is_silent())
-            .filter_map(|(peer, _)| cx.pauses.keep_waiting(now, *peer, began, REPORT_TIMEOUT));
+            .filter_map(|(peer, _)| cx.keep_waiting(*peer, (began, began), began + REPORT_TIMEOUT));
         let least = Some(began + REPORT_TIMEOUT).filter(|least| now < *least);
         self.census_until = waits.chain(least).min();
         if self.census_until.is_none() {

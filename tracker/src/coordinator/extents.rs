@@ -10,8 +10,9 @@
 //! - Several readers each get a quarter of an equal share of the unread part, at least one piece, lowest offset first.
 //!   During the first piece, for at most a second, each gets one piece.
 //! - For each second that the source took to answer the probe, a lease may have eight pieces, up to an equal share.
-//! - Content named by digest is divided immediately if the shares are large, so that all requests start while tokens
-//!   are valid.
+//! - Large content that is named by digest and needs a login is divided immediately, so that all requests start while
+//!   tokens are valid. Public content is read in order like any file, so that hashing and unpacking keep up, but in
+//!   leases that are worth several connections.
 //!
 //! A host that finds nothing unleased takes over the second half of the longest lease, if four pieces remain or the
 //! rest would take long. The first reader is not told, and stops when its neighbours have the following blocks, or else
@@ -35,7 +36,7 @@ use crate::meta::Meta;
 /// With several readers, a lease is an equal share of the unread pieces divided by this, so that all readers finish
 /// together.
 const SHARE_DIVISOR: u32 = 4;
-/// Content-addressed files are divided up front if an equal share has at least this many pieces, because a registry
+/// Private content is divided up front if an equal share has at least this many pieces, because a registry
 /// token is valid for only about a minute.
 const LARGE_SHARE: u32 = 16;
 /// A lease is split if more than this many pieces remain.
@@ -112,9 +113,15 @@ impl Table {
         let all = (unread + self.leases.pieces_out(meta)) / count(readers.len());
         let worth_a_request = self.leases.response_time.as_secs() * PIECES_PER_RESPONSE_SECOND;
         let worth_a_request = u32::try_from(worth_a_request).unwrap_or(u32::MAX);
-        if all < worth_a_request || meta.is_content(&self.task) && all >= LARGE_SHARE {
+        let is_content = meta.is_content(&self.task);
+        if all < worth_a_request || is_content && !meta.public && all >= LARGE_SHARE {
             let waiting = readers.iter().filter(|peer| !self.leases.has_share(peer));
             return unread.div_ceil(count(waiting.count()));
+        }
+        let usual = (unread / (SHARE_DIVISOR * count(readers.len()))).max(worth_a_request);
+        let pieces = meta.layout.blocks().unwrap_or(0) / meta.layout.blocks_per_piece();
+        if is_content && pieces / count(readers.len()) >= LARGE_SHARE {
+            return usual.max(all.clamp(1, LARGE_SHARE / 2));
         }
         let is_young = |out: &OpenLease| now.saturating_since(out.granted) < PROBE_HEAD_START;
         if self
@@ -125,9 +132,7 @@ impl Table {
             // Hosts that started together are still registering, so a share among the first few would be too large.
             return 1;
         }
-        (unread / (SHARE_DIVISOR * count(readers.len())))
-            .max(worth_a_request)
-            .max(1)
+        usual.max(1)
     }
 }
 
@@ -240,6 +245,13 @@ impl Leases {
             return true;
         }
         let done = out.reached().saturating_sub(out.run.start).max(1);
+        // A reader with several connections has received bytes beyond its next piece.
+        let received = u32::try_from(out.bytes / u64::from(meta.layout.block_bytes()));
+        let ahead = received.unwrap_or(u32::MAX).saturating_sub(done);
+        let ahead = ahead
+            .saturating_sub(meta.layout.blocks_per_piece())
+            .min(rest);
+        let (done, rest) = (done.saturating_add(ahead), rest - ahead);
         let at_own_rate = age(out) * rest / done;
         let at_best_rate = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
         let at_best_rate = at_best_rate.filter(|_| is_new(out));
@@ -314,6 +326,7 @@ mod tests {
         };
         let head = SourceHead {
             digest: Some(digest),
+            public: false,
             ..SourceHead::of_file(bytes)
         };
         let meta = Meta::of(&head, [1; 32]).expect("a sane length");
@@ -354,6 +367,29 @@ mod tests {
         assert!(shares[0].abs_diff(shares[1]) <= 1, "{shares:?}");
         let of_file = first_leases(bytes, 2, false);
         assert_eq!(of_file[0], pieces / 8, "a file is read in order");
+    }
+
+    #[test]
+    fn a_public_layer_is_read_in_order() {
+        let (table, mut meta, hosts) = of_layer(1_000_000_000, 4, true);
+        meta.public = true;
+        let run = table.next_run(NOW, LIMITS, &meta, &hosts[0]);
+        assert_eq!(run, Some(0..8 * meta.layout.blocks_per_piece()));
+    }
+
+    #[test]
+    fn parts_that_have_arrived_are_not_taken_over() {
+        let (mut table, meta, hosts) = of_layer(64 << 20, 2, true);
+        let extent = Extent::Blocks {
+            meta: meta.clone(),
+            run: 0..meta.layout.blocks().expect("a length"),
+        };
+        let (lease, now) = (Lease { id: 1, extent }, NOW + Duration::from_secs(2));
+        table.leases.insert_lease(NOW, hosts[0], lease, 1);
+        table.leases.touch_all(now);
+        assert!(table.next_run(now, LIMITS, &meta, &hosts[1]).is_some());
+        table.leases.out.get_mut(&1).expect("the lease").bytes = 48 << 20;
+        assert_eq!(table.next_run(now, LIMITS, &meta, &hosts[1]), None);
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! A node that finds no way to the source marks its failure as a *gap*, by the end of its text. A node whose callers
 //! have got a block within the last five minutes ignores the coordinator's word of such a failure, and registers again.
 //! If a body stalls for 15 s, its reader also asks for the rest on another connection, and keeps whichever goes on
-//! first. Only the parts in which a store's or hub's file is read are cut off instead.
+//! first.
 //!
 //! # A changed source
 //!
@@ -31,7 +31,7 @@ use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;
 use crate::meta::SourceFailure;
-use crate::pauses::CHECK_TIME;
+use crate::responses::CHECK_TIME;
 use crate::source_retries::{MAX_FAILURES, MAX_RETRY_AFTER, MIN_RETRY_TIME};
 
 /// A table gives up after this many version changes in which the wanted blocks were never all read.
@@ -265,12 +265,18 @@ impl Table {
             if cx.now < out.report_due() {
                 continue;
             }
-            if out.waits_until.is_none() {
-                overdue.push(out.holder);
+            let stretch = cx.stretch_for(&out.holder);
+            let due = out.reported + stretch.timeout(LEASE_TIMEOUT.saturating_sub(CHECK_TIME));
+            if out.asked.is_none() && cx.now < due {
+                out.waits_until = Some(due.min(cx.now + LEASE_TIMEOUT));
+                continue;
             }
+            let asked = *out.asked.get_or_insert_with(|| {
+                overdue.push(out.holder);
+                cx.now
+            });
             out.waits_until =
-                cx.pauses
-                    .keep_waiting(cx.now, out.holder, out.reported, LEASE_TIMEOUT);
+                cx.keep_waiting(out.holder, (out.reported, asked), asked + CHECK_TIME);
             if out.waits_until.is_none() {
                 silent.push((*id, out.holder));
             }

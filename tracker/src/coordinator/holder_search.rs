@@ -20,6 +20,7 @@ use super::registrants::STALL_TTL;
 use super::table::{Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;
+use crate::stretch::Stretch;
 
 /// The number of members, by rank, that each round covers. It bounds the traffic in a cluster of any size.
 const ROUND_SIZES: [usize; 3] = [32, 128, 512];
@@ -68,13 +69,15 @@ impl HolderSearch {
 
     /// Records that a registrant is stalled on blocks that only a listed holder could have. Returns whether such stalls
     /// have lasted for `LISTED_TIMEOUT`.
-    pub(super) fn note_starved(&mut self, now: Now) -> bool {
+    pub(super) fn note_starved(&mut self, now: Now, stretch: Stretch) -> bool {
         let first = match self.starved {
-            Some((first, latest)) if now.saturating_since(latest) < STALL_TTL => first,
+            Some((first, latest)) if now.saturating_since(latest) < stretch.timeout(STALL_TTL) => {
+                first
+            }
             Some(_) | None => now,
         };
         self.starved = Some((first, now));
-        now.saturating_since(first) >= LISTED_TIMEOUT
+        now.saturating_since(first) >= stretch.timeout(LISTED_TIMEOUT)
     }
 
     pub(super) fn note_answer(&mut self, from: &PeerId) {
@@ -164,7 +167,7 @@ impl Table {
         }
         Some(Round {
             count: last.count + 1,
-            until: cx.now + ROUND_TIMEOUT,
+            until: cx.now + cx.stretch().period(ROUND_TIMEOUT),
             ..last
         })
     }

@@ -88,6 +88,9 @@ impl Table {
         if let Some(out) = self.leases.out.get_mut(&lease.id) {
             out.is_granted_here = true;
         }
+        if let Some(known) = self.registrants.get_mut(&to) {
+            known.relay.supplier = None;
+        }
         self.changed(cx.now);
         lease
     }
@@ -246,7 +249,7 @@ impl Table {
         if first_meta || ends_validation && report.end == Some(LeaseEnd::Done) {
             self.leases.note_response(cx.now, report.lease);
         }
-        self.note_failing(&from, &report);
+        self.note_outcome(&from, &report);
         // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
         let is_kept = !self.leases.is_single();
         if let Some(out) = self.leases.out.get_mut(&report.lease) {
@@ -321,12 +324,13 @@ impl Table {
         self.grant_others(cx, limits);
     }
 
-    /// Records whether a reader's requests fail, so that a failing reader is not preferred over others.
-    fn note_failing(&mut self, from: &PeerId, report: &LeaseReport) {
+    /// Records how a reader's requests end, so that a failing reader is not preferred over others.
+    fn note_outcome(&mut self, from: &PeerId, report: &LeaseReport) {
         let known = self.registrants.get_mut(from);
         let (Some(known), Some(out)) = (known, self.leases.out.get(&report.lease)) else {
             return;
         };
+        known.has_read |= report.end == Some(LeaseEnd::Done) && report.bytes > 0;
         known.fails &= report.read_to <= out.read_to;
         known.fails |= matches!(report.end, Some(LeaseEnd::Failed(_)));
     }

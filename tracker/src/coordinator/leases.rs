@@ -11,11 +11,12 @@ use super::registrants::Registrant;
 use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
 use crate::meta::{Meta, SourceFailure};
-use crate::pauses::CHECK_TIME;
 use crate::reads::REPORT_PERIOD;
+use crate::responses::CHECK_TIME;
+use crate::stretch::Stretch;
 use crate::version_rule::Knowledge;
 
-/// A lease is revoked after this long without a report, unless its reader has only [paused](crate::pauses).
+/// A lease is revoked after this long without a report, unless its reader is only [slow](crate::responses).
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A reader may have paused if it has not reported for this long.
 const QUIET_AFTER: Duration = REPORT_PERIOD.saturating_mul(2);
@@ -77,6 +78,8 @@ pub(super) struct OpenLease {
     paused: Duration,
     /// When to look again at a reader whose report is overdue.
     pub(super) waits_until: Option<Now>,
+    /// When that reader was asked to register.
+    pub(super) asked: Option<Now>,
     /// When the read finished. The lease stays open until its blocks have spread.
     pub(super) ended: Option<Now>,
     /// Whether another coordinator granted the lease and its holder has not confirmed it here. It may have ended.
@@ -102,7 +105,7 @@ impl OpenLease {
         if self.is_quiet(now) {
             self.paused += now.saturating_since(self.reported + REPORT_PERIOD);
         }
-        (self.reported, self.waits_until) = (now, None);
+        (self.reported, self.waits_until, self.asked) = (now, None, None);
     }
 
     /// Whether the reader may have paused. Its rate is unknown until it reports again.
@@ -151,6 +154,8 @@ pub(super) struct Leases {
     pub(super) fastest: Option<Duration>,
     /// How long the source took to respond to the last probe or validation, in whole seconds.
     pub(super) response_time: Duration,
+    /// This host's stretch at the last registration or report.
+    pub(super) stretch: Stretch,
 }
 
 impl Leases {
@@ -170,6 +175,7 @@ impl Leases {
             last_block_at: None,
             fastest: None,
             response_time: Duration::ZERO,
+            stretch: Stretch::CALM,
         }
     }
 
@@ -203,6 +209,7 @@ impl Leases {
                 reported: now,
                 paused: Duration::ZERO,
                 waits_until: None,
+                asked: None,
                 ended: None,
                 inherited: false,
                 is_granted_here: false,
@@ -385,7 +392,7 @@ impl Leases {
             (Some(one), Some(two), None) => one.last_data_at.max(two.last_data_at) + SILENT_FOR_TWO,
             (Some(_), Some(_), Some(_)) => return false,
         };
-        now >= due + self.response_time
+        now >= due + self.response_time + self.stretch.slack()
     }
 
     /// Whether any read delivered a block recently.

@@ -11,14 +11,17 @@ mod extents;
 mod failure_streak;
 mod failures;
 mod holder_search;
+mod introductions;
 mod lease_assignment;
 mod leases;
 mod overlaps;
 mod races;
 mod rate_limits;
 mod registrants;
+mod relays;
 mod slow_readers;
 mod succession;
+mod supply;
 mod table;
 mod tables;
 mod turns;
@@ -122,6 +125,7 @@ impl Coordinators {
         };
         self.tables
             .change_or_create(cx.now, register.task, |table| {
+                table.leases.stretch = cx.stretch();
                 table.expire_handover(cx);
                 table.search.note_listed(holders);
                 if needs_search && !is_known {
@@ -167,6 +171,7 @@ impl Coordinators {
         }
         let limits = self.limits;
         let known = self.tables.change(&task, |table| {
+            table.leases.stretch = cx.stretch();
             table.expire_handover(cx);
             table.report(cx, limits, from, report);
         });

@@ -13,12 +13,32 @@ use crate::message::NEVER_SPREADS;
 use crate::meta::Meta;
 use crate::rng::Rng;
 use crate::scope::Scope;
+use crate::stretch::Stretch;
 use crate::version_rule::Need;
 
 /// A registrant counts as stalled for this long after it reports a stall.
 pub(super) const STALL_TTL: Duration = Duration::from_secs(2);
 /// Maximum number of peers that announce one task by gossip.
 const MAX_ANNOUNCERS: usize = 2;
+
+/// A registrant's place in the [tree](super::relays) of a small file.
+#[derive(Debug)]
+pub(super) struct Relay {
+    /// Whether it has offered to pass the file on.
+    pub(super) is_willing: bool,
+    /// From whom it gets the file, and its hops from a holder.
+    pub(super) supplier: Option<(PeerId, u8)>,
+    /// How many registrants were sent to it.
+    pub(super) takers: u8,
+}
+
+impl Relay {
+    const NONE: Self = Self {
+        is_willing: false,
+        supplier: None,
+        takers: 0,
+    };
+}
 
 /// One node that wants or holds the task.
 #[derive(Debug)]
@@ -46,6 +66,9 @@ pub(super) struct Registrant {
     scope: Scope,
     /// How often it was included in a peer list.
     pub(super) named: u32,
+    /// Whether it has finished a read since it last registered.
+    pub(super) has_read: bool,
+    pub(super) relay: Relay,
     pub(super) announces: bool,
     /// The number of its blocks that no neighbour has yet. A high count delays its next lease.
     pub(super) unspread: u32,
@@ -87,6 +110,8 @@ impl Registrant {
             nearby: BlockSet::new(),
             scope: Scope::Whole,
             named: 0,
+            has_read: false,
+            relay: Relay::NONE,
             announces,
             unspread: 0,
             fails: false,
@@ -112,10 +137,21 @@ impl Registrant {
         &self.holds
     }
 
+    /// The blocks that it or its neighbours hold.
+    pub(super) fn around(&self) -> BlockSet {
+        let mut around = self.holds.clone();
+        around.unite(&self.nearby);
+        around
+    }
+
     pub(super) const fn note_wants(&mut self, now: Now, wants: bool) {
         if wants && !self.wants {
             self.began = Some(now);
         }
+        if !wants {
+            self.relay.supplier = None;
+        }
+        self.has_read = false;
         self.wants = wants;
     }
 
@@ -131,9 +167,9 @@ impl Registrant {
     }
 
     /// Whether it recently reported a stall.
-    pub(super) fn stalls(&self, now: Now) -> bool {
+    pub(super) fn stalls(&self, now: Now, stretch: Stretch) -> bool {
         self.stalled
-            .is_some_and(|(_, last)| now.saturating_since(last) < STALL_TTL)
+            .is_some_and(|(_, last)| now.saturating_since(last) < stretch.timeout(STALL_TTL))
     }
 
     /// The blocks that it does not want of a version.
@@ -197,7 +233,11 @@ impl Registrants {
     pub(super) fn hold_nothing(&mut self) {
         for known in self.by_peer.values_mut() {
             (known.holds, known.nearby) = (BlockSet::new(), BlockSet::new());
-            (known.unspread, known.is_slow) = (0, false);
+            (known.unspread, known.is_slow, known.has_read) = (0, false, false);
+            known.relay = Relay {
+                is_willing: known.relay.is_willing,
+                ..Relay::NONE
+            };
         }
         self.bytes = self.values().map(Registrant::bytes).sum();
     }

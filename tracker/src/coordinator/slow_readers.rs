@@ -65,10 +65,10 @@ impl Leases {
         };
         let limit = others_need
             .saturating_mul(TIMES_SLOWER)
-            .saturating_add(SLOW_AFTER + self.response_time);
+            .saturating_add(SLOW_AFTER + self.response_time + self.stretch.slack());
         rest > 0
             && out.bytes > 0
-            && took >= SLOW_AFTER
+            && took >= SLOW_AFTER + self.stretch.slack()
             && time_for(rest, out.rated_bytes(), took) >= limit
     }
 

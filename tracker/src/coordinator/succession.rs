@@ -1,11 +1,11 @@
 //! Coordinator failover: when this node becomes active for a task, and how it hands over.
 //!
-//! 1. If the coordinator is silent or `Busy`, the registrant asks the next rank. Isolated peers have no rank.
+//! 1. If the coordinator has paused, is gone or is `Busy`, the registrant asks the next rank. Isolated peers have none.
 //! 2. That rank confirms that rank 1 is gone, waits `RECOVERY_TIME` for registrants, or longer if rank 1 has paused,
 //!    and assigns leases. It ends a lease known only from a copied table if the holder registers without it.
 //! 3. It probes the better ranks every second, and keeps accepting rank 1's copies. When one responds, however late, it
 //!    sends its table and redirects registrants there for a second without probing.
-//! 4. If no rank responds for `ALONE_AFTER`, nodes coordinate for themselves at random: about three in the first
+//! 4. If all ranks are gone, nodes coordinate for themselves at random, as a [detour](crate::detours): about three in the first
 //!    second, doubling each second. They try rank 1 every second, and bring their reads along. Before one fails at the
 //!    source, it asks the ranks once more.
 //!
@@ -21,9 +21,12 @@ use super::zones::Zones;
 use crate::context::Context;
 use crate::ids::TaskId;
 use crate::message::{CoordinatorProbe, CoordinatorState, Message, Outcome, TableCopy};
+use crate::responses::Standing;
 
 /// How long to wait for the other ranks before the first grant.
 const RANKS_TIMEOUT: Duration = Duration::from_millis(150);
+/// A calm host waits no longer for a lower rank that is behind, which would otherwise hold up every new file.
+const MAX_BACKUP_WAIT: Duration = Duration::from_millis(500);
 /// How long a lower rank that received a registration waits for the better ranks to respond.
 const FIRST_RANK_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to wait for holders to report the version before probing the source.
@@ -150,7 +153,7 @@ impl Table {
         self.asked = cx.rng.draw() | 1;
         self.ask(cx, asked);
         self.role = Role::Asking {
-            until: cx.now + timeout,
+            until: cx.now + cx.stretch().period(timeout),
             as_first,
         };
     }
@@ -204,6 +207,7 @@ impl Table {
     /// Asks `ranks` for their tables. One response from each is accepted.
     fn ask(&mut self, cx: &mut Context<'_>, ranks: Vec<PeerId>) {
         self.waiting.clear();
+        self.probed = cx.now;
         for rank in ranks {
             cx.send(
                 rank,
@@ -222,11 +226,16 @@ impl Table {
             Role::Asking {
                 until, as_first, ..
             } if cx.now >= until => {
+                if self.awaits_slow_answer(cx) {
+                    let until = cx.responses.next_look(cx.now);
+                    self.role = Role::Asking { until, as_first };
+                    return;
+                }
                 self.search_holders(cx, limits);
                 if as_first {
                     self.become_active(cx, limits);
                 } else {
-                    self.recover(cx, limits, cx.now);
+                    self.recover(cx, limits, self.probed + FIRST_RANK_TIMEOUT);
                 }
             }
             Role::Recovering { since, until } if cx.now >= until => self.recover(cx, limits, since),
@@ -244,15 +253,30 @@ impl Table {
         }
     }
 
+    /// Whether a rank or a holder that was asked is only behind.
+    fn awaits_slow_answer(&self, cx: &mut Context<'_>) -> bool {
+        let holders = self.reporting.iter().filter(|_| self.leases.meta.is_none());
+        let is_late = cx.now - self.probed >= cx.stretch().timeout(MAX_BACKUP_WAIT);
+        let better = better_ranks(cx, &self.task);
+        let ranks = self
+            .waiting
+            .iter()
+            .filter(|it| !is_late || better.contains(it));
+        let silent = ranks.chain(holders);
+        // All are looked at, so that their checks run side by side.
+        silent
+            .filter(|peer| cx.standing(**peer, self.probed) == Standing::Behind)
+            .count()
+            > 0
+    }
+
     /// Waits for registrants, and for a better rank that has only paused. Then becomes active.
     fn recover(&mut self, cx: &mut Context<'_>, limits: SourceLimits, since: Now) {
         let (now, ranks) = (cx.now, self.waiting.iter());
-        let waits = ranks.filter_map(|id| cx.pauses.keep_waiting(now, *id, since, RECOVERY_TIME));
+        let least = since + RECOVERY_TIME + cx.stretch().slack() * 2;
+        let waits = ranks.filter_map(|id| cx.keep_waiting(*id, (since, self.probed), least));
         // Two coordinators do no harm if nothing is left to read.
-        match waits
-            .min()
-            .filter(|_| now < since + RECOVERY_TIME || !self.is_held_whole())
-        {
+        match waits.min().filter(|_| now < least || !self.is_held_whole()) {
             Some(until) => self.role = Role::Recovering { since, until },
             None => self.become_active(cx, limits),
         }
@@ -263,7 +287,7 @@ impl Table {
         let better = better_ranks(cx, &self.task);
         self.next_rank_probe = None;
         if !better.is_empty() {
-            self.next_rank_probe = Some(cx.now + RANK_PROBE_PERIOD);
+            self.next_rank_probe = Some(cx.now + cx.stretch().period(RANK_PROBE_PERIOD));
             // Reuse the request id, so that a response to an earlier probe also counts.
             self.ask(cx, better);
         }
@@ -303,7 +327,7 @@ impl Table {
 
     /// Sends every registrant to a better rank.
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, to: PeerId) {
-        let until = cx.now + HANDOVER_TTL;
+        let until = cx.now + cx.stretch().period(HANDOVER_TTL);
         if matches!(self.role, Role::HandedOver { to: before, .. } if before == to) {
             self.role = Role::HandedOver { to, until };
             return;

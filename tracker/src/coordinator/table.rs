@@ -7,28 +7,25 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::holder_search::HolderSearch;
 use super::leases::{Leases, SourceLimits};
-use super::registrants::{Registrants, sample_of};
+use super::registrants::Registrants;
 use super::turns::Turns;
 use super::validations::Validations;
 use super::zones::Zones;
 use crate::context::Context;
 use crate::holds::Holds;
 use crate::ids::TaskId;
-use crate::message::{
-    Extent, Lease, MAX_PEERS_NAMED, Message, Outcome, PeerRef, Register, Registered,
-};
+use crate::message::{Extent, Lease, Message, Outcome, PeerRef, Register, Registered};
 use crate::meta::Meta;
 use crate::scope::Scope;
+use crate::small_files::offers_relay;
 
 /// Maximum number of registrants per table. Further ones are served but left out of peer lists.
 pub(super) const MAX_REGISTRANTS: usize = 16_384;
-/// The number of registrants sampled to build a peer list.
-const PEER_SAMPLE_SIZE: usize = 64;
 /// Changes are copied to rank 2 after this long.
 const COPY_DELAY: Duration = Duration::from_millis(50);
 /// While registrations arrive, rank 2 gets a copy this often even without changes, so that its table does not expire.
 const COPY_PERIOD: Duration = Duration::from_mins(5);
-/// A registrant that gets no blocks registers twice a second. After this long without a message, none is waiting.
+/// A registrant that gets no blocks registers again within seconds. After this long without a message, none is waiting.
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 
 /// This node's coordinator role for the task.
@@ -58,6 +55,8 @@ pub(super) struct Table {
     pub(super) role: Role,
     /// The request id of probes to other ranks. Late responses count too.
     pub(super) asked: u64,
+    /// When they were last probed.
+    pub(super) probed: Now,
     /// The ranks that have not responded.
     pub(super) waiting: BTreeSet<PeerId>,
     /// Holders that were asked for the version, and have not answered.
@@ -87,6 +86,7 @@ impl Table {
             task,
             role: Role::Idle,
             asked: 0,
+            probed: now,
             waiting: BTreeSet::new(),
             reporting: BTreeSet::new(),
             next_rank_probe: None,
@@ -120,7 +120,7 @@ impl Table {
 
     pub(super) fn changed(&mut self, now: Now) {
         if self.copy_at.is_none() {
-            self.copy_at = Some(now + COPY_DELAY);
+            self.copy_at = Some(now + self.leases.stretch.period(COPY_DELAY));
         }
     }
 
@@ -197,7 +197,7 @@ impl Table {
             } else if lacks && self.leases.readers() == 0 {
                 // The version may have been dropped for a read that then failed.
                 self.ask_holders(cx, holders);
-                if self.search.note_starved(cx.now) {
+                if self.search.note_starved(cx.now, cx.stretch_for(&from)) {
                     self.fail_if_no_reader(cx);
                 }
             }
@@ -299,6 +299,7 @@ impl Table {
             self.leases.refused.remove(&from);
         }
         known.is_resting = false;
+        known.relay.is_willing = offers_relay(register.request);
         known.can_read = register.can_read && !self.leases.refused.contains(&from);
         known.version = version;
         let scope = Scope::of(register.parts);
@@ -351,80 +352,6 @@ impl Table {
             readers: u32::try_from(readers).unwrap_or(u32::MAX),
         };
         self.send_outcome(cx, to, request, outcome);
-    }
-
-    /// Picks peers for a registrant. Prefers those listed least often, so that the swarm forms a near-regular random
-    /// graph.
-    ///
-    /// Holders of blocks that the registrant lacks come first. The reader of a small file counts as one.
-    fn sample(&mut self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) -> Vec<PeerRef> {
-        let lacking_holds = self
-            .registrants
-            .get(&to)
-            .map(|known| known.holds().clone())
-            .unwrap_or_default();
-        let isolated = cx.isolated;
-        // A stalled registrant also gets holders in other zones, because no gateway may be fetching its blocks.
-        let waits = self
-            .registrants
-            .get(&to)
-            .is_some_and(|known| known.stalls(cx.now));
-        let looked_at = match self.zones.around(&to) {
-            Some(zone) if !waits => sample_of(zone, cx.rng, PEER_SAMPLE_SIZE),
-            Some(_) | None => self.registrants.some(cx.rng, PEER_SAMPLE_SIZE),
-        };
-        let meta = self.leases.meta.as_ref();
-        let is_small = meta.is_some_and(|meta| meta.layout.is_small());
-        let mut ranked: Vec<(bool, u32, u64, PeerId)> = looked_at
-            .into_iter()
-            .filter(|peer| *peer != to && !isolated.contains_key(peer))
-            .filter_map(|peer| self.registrants.get(&peer).map(|known| (peer, known)))
-            .filter(|(_, known)| known.asked.is_none())
-            .map(|(peer, known)| {
-                let gives = known.holds().has_beyond(&lacking_holds)
-                    || is_small && self.leases.held_by(&peer) > 0;
-                (
-                    cx.view.is_leech(&peer) || !gives,
-                    known.named,
-                    cx.rng.draw(),
-                    peer,
-                )
-            })
-            .collect();
-        ranked.sort_unstable();
-        // Reserve only half of the list for holders, so that late joiners also exchange blocks with each other.
-        let giving = ranked
-            .iter()
-            .take_while(|(useless, ..)| !useless)
-            .take(MAX_PEERS_NAMED / 2)
-            .count();
-        let mut chosen: Vec<PeerId> = ranked[..giving].iter().map(|(.., peer)| *peer).collect();
-        let mut rest = ranked.split_off(giving);
-        rest.sort_unstable_by_key(|(_, named, rng, peer)| (*named, *rng, *peer));
-        chosen.extend(rest.into_iter().map(|(.., peer)| peer));
-        chosen.truncate(MAX_PEERS_NAMED);
-        for holder in holders {
-            let near =
-                waits || !self.zones.are_several() || self.zones.are_together(cx, holder, &to);
-            if near && chosen.len() < MAX_PEERS_NAMED && *holder != to && !chosen.contains(holder) {
-                chosen.push(*holder);
-            }
-        }
-        for peer in &chosen {
-            if let Some(known) = self.registrants.get_mut(peer) {
-                known.named += 1;
-            }
-        }
-        chosen.into_iter().map(|peer| self.name(cx, peer)).collect()
-    }
-
-    /// The id and best known address of `peer`.
-    pub(super) fn name(&self, cx: &Context<'_>, peer: PeerId) -> PeerRef {
-        let mut named = cx.view.peer_ref(peer);
-        named.addr = named
-            .addr
-            .or_else(|| self.registrants.get(&peer).and_then(|known| known.addr));
-        named
     }
 
     pub(super) fn drop_registrant(

@@ -18,7 +18,7 @@
 //!
 //! The source is down for a node only if its own validation fails, or the source stays silent. Before the coordinator
 //! gives out an unconfirmed version, it surveys up to `MAX_SURVEYED` registrants, holders and members for up to 500 ms,
-//! or longer for one that has only [paused](crate::pauses), and takes the last confirmed. It asks again if one is
+//! or longer for one that is only [slow](crate::responses), and takes the last confirmed. It asks again if one is
 //! silent or versions differ. It cannot order confirmations that lie closer than a message takes. `validated_ms` in
 //! `Register` carries the age; bit 62 keeps older coordinators from taking it for freshness.
 //!
@@ -49,6 +49,8 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_VALIDATIONS: usize = 3;
 /// Maximum number of nodes that one survey asks.
 const MAX_SURVEYED: usize = 32;
+/// No survey waits longer for nodes that are slow.
+const MAX_SURVEY_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of answers that a survey keeps. Nodes that were not asked register too.
 const MAX_ANSWERS: usize = 1024;
 
@@ -66,6 +68,8 @@ pub(super) struct Validations {
 #[derive(Debug)]
 struct Survey {
     began: Now,
+    /// When the question was last sent.
+    asked: Now,
     /// When the question is repeated, or the survey ends.
     due: Now,
     unanswered: BTreeSet<PeerId>,
@@ -240,6 +244,7 @@ impl Table {
         }
         self.validations.survey = Some(Box::new(Survey {
             began: cx.now,
+            asked: cx.now,
             due: cx.now + REPORT_TIMEOUT / 2,
             unanswered,
             is_repeated: false,
@@ -383,12 +388,13 @@ impl Table {
         if let Some(survey) = &mut self.validations.survey {
             // A node that has only paused may have the newest version.
             let (silent, began) = (survey.unanswered.iter(), survey.began);
+            let asked = std::mem::replace(&mut survey.asked, now);
             let awaited = silent
-                .filter_map(|peer| cx.pauses.keep_waiting(now, *peer, began, REPORT_TIMEOUT))
+                .filter_map(|peer| cx.keep_waiting(*peer, (began, asked), began + REPORT_TIMEOUT))
                 .max();
             survey.due = now + REPORT_TIMEOUT / 2;
             if std::mem::replace(&mut survey.is_repeated, true) {
-                if awaited.is_none() {
+                if awaited.is_none() || now - began >= MAX_SURVEY_TIME {
                     return self.end_survey(cx, limits);
                 }
             } else if survey.has_other_than(self.leases.version()) {
@@ -440,7 +446,9 @@ impl Leases {
     /// When all running validations are overdue, if there are any.
     fn validation_due(&self) -> Option<Now> {
         let granted = self.validations().map(|out| out.granted);
-        granted.max().map(|at| at + VALIDATION_TIMEOUT)
+        granted
+            .max()
+            .map(|at| at + VALIDATION_TIMEOUT + self.stretch.slack())
     }
 
     /// Records that the probe or validation `id` got the table's version.

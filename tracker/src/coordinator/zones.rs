@@ -334,12 +334,18 @@ impl Table {
             else {
                 continue;
             };
+            let stretch = cx.stretch_for(&gateway);
             match known.asked {
-                Some(at) if known.is_silent() && cx.now.saturating_since(at) >= REPORT_TIMEOUT => {
+                Some(at)
+                    if known.is_silent()
+                        && cx.now.saturating_since(at) >= stretch.timeout(REPORT_TIMEOUT) =>
+                {
                     // It may only have paused, so its leases and blocks have their own timeouts.
                     self.leave_zone(cx, &gateway);
                 }
-                None if cx.now.saturating_since(known.reported_at) > RECENT_REPORT => {
+                None if cx.now.saturating_since(known.reported_at)
+                    > stretch.timeout(RECENT_REPORT) =>
+                {
                     known.asked = Some(cx.now);
                     self.send_outcome(cx, gateway, 0, Outcome::Report);
                 }
@@ -357,7 +363,9 @@ impl Table {
         };
         let since = known
             .stalled
-            .filter(|(_, last)| now.saturating_since(*last) < STALL_TTL)
+            .filter(|(_, last)| {
+                now.saturating_since(*last) < cx.stretch_for(&from).timeout(STALL_TTL)
+            })
             .map_or(now, |(since, _)| since);
         known.stalled = Some((since, now));
         if now.saturating_since(since) < REPLACE_GATEWAY_AFTER

@@ -4,7 +4,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::context;
 use super::{LocalTracker, Violation};
-use crate::message::{Message, Outcome};
+use crate::message::{Inventory, Message, Outcome};
 use crate::task::Claim;
 
 impl LocalTracker {
@@ -28,7 +28,7 @@ impl LocalTracker {
         result
     }
 
-    /// Processes the internal effects of an input: messages to this node and peers to isolate.
+    /// Processes the internal effects of an input: messages to this node, peers to isolate, pings and files in line.
     pub(super) fn settle(&mut self, now: Now) {
         loop {
             if let Some((id, holders)) = self.coordinators.poll_displaced() {
@@ -48,6 +48,13 @@ impl LocalTracker {
                 }
             } else if let Some((peer, reason)) = self.blamed.pop() {
                 self.isolate(now, peer, reason);
+            } else if let Some((peer, request)) = self.responses.poll_ping(now) {
+                let files = Vec::new();
+                context!(self, now).send(peer, Message::Inventory(Inventory { request, files }));
+            } else if let Some(id) = self.starts.poll(now, || self.responses.stretch(now)) {
+                if let Some(task) = self.tasks.get_mut(&id) {
+                    task.start(&mut context!(self, now));
+                }
             } else if self.tasks.is_packing_due() {
                 self.tasks.pack(&mut context!(self, now));
             } else {
@@ -63,7 +70,7 @@ impl LocalTracker {
         from: PeerId,
         message: Message,
     ) -> Result<(), Violation> {
-        self.pauses.heard(now, &from);
+        self.responses.heard(now, &from);
         match message {
             Message::Register(register) => {
                 self.note_register(now, &from, &register);
@@ -125,7 +132,10 @@ impl LocalTracker {
                 }
             }
             Message::Inventory(inventory) => self.handle_inventory(now, from, &inventory),
-            Message::InventoryNoted(request) => self.outbox.acknowledged(&from, request),
+            Message::InventoryNoted(request) => {
+                self.responses.handle_noted(now, &from, request);
+                self.outbox.acknowledged(&from, request);
+            }
             Message::Hello(_)
             | Message::Batches(_)
             | Message::Have(_)

@@ -116,6 +116,7 @@ impl LocalTracker {
 
     /// Records inbound activity on the peer's link, for any task.
     pub(super) fn note_flow(&mut self, now: Now, from: &PeerId) {
+        self.responses.heard(now, from);
         if let Some(link) = self.links.get_mut(from) {
             link.moved = now;
         }
@@ -135,17 +136,6 @@ impl LocalTracker {
         if let Some(link) = self.links.get_mut(peer) {
             link.round_trip = round_trip;
         }
-    }
-
-    /// The next silent peer whose host the driver should check, by opening a TCP connection to its port. Drain this
-    /// after [`LocalTracker::poll_output`]. Without checks, a peer that has paused is treated like a dead one.
-    pub fn poll_host_check(&mut self) -> Option<PeerId> {
-        self.pauses.poll_check()
-    }
-
-    /// Reports that the host of a silent peer accepted the connection.
-    pub fn handle_host_up(&mut self, peer: &PeerId) {
-        self.pauses.host_is_up(peer);
     }
 
     /// Reports that a block from a peer could not be received.

@@ -28,6 +28,7 @@ impl Tracker for LocalTracker {
         } else {
             Verdict::Useless
         };
+        self.start_file_uploads(id);
         self.settle(now);
         verdict
     }

@@ -11,11 +11,13 @@ mod inputs;
 mod interface;
 mod inventories;
 mod isolation;
+mod load;
 mod priorities;
 mod races;
 mod rate_limits;
 mod replicas;
 mod small_files;
+mod supply;
 mod tasks;
 mod windows;
 
@@ -32,6 +34,7 @@ use crate::announced::Announced;
 use crate::blocks::BlockSet;
 use crate::context::{Context, LinkActivity};
 use crate::coordinator::{Coordinators, SourceLimits};
+use crate::detours::Detours;
 use crate::events::Progress;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::inventory::{Churn, Index, Outbox, Rounds};
@@ -39,13 +42,14 @@ use crate::ledger::Verify;
 use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
 use crate::output::{BlameReason, Output};
-use crate::pauses::Pauses;
 use crate::priority::Priorities;
 use crate::races::Races;
 use crate::reads::Unsigned;
+use crate::responses::Responses;
 use crate::rng::Rng;
 use crate::slots::{Direction, Slots};
 use crate::small_files::SmallFiles;
+use crate::starts::Starts;
 use crate::task::{DownloadRequest, Task};
 use crate::view::View;
 use crate::wait_reason::WaitReason;
@@ -130,7 +134,9 @@ pub struct LocalTracker {
     priorities: Priorities,
     small_files: SmallFiles,
     races: Races,
-    pauses: Pauses,
+    responses: Responses,
+    detours: Detours,
+    starts: Starts,
     announced: Announced,
     rng: Rng,
     outputs: VecDeque<Output>,
@@ -157,7 +163,9 @@ macro_rules! context {
             priorities: &mut $self.priorities,
             small_files: &mut $self.small_files,
             races: &mut $self.races,
-            pauses: &mut $self.pauses,
+            responses: &mut $self.responses,
+            detours: &mut $self.detours,
+            starts: &mut $self.starts,
             announced: &mut $self.announced,
             rng: &mut $self.rng,
             out: &mut $self.outputs,
@@ -196,7 +204,9 @@ impl LocalTracker {
             priorities: Priorities::default(),
             small_files: SmallFiles::default(),
             races: Races::default(),
-            pauses: Pauses::default(),
+            responses: Responses::default(),
+            detours: Detours::default(),
+            starts: Starts::default(),
             announced: Announced::default(),
             rng: Rng::new(seed),
             outputs: VecDeque::new(),
@@ -233,6 +243,7 @@ impl LocalTracker {
                 let new = !self.view.contains(&member.peer);
                 if self.view.up(member) {
                     self.note_join(now, member.peer);
+                    self.responses.forget(&member.peer);
                 }
                 if new {
                     let mut cx = context!(self, now);
@@ -242,6 +253,7 @@ impl LocalTracker {
             }
             MemberChange::Down(peer) => {
                 self.view.down(peer);
+                self.responses.forget(peer);
                 self.note_departure(now, peer);
                 let mut cx = context!(self, now);
                 self.coordinators.handle_down(&mut cx, peer);
@@ -382,6 +394,7 @@ impl LocalTracker {
             self.coordinators.poll_timeout(),
             self.rounds.poll_timeout().filter(|_| self.tasks.len() > 0),
             self.outbox.poll_timeout(),
+            self.starts.poll_timeout(),
         ]
         .into_iter()
         .flatten()

@@ -10,6 +10,7 @@ use crate::ids::{BlockIndex, TaskId, VersionId};
 use crate::message::{Batches, Message};
 use crate::output::Output;
 use crate::small_files::{FileMessage, WHOLE_FILE};
+use crate::task::Task;
 use crate::wire;
 
 impl LocalTracker {
@@ -18,8 +19,14 @@ impl LocalTracker {
         if self.isolated.contains_key(&from) {
             return;
         }
+        self.responses.heard(now, &from);
         match message {
-            FileMessage::Supported => _ = self.small_files.peers.insert(from),
+            FileMessage::Supported => {
+                self.small_files.is_used = true;
+                if self.small_files.peers.insert(from) {
+                    self.for_active(now, Task::send_file_request);
+                }
+            }
             FileMessage::Ask(task, version) => self.handle_ask(now, from, task, version),
             FileMessage::Decline(id) => {
                 let mut cx = context!(self, now);
@@ -37,13 +44,10 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// Sends the file now, or once this node's read of the source has brought it.
+    /// Sends the file now, or once it has come from the source or from this node's supplier.
     fn handle_ask(&mut self, now: Now, from: PeerId, id: TaskId, version: VersionId) {
-        let task = self.tasks.get(&id).filter(|task| {
-            !self.view.leech()
-                && (task.is_complete_and_signed() || !task.session.awaited.is_empty())
-        });
-        let length = task.and_then(|task| task.small_layout(version)?.length());
+        let task = self.tasks.get(&id).filter(|_| !self.view.leech());
+        let length = task.and_then(|task| task.length_to_give(version));
         let files = &mut self.small_files;
         if length.is_some_and(|length| files.add_upload(now, (id, from), version, length)) {
             self.start_file_uploads(id);
@@ -53,11 +57,18 @@ impl LocalTracker {
     }
 
     pub(super) fn start_file_uploads(&mut self, id: TaskId) {
-        let task = self.tasks.get(&id);
-        let task = task.filter(|task| task.is_complete_and_signed());
-        if let Some(version) = task.and_then(crate::task::Task::version) {
-            let out = &mut self.outputs;
-            self.small_files.start_uploads(id, version, out);
+        for to in self.small_files.waiting(id) {
+            let Some(task) = self.tasks.get(&id).filter(|it| it.is_complete_and_signed()) else {
+                return;
+            };
+            let started = task.version().and_then(|version| {
+                let length = task.small_layout(version)?.length()?;
+                self.small_files.start_upload((id, to), version, length)
+            });
+            match started {
+                Some(output) => self.outputs.push_back(output),
+                None => self.small_files.decline(id, to),
+            }
         }
     }
 
@@ -108,6 +119,7 @@ impl LocalTracker {
             task.end_file_request(&mut cx, &from);
             good
         });
+        self.start_file_uploads(id);
         self.settle(now);
         good.unwrap_or_default()
     }

@@ -15,6 +15,7 @@ use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, VersionId};
 use crate::message::{Have, Message};
+use crate::stretch::Stretch;
 
 /// A node advertises this many initial blocks without delay.
 const UNBATCHED_BLOCKS: u32 = 16;
@@ -27,6 +28,8 @@ const LAZY_HAVE_DELAY: Duration = Duration::from_millis(100);
 /// The number of neighbours, from a random offset, that get an urgent `Have` immediately. The others get the block from
 /// these or learn of it later.
 const URGENT_FANOUT: usize = 6;
+/// That number shrinks to this while blocks are slow.
+const MIN_URGENT_FANOUT: usize = 2;
 /// The batching delay for a neighbour that is not downloading. It uses `Have` only to prioritize its uploads.
 const SEEDER_HAVE_DELAY: Duration = Duration::from_millis(500);
 /// This many blocks are advertised without further delay. On a fast link a holder would otherwise suggest blocks that
@@ -34,6 +37,7 @@ const SEEDER_HAVE_DELAY: Duration = Duration::from_millis(500);
 const MAX_UNADVERTISED: u32 = 64;
 /// A neighbour that can already request this many blocks from us needs no urgent `Have`.
 const ENOUGH: usize = 6;
+const RATED_AFTER: Duration = Duration::from_millis(400);
 
 impl Session {
     /// Handles a `Have`. Returns `false` if it contains invalid blocks.
@@ -114,15 +118,30 @@ impl Session {
             return;
         }
         // Advertise the first blocks immediately, because a starting swarm pays the delay at every hop.
-        let wait = if self.have.len() <= UNBATCHED_BLOCKS {
+        let wait = if self.have.len() <= self.unbatched_blocks() {
             Duration::ZERO
-        } else if self.near_run_blocks(cx.now, cx.slots.uploads.pool(self.class())) > 1 {
+        } else if self.near_run_blocks(cx, cx.slots.uploads.pool(self.class())) > 1 {
             RUN_HAVE_BATCH
         } else {
             HAVE_BATCH
         };
-        let due = cx.now + wait;
+        let due = cx.now + self.gathering.period(wait);
         self.flush_at = Some(self.flush_at.map_or(due, |at| at.min(due)));
+    }
+
+    /// Follows the host's stretch and its rate. The rate of a download that has just begun means nothing yet.
+    pub(super) fn update_stretch(&mut self, cx: &Context<'_>) {
+        let now = cx.now;
+        (self.stretch, self.gathering) = (cx.stretch(), cx.stretch());
+        if now - self.began >= RATED_AFTER {
+            let rate = cx.slots.busiest(now).rate(now).max(cx.races.rate(now));
+            self.gathering = self.stretch.max(Stretch::at_rate(rate));
+        }
+    }
+
+    /// Slow blocks come one by one, and each would cost a message to every neighbour.
+    const fn unbatched_blocks(&self) -> u32 {
+        UNBATCHED_BLOCKS / self.gathering.factor()
     }
 
     /// Sends the `Have` messages that are urgent or due, and schedules the rest.
@@ -139,12 +158,12 @@ impl Session {
             .filter(|(_, peer)| peer.same_version)
             .map(|(id, _)| *id)
             .collect();
-        let at_once = if self.have.len() <= UNBATCHED_BLOCKS {
+        let at_once = if self.have.len() <= self.unbatched_blocks() {
             partners.len()
         } else {
             let first = cx.rng.below(partners.len() as u64);
             partners.rotate_left(usize::try_from(first).unwrap_or(0));
-            URGENT_FANOUT
+            (URGENT_FANOUT / self.gathering.factor() as usize).max(MIN_URGENT_FANOUT)
         };
         let mut advertised = 0;
         for peer in partners {
@@ -165,6 +184,7 @@ impl Session {
                 } else {
                     SEEDER_HAVE_DELAY
                 };
+                let wait = self.gathering.period(wait);
                 let is_urgent = advertised < at_once
                     && known.wants
                     && self.is_urgent(&unadvertised, &known.have);

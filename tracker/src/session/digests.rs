@@ -102,7 +102,9 @@ impl Session {
         for run in &runs {
             self.asked.blocks.insert_run(run.clone());
         }
-        self.asked.again.get_or_insert(cx.now + RESPONSE_TIMEOUT);
+        self.asked
+            .again
+            .get_or_insert_with(|| cx.now + self.stretch.period(RESPONSE_TIMEOUT));
         cx.send(
             of,
             Message::AskDigests(AskDigests {

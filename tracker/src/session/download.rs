@@ -76,7 +76,7 @@ impl Session {
         let most = if self.download_limit().is_some() || self.sharing >= MAX_SHARING {
             1
         } else {
-            self.run_blocks(cx.now, cx.slots.downloads.pool(self.class()), &from)
+            self.run_blocks(cx, cx.slots.downloads.pool(self.class()), &from)
         };
         let run = self.run_from(first, &from, most.min(runs::allowed_by(offer.grant)));
         for block in run.clone() {
@@ -200,8 +200,11 @@ impl Session {
         self.cancel_wanted(cx, block);
         self.spend(block);
         self.gain(cx, block);
-        self.request_offers(cx);
-        self.offer(cx);
+        // An offer in the middle of a run would pass it on in bits.
+        if asked.is_none_or(|asked| asked.has_slot) {
+            self.request_offers(cx);
+            self.offer(cx);
+        }
         Verdict::Good(version)
     }
 
@@ -301,7 +304,7 @@ impl Session {
         let invested = request.last_byte.saturating_since(request.since);
         let mut timeout = peer
             .patience
-            .timeout_after(link, invested)
+            .timeout_after(cx, &request.from, invested)
             .max(self.transfer_time * 2);
         if peer.far {
             timeout = timeout.max(self.gateway.idle_timeout());
@@ -319,7 +322,9 @@ impl Session {
                 continue;
             };
             let since = request.since.max(link.moved).max(peer.reminded);
-            if !request.has_arrived && cx.now.saturating_since(since) >= REMINDER_PERIOD {
+            if !request.has_arrived
+                && cx.now.saturating_since(since) >= cx.stretch_for(&from).period(REMINDER_PERIOD)
+            {
                 peer.reminded = cx.now;
                 cx.send(from, Message::Room(self.task));
             }
@@ -363,7 +368,7 @@ impl Session {
             if known.inbound == 0 {
                 known.patience.note_expiry();
             }
-            if !known.spoke_within(cx.now, IDLE_TIMEOUT) {
+            if !known.spoke_within(cx.now, self.stretch.timeout(IDLE_TIMEOUT)) {
                 known.silent = true;
                 self.lost_neighbours = true;
             }

@@ -46,12 +46,15 @@ use crate::output::{Output, TaskEvent};
 use crate::packed::free_unused;
 use crate::rate_limit::RateLimit;
 use crate::scope::{Part, Scope};
+use crate::stretch::Stretch;
 use crate::window::Window;
 
 /// Maximum number of neighbours, inbound and outbound combined.
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
 /// How often transfer timeouts are checked.
 const TICK: Duration = Duration::from_millis(50);
+/// The longest stretched tick. A slot that another task has freed may stay unused for this long.
+const MAX_TICK: Duration = Duration::from_millis(200);
 
 /// A downloading neighbour that has been silent for this long may be dead.
 const QUIET: Duration = Duration::from_secs(1);
@@ -125,6 +128,10 @@ pub(crate) struct Session {
     next_offer_id: u32,
     /// How often this node sent each block: rare blocks are suggested in turn.
     sent: Tally,
+    /// The host's stretch at the last tick. It applies to all periods and timeouts of the session.
+    stretch: Stretch,
+    /// The stretch of delays that gather blocks into one message. It also grows if blocks are few because links are slow.
+    gathering: Stretch,
     transfer_time: Duration,
     /// How long the last upload took.
     upload_time: Duration,
@@ -171,6 +178,8 @@ impl Session {
             tick_at: None,
             next_offer_id: 0,
             sent: Tally::default(),
+            stretch: Stretch::CALM,
+            gathering: Stretch::CALM,
             transfer_time: Duration::from_millis(100),
             upload_time: Duration::ZERO,
             signs: false,
@@ -250,6 +259,7 @@ impl Session {
             self.update_priority(cx);
             cx.slots.downloads.note_active(cx.now, self.class());
         }
+        self.stretch = cx.stretch();
         if !self.wants {
             self.wants = true;
             self.began = cx.now;
@@ -431,7 +441,7 @@ impl Session {
 
     fn arm_tick(&mut self, now: Now) {
         if self.tick_at.is_none() {
-            self.tick_at = Some(now + TICK);
+            self.tick_at = Some(now + self.stretch.timeout(TICK).min(MAX_TICK));
         }
     }
 
@@ -445,6 +455,7 @@ impl Session {
         }
         if self.tick_at.is_some_and(|at| cx.now >= at) {
             self.tick_at = None;
+            self.update_stretch(cx);
             if self.wants {
                 self.update_priority(cx);
             }
@@ -476,7 +487,7 @@ impl Session {
 fn front_due(cx: &Context<'_>) -> Now {
     let [low, high, ..] = *cx.view.me().as_bytes();
     let share = (FRONT_TIMEOUT_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
-    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share)
+    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share) + cx.stretch().slack()
 }
 
 #[cfg(test)]

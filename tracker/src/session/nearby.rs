@@ -23,12 +23,12 @@ impl Session {
     /// The blocks held by neighbours presumed alive. A downloading neighbour sends messages constantly, so it is
     /// excluded when quiet. The others get explicit liveness checks.
     pub(crate) fn nearby(&self, now: Now) -> BlockSet {
-        self.held_by(|peer| !peer.wants || peer.spoke_within(now, QUIET))
+        self.held_by(|peer| !peer.wants || peer.spoke_within(now, self.stretch.timeout(QUIET)))
     }
 
     /// The blocks held by neighbours that sent a message very recently.
     pub(crate) fn nearby_confirmed(&self, now: Now) -> BlockSet {
-        self.held_by(|peer| peer.spoke_within(now, RESPONSE_TIMEOUT))
+        self.held_by(|peer| peer.spoke_within(now, self.stretch.timeout(RESPONSE_TIMEOUT)))
     }
 
     /// Whether several neighbours that download at least half as fast as this node have many blocks that it lacks. Its
@@ -69,19 +69,20 @@ impl Session {
     /// silent if they do not respond.
     pub(super) fn check_quiet_holders(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
+        let quiet = self.stretch.timeout(QUIET);
         let is_quiet =
-            |peer: &Neighbour| peer.is_partner() && !peer.wants && !peer.spoke_within(now, QUIET);
+            |peer: &Neighbour| peer.is_partner() && !peer.wants && !peer.spoke_within(now, quiet);
         let Some(version) = self.meta.as_ref().map(|meta| meta.version) else {
             return;
         };
         if !self.wants || !self.peers.values().any(is_quiet) {
             return;
         }
-        let near = self.held_by(|peer| peer.spoke_within(now, QUIET));
+        let near = self.held_by(|peer| peer.spoke_within(now, quiet));
         let needless = [&near, &self.have, &self.reading, &self.outside];
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| is_quiet(peer)) {
             // The answer does not wait behind blocks, so slow transfers do not lengthen this timeout.
-            let timeout = Patience::new().timeout(cx.links.get(id));
+            let timeout = Patience::new().timeout(cx, id);
             match peer.asked {
                 Some(at) if now.saturating_since(at) >= timeout => {
                     peer.silent = true;
@@ -103,6 +104,12 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// Whether this node has enough neighbours, and a reader has yet to bring blocks. More would only cost messages.
+    pub(crate) fn waits_in_company(&self, now: Now) -> bool {
+        let is_stalled = now - self.last_gain >= RESPONSE_TIMEOUT;
+        is_stalled && self.readers > 0 && self.neighbours().count() >= ENOUGH_NEIGHBOURS
     }
 
     /// Whether lost neighbours need replacing. Stays true until there are enough, because the coordinator may list dead

@@ -85,7 +85,10 @@ impl Session {
             return;
         }
         // A neighbour that received `Room` offers within the usual response time, unless it has no free slot.
-        let (now, timeout) = (cx.now, self.concurrency.answer.min(TICK));
+        let (now, timeout) = (
+            cx.now,
+            self.concurrency.answer.min(self.stretch.timeout(TICK)),
+        );
         let awaits_offer = |peer: &&Neighbour| {
             let room_sent = peer.room_sent;
             room_sent.is_some_and(|at| now.saturating_since(at) < timeout)

@@ -8,7 +8,7 @@
 //! | no byte of a block for the neighbour's timeout | The block is requested again, from any neighbour. This one gets one request at a time until it delivers. |
 //! | a silent neighbour | It is not relied on after `QUIET`; if it wants no blocks, after an `AskDigests` unanswered for `IDLE_TIMEOUT` or four round trips. |
 //!
-//! A neighbour's timeout is `IDLE_TIMEOUT` or four round trips of its link. Each expiry multiplies it by four, up to
+//! A neighbour's timeout is the stretched `IDLE_TIMEOUT` or four round trips. Each expiry multiplies it by four, up to
 //! 16 s, and a quick transfer shortens it again. A transfer may also pause for a quarter of the time that it has run. A
 //! receiver whose blocks do not come repeats `Room`, so that the holder keeps the uploads. Within a zone, a holder that
 //! has two requests and whose last block took `SLOW_BLOCK_TIME` does not get a receiver's last two slots while a holder
@@ -16,7 +16,9 @@
 
 use std::time::Duration;
 
-use crate::context::LinkActivity;
+use dfnode_gossip::PeerId;
+
+use crate::context::Context;
 
 /// The shortest timeout of a transfer that makes no progress.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -34,18 +36,24 @@ impl Patience {
         Self(IDLE_TIMEOUT)
     }
 
-    pub(super) fn timeout(&self, link: Option<&LinkActivity>) -> Duration {
+    pub(super) fn timeout(&self, cx: &Context<'_>, peer: &PeerId) -> Duration {
+        let link = cx.links.get(peer);
         let round_trip = link.map_or(Duration::ZERO, |link| link.round_trip);
-        round_trip.saturating_mul(FACTOR).clamp(self.0, MAX_TIMEOUT)
+        let stretched = cx.stretch_for(peer).timeout(IDLE_TIMEOUT);
+        round_trip
+            .saturating_mul(FACTOR)
+            .max(stretched)
+            .clamp(self.0, MAX_TIMEOUT)
     }
 
     /// The timeout of a transfer that made progress for the time `invested`, which giving it up would waste.
     pub(super) fn timeout_after(
         &self,
-        link: Option<&LinkActivity>,
+        cx: &Context<'_>,
+        peer: &PeerId,
         invested: Duration,
     ) -> Duration {
-        (invested / FACTOR).clamp(self.timeout(link), MAX_TIMEOUT)
+        (invested / FACTOR).clamp(self.timeout(cx, peer), MAX_TIMEOUT)
     }
 
     pub(super) fn note_expiry(&mut self) {

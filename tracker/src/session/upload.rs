@@ -62,7 +62,7 @@ impl Session {
             };
             let suggest = self.suggestions(&peer);
             self.next_offer_id = self.next_offer_id.wrapping_add(1);
-            let allowed = self.run_blocks(cx.now, cx.slots.uploads.pool(class), &peer);
+            let allowed = self.run_blocks(cx, cx.slots.uploads.pool(class), &peer);
             let grant = runs::offer_id(self.next_offer_id, allowed);
             self.advertise_suggested(cx, peer, version, &suggest);
             let Some(known) = self.peers.get_mut(&peer) else {
@@ -123,7 +123,8 @@ impl Session {
         let is_fast = self.upload_time < IDLE_TIMEOUT;
         let mut best: Option<(usize, f64, u64, PeerId)> = None;
         for (id, peer) in willing {
-            let is_suspect = cx.now.saturating_since(peer.last_heard) >= SUSPECT_AFTER;
+            let is_suspect =
+                cx.now.saturating_since(peer.last_heard) >= self.stretch.timeout(SUSPECT_AFTER);
             if is_suspect && !peer.uploads.is_empty() {
                 continue;
             }
@@ -266,6 +267,7 @@ impl Session {
             Upload::Offered { suggested, since } => {
                 let suggested = suggested.clone();
                 let took = cx.now.saturating_since(*since);
+                cx.responses.note_answer(cx.now, from, *since);
                 self.concurrency.note_answer(took);
                 self.distance.note_answer(took);
                 *upload = Upload::Sending {
@@ -299,9 +301,10 @@ impl Session {
         let Some(known) = self.peers.get_mut(&from) else {
             return;
         };
-        let Some(Upload::Offered { suggested, .. }) = known.uploads.get(&grant) else {
+        let Some(Upload::Offered { suggested, since }) = known.uploads.get(&grant) else {
             return;
         };
+        cx.responses.note_answer(cx.now, from, *since);
         let suggested = suggested.clone();
         known.uploads.remove(&grant);
         cx.slots.uploads.release(&self.task, known.class(), 1);
@@ -310,7 +313,7 @@ impl Session {
             DeclineReason::Nothing => NOTHING_BACKOFF,
             DeclineReason::Full => FULL_BACKOFF,
         };
-        known.declined = Some((reason, cx.now + timeout));
+        known.declined = Some((reason, cx.now + self.gathering.period(timeout)));
         self.count_sent(suggested, -1);
         self.offer(cx);
     }
@@ -365,6 +368,7 @@ impl Session {
         if done {
             self.time_upload(cx.now, &to, block);
         }
+        let taken = cx.slots.uploads.taken();
         if !self.end_upload(cx, &to, block) {
             return;
         }
@@ -387,7 +391,9 @@ impl Session {
                 }),
             );
         }
-        self.offer(cx);
+        if cx.slots.uploads.taken() < taken {
+            self.offer(cx);
+        }
     }
 
     /// Records how long a delivered block took.
@@ -455,7 +461,7 @@ impl Session {
             let taken = cx.links.get(id).map_or(oldest, |link| link.taken);
             let quiet_since = oldest.max(peer.last_heard).max(taken);
             let invested = quiet_since.saturating_since(oldest);
-            let timeout = peer.patience.timeout_after(cx.links.get(id), invested);
+            let timeout = peer.patience.timeout_after(cx, id, invested);
             if cx.now.saturating_since(quiet_since) < timeout {
                 continue;
             }

@@ -110,7 +110,9 @@ impl Session {
     /// as a zone's gateway.
     pub(crate) fn registered_parts(&self) -> Vec<Part> {
         let (Some(window), Some(meta)) = (&self.window, &self.meta) else {
-            return self.scope.parts().to_vec();
+            return self
+                .scope
+                .to_register(self.meta.as_ref().map(|meta| &meta.layout), &self.have);
         };
         let runs = window.wanted.runs();
         if runs.is_empty() {

@@ -4,6 +4,7 @@ use dfnode_gossip::Now;
 
 use super::SlotPool;
 use super::share::Share;
+use super::traffic::{BusyTasks, Rate};
 use crate::ids::TaskId;
 use crate::priority::Class;
 
@@ -13,6 +14,8 @@ pub(crate) struct Direction {
     foreground: SlotPool,
     background: SlotPool,
     share: Share,
+    total: Rate,
+    pub(crate) busy: BusyTasks,
 }
 
 impl Direction {
@@ -21,6 +24,8 @@ impl Direction {
             foreground: SlotPool::new(slots),
             background: SlotPool::new(slots),
             share: Share::default(),
+            total: Rate::new(),
+            busy: BusyTasks::default(),
         }
     }
 
@@ -40,6 +45,11 @@ impl Direction {
 
     pub(crate) const fn taken(&self) -> usize {
         self.foreground.taken() + self.background.taken()
+    }
+
+    /// The recent bytes per second of both classes, with those from sources.
+    pub(crate) fn total_rate(&self, now: Now) -> u64 {
+        self.total.at(now)
     }
 
     /// Whether transfers of `class` are held to the background's share.
@@ -64,6 +74,7 @@ impl Direction {
 
     pub(crate) fn take(&mut self, now: Now, task: TaskId, class: Class) {
         self.pool_mut(class).take(task);
+        self.busy.note(now, task);
         self.note_active(now, class);
     }
 
@@ -107,6 +118,7 @@ impl Direction {
 
     /// Counts a block from a source. The driver paces those.
     pub(crate) fn note_read(&mut self, now: Now, class: Class, bytes: u64) {
+        self.total.add(now, bytes);
         self.share.measure(now, bytes);
         self.note_active(now, class);
     }

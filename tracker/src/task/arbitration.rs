@@ -211,7 +211,7 @@ impl Task {
         let unsigned = self
             .reads
             .get_mut(&lease)
-            .and_then(|read| read.block(cx.now, block, digest, self.session.have.len()));
+            .and_then(|read| read.block(cx.now, block, digest, self.session.signing(cx)));
         (Verdict::Good(version), unsigned)
     }
 }

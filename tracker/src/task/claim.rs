@@ -45,7 +45,7 @@ impl Task {
         match lease {
             Some(lease) if lease.extent == Extent::Probe && self.is_only_claimed() => {
                 self.claim = Some(Claim::Granted(lease.id));
-                let read = Read::new(lease, Purpose::Leased, cx.now);
+                let read = Read::new(lease, Purpose::Leased, cx.now, cx.stretch());
                 self.reads.insert(read.lease.id, read);
                 None
             }

@@ -1,8 +1,6 @@
 //! Builds a task's registrations and handles the coordinator's responses.
 
-use std::time::Duration;
-
-use dfnode_gossip::PeerId;
+use dfnode_gossip::{Now, PeerId};
 
 use super::Task;
 use super::confirmations::is_outage;
@@ -14,15 +12,19 @@ use crate::message::{
 use crate::meta::{Meta, SourceFailure};
 use crate::output::Output;
 use crate::reads::Purpose;
-use crate::registration::Step;
+use crate::registration::{STALL_TIMEOUT, Step};
 
 /// Maximum number of concurrent local reads per task.
 const MAX_READS: usize = 8;
 
 impl Task {
     pub(super) fn ask_if_due(&mut self, cx: &mut Context<'_>, interested: usize) -> Option<Step> {
+        if self.is_in_line {
+            return None;
+        }
+        self.registration.offers_relay = self.can_relay(cx);
         // Arriving blocks do not help a caller that waits for a ruling.
-        let gained = Some(self.session.last_progress(cx)).filter(|_| self.current);
+        let gained = Some(self.last_progress(cx)).filter(|_| self.current);
         let waiting = self.waits().then(|| gained.unwrap_or_default());
         let peers = interested.max(self.session.neighbour_count());
         match self.registration.handle_timeout(cx, waiting, peers) {
@@ -36,6 +38,24 @@ impl Task {
             }
             step => step,
         }
+    }
+
+    /// A request for a small file has its own timeout, so it is no stall.
+    fn last_progress(&self, cx: &Context<'_>) -> Now {
+        if self.file_request.is_some() {
+            cx.now
+        } else {
+            self.session.last_progress(cx)
+        }
+    }
+
+    /// Registers for a new caller. A new file may have had to [wait](crate::starts) for that.
+    pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
+        if std::mem::take(&mut self.is_in_line) {
+            self.session.last_gain = cx.now;
+        }
+        self.registration.renew(cx.now);
+        self.ask_if_due(cx, 0);
     }
 
     /// Sends a `Register` with the given request id.
@@ -60,8 +80,8 @@ impl Task {
             validated_ms: self.knowledge.validated_ms(cx.now, self.version()),
             stalled: wants
                 && (self.losses.should_report
-                    || cx.now.saturating_since(self.session.last_progress(cx))
-                        >= Duration::from_millis(500)),
+                    || cx.now.saturating_since(self.last_progress(cx))
+                        >= cx.stretch().period(STALL_TIMEOUT)),
             addr: None,
             parts: self.session.registered_parts(),
         }
@@ -82,6 +102,7 @@ impl Task {
         from: PeerId,
         registered: Registered,
     ) {
+        self.registration.time_answer(cx, from, registered.request);
         if let Outcome::LeaseGone { lease } = registered.outcome {
             // Ignore revocations from a former coordinator, because the current one may have adopted the lease.
             if self.registration.coordinator() == Some(from) {
@@ -141,7 +162,7 @@ impl Task {
                 self.session.readers = readers;
                 let waits = self.waits();
                 self.registration.welcomed(cx.now, waits);
-                self.reset_coordinator_timeout(cx);
+                self.reset_coordinator_timeout();
                 self.announces |= announce;
                 let lease = self.answer_claim(cx, lease);
                 let has_callers = self.wish.is_some() && !self.is_only_claimed();
@@ -153,15 +174,15 @@ impl Task {
                 }
             }
             Outcome::Redirect { coordinator } => {
-                self.reset_coordinator_timeout(cx);
+                self.reset_coordinator_timeout();
                 self.registration.redirected(cx.now, coordinator);
             }
             Outcome::NotYet => {
-                self.reset_coordinator_timeout(cx);
+                self.reset_coordinator_timeout();
                 self.registration.not_yet(cx.now);
             }
             Outcome::Busy => {
-                self.reset_coordinator_timeout(cx);
+                self.reset_coordinator_timeout();
                 let waits = self.waits();
                 self.registration.full(cx.now, waits);
             }
@@ -194,9 +215,9 @@ impl Task {
     }
 
     /// Resets the coordinator timeout of every read.
-    fn reset_coordinator_timeout(&mut self, cx: &Context<'_>) {
+    fn reset_coordinator_timeout(&mut self) {
         for read in self.reads.values_mut() {
-            read.answered = cx.now;
+            read.unanswered = None;
         }
     }
 

@@ -5,7 +5,8 @@
 //! `Welcome` counts the open leases, at least one while anything wanted is unread. If there are none, and every named
 //! peer is unreachable, isolated or useless, a node reads by itself: after 5 to 8 s, 15 to 18 s across zones, or
 //! `ALL_ISOLATED_AFTER` if it has isolated them all. If all are reachable but none has a missing block, it starts after
-//! 20 to 40 s, because the first 0.1.0 can report a block that it never signed.
+//! 20 to 40 s, because the first 0.1.0 can report a block that it never signed. Under overload, the judge of
+//! [detours](crate::detours) makes it wait longer.
 //!
 //! It reads one piece, then doubles up to `MAX_UNLEASED_PIECES`, until a peer helps. It obeys the source's pauses, up
 //! to `MAX_BACKOFF`. For a single response it keeps waiting instead.
@@ -20,6 +21,7 @@ use super::Task;
 use super::versions::MAX_RESTARTS;
 use crate::blocks::BlockSet;
 use crate::context::Context;
+use crate::detours::Detour;
 use crate::ids::{BlockIndex, PieceIndex};
 use crate::message::{Extent, Lease, PeerRef};
 use crate::meta::SourceFailure;
@@ -56,7 +58,7 @@ impl Task {
         let recent = self
             .losses
             .looked
-            .is_some_and(|at| cx.now.saturating_since(at) < CHECK_PERIOD);
+            .is_some_and(|at| cx.now.saturating_since(at) < cx.stretch().timeout(CHECK_PERIOD));
         if recent || !self.session.wants {
             return;
         }
@@ -154,6 +156,14 @@ impl Task {
         let all_isolated = peers.iter().all(is_isolated);
         let timers = [self.losses.cut_off, self.losses.unoffered];
         if !all_isolated && timers.into_iter().flatten().all(|until| cx.now < until) {
+            return;
+        }
+        let stall = Detour::Stall {
+            waited: cx.now.saturating_since(self.session.last_gain),
+            patience: ALL_ISOLATED_AFTER,
+        };
+        // No wait brings blocks from isolated peers, and further reads belong to the first one's detour.
+        if !all_isolated && self.losses.alone == 0 && !cx.allow_detour(stall) {
             return;
         }
         self.losses.alone = (self.losses.alone * 2).clamp(1, MAX_UNLEASED_PIECES);

@@ -103,6 +103,10 @@ pub(crate) struct Task {
     pace: Option<Box<Pace>>,
     file_request: Option<Box<FileRequest>>,
     has_asked_for_file: bool,
+    /// Whether peers may wait here for a small file that has yet to come. The first `Welcome` with the version decides.
+    is_relay: Option<bool>,
+    /// Whether the file waits for its [start](crate::starts).
+    is_in_line: bool,
 }
 
 impl Task {
@@ -133,6 +137,8 @@ impl Task {
             pace: None,
             file_request: None,
             has_asked_for_file: false,
+            is_relay: None,
+            is_in_line: false,
         }
     }
 
@@ -266,9 +272,13 @@ impl Task {
             return;
         }
         self.session.want(cx);
-        if self.claimed_lease().is_none() {
-            self.registration.renew(cx.now);
-            self.ask_if_due(cx, 0);
+        if !waited && self.claim.is_none() && self.version().is_none() {
+            self.is_in_line = !cx
+                .starts
+                .enter(cx.now, cx.stretch(), self.session.class(), self.id);
+        }
+        if self.claimed_lease().is_none() && !self.is_in_line {
+            self.start(cx);
         }
     }
 
@@ -302,6 +312,10 @@ impl Task {
         self.is_replica = false;
         self.inquiry = None;
         self.dispute.fresh_blocks = 0;
+        cx.starts.end(&self.id);
+        if std::mem::take(&mut self.is_in_line) {
+            cx.starts.leave_line(&self.id);
+        }
         self.cancel_file_request(cx);
         self.session.unwant(cx);
         self.session.close_window(cx);
@@ -444,7 +458,9 @@ impl Task {
 
     /// Whether the task needs its own registration, as opposed to an inventory entry.
     fn registers(&self) -> bool {
-        (self.wish.is_some() || !self.session.have.is_empty()) && !self.is_at_rest()
+        (self.wish.is_some() || !self.session.have.is_empty())
+            && !self.is_at_rest()
+            && !self.is_in_line
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Now> {
@@ -473,6 +489,13 @@ impl Task {
         interested: usize,
     ) -> (Vec<Unsigned>, bool) {
         self.check_file_request(cx);
+        if let Some(due) = self
+            .session
+            .poll_timeout()
+            .filter(|due| *due <= cx.now && self.waits())
+        {
+            cx.detours.note_lateness(cx.now - due);
+        }
         if self.session.window.is_none() {
             self.watch_pace(cx);
         } else if self.session.is_window_full() {

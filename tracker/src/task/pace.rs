@@ -9,6 +9,7 @@ use super::Task;
 use super::state::Pace;
 use crate::blocks::BlockSet;
 use crate::context::Context;
+use crate::detours::Detour;
 use crate::ids::BlockIndex;
 use crate::layout::Layout;
 use crate::races::{RATED_SECONDS, RaceStep, bytes_in};
@@ -26,6 +27,11 @@ const LEAST_REST_BY_DELTAS: Duration = Duration::from_mins(1);
 const DELTA_SAVING_PERCENT: u64 = 80;
 /// A race without ranges repeats the reader's bytes. With fewer blocks than this, that would cost over 2 %.
 const LEAST_BLOCKS_BESIDE_READER: u32 = 50;
+/// A swarm of this many neighbours never fills its links with a file of fewer than so many blocks, so the source would beat
+/// even equal peers. Such a file is raced only once the host has really waited, and against this many times its rate.
+const CROWD_NEIGHBOURS: usize = 4;
+const SHORT_BLOCKS: u32 = 200;
+const CROWD_HANDICAP: u64 = 3;
 
 impl Task {
     /// Measures the rate once a second, and asks for the turn to race if that is worth it.
@@ -35,11 +41,6 @@ impl Task {
             self.stop_race(cx);
             self.pace = None;
             return;
-        }
-        if let Some(due) = self.session.poll_timeout()
-            && due <= now
-        {
-            cx.races.note_lateness(now.saturating_since(due));
         }
         cx.races.note_waiting(now);
         let pace = self.pace.get_or_insert_with(|| {
@@ -70,6 +71,8 @@ impl Task {
     pub(super) fn note_pace(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         let bytes = self.session.bytes_of(block);
         cx.races.note_block(cx.now, bytes);
+        cx.detours.note_block(cx.now);
+        cx.starts.end(&self.id);
         if let Some(pace) = &mut self.pace {
             pace.bytes += bytes;
             pace.total_bytes += bytes;
@@ -143,9 +146,14 @@ impl Task {
         if meta.layout.length().and_then(Layout::of_length) != Some(meta.layout) {
             return None;
         }
+        let is_short_in_crowd =
+            blocks < SHORT_BLOCKS && session.neighbour_count() >= CROWD_NEIGHBOURS;
         let mut least_rest = if cx.races.is_proven(now) {
             SAMPLE_PERIOD
-        } else if pace.rates.len() < RATED_SECONDS || cx.races.backs_off(now) {
+        } else if pace.rates.len() < RATED_SECONDS
+            || cx.races.backs_off(now)
+            || is_short_in_crowd && cx.races.waited(now) < cx.stretch().timeout(TOLERATED_WAIT)
+        {
             return None;
         } else {
             LEAST_REST.max(TOLERATED_WAIT.saturating_sub(cx.races.waited(now)))
@@ -165,9 +173,17 @@ impl Task {
         let unseen_rate = in_flight as u64 * block_bytes / unseen_for.max(RATED_SECONDS as u64);
         let rate = cx.races.rate(now).max(own_rate).max(unseen_rate);
         let limit = session.limit.map_or(u64::MAX, |it| it.bytes_per_sec);
-        if rate > limit / 2 || cx.races.is_overloaded(rate) || session.trails_its_equals() {
+        let may_help = cx
+            .detours
+            .may_help(now, cx.stretch(), Detour::Trial { rate });
+        if rate > limit / 2 || !may_help || session.trails_its_equals() {
             return None;
         }
+        let rate = if is_short_in_crowd {
+            rate.max(cx.races.best_rate) * CROWD_HANDICAP
+        } else {
+            rate
+        };
         if meta.is_resumable() {
             Some(rate)
         } else {

@@ -14,6 +14,7 @@ use dfnode_gossip::PeerId;
 use super::Task;
 use super::state::Race;
 use crate::context::Context;
+use crate::detours::Detour;
 use crate::ids::{BlockDigest, BlockIndex};
 use crate::message::{Extent, Lease};
 use crate::meta::{Meta, SourceFailure};
@@ -76,6 +77,12 @@ impl Task {
             return;
         };
         if !cx.races.is_proven(cx.now) {
+            let trial = Detour::Trial {
+                rate: cx.races.rate(cx.now),
+            };
+            if !cx.allow_detour(trial) {
+                return;
+            }
             cx.races.note_trial(cx.now);
         }
         let takes_all = grant.step
@@ -221,7 +228,7 @@ impl Task {
         let is_long_enough = read.done_to >= race.judged_from;
         let (bytes, latency) = (read.bytes, responded.saturating_since(read.asked));
         let mut spent = race.spent + bytes;
-        let took = cx.now.saturating_since(responded) + cx.races.lateness();
+        let took = cx.now.saturating_since(responded) + cx.detours.lateness();
         // The peers may have become faster. Races of other tasks share the link, so their bytes count as well.
         let to_beat = race.rate.max(cx.races.rate(cx.now));
         let needed = bytes_in(took, to_beat).saturating_mul(WINNING_PERCENT) / 100;

@@ -11,6 +11,7 @@ use crate::ids::{BlockDigest, BlockIndex};
 use crate::message::{Extent, Lease, LeaseEnd, SignedBatch};
 use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::output::{Output, ReadPlan, TaskFailure, Verdict};
+use crate::priority::Class;
 use crate::reads::{Purpose, Read, Unsigned};
 
 /// While other hosts want the file, a read requests ahead the rest of its lease divided by this, but at least a piece.
@@ -32,7 +33,7 @@ impl Task {
         if purpose == Purpose::Leased {
             self.reset_cut_off();
         }
-        let read = Read::new(lease.clone(), purpose, cx.now);
+        let read = Read::new(lease.clone(), purpose, cx.now, cx.stretch());
         let nothing_left = matches!(&lease.extent, Extent::Blocks { run, .. } if run.is_empty());
         let id = lease.id;
         self.reads.insert(id, read);
@@ -228,7 +229,11 @@ impl Task {
         // If the read stands at a block that is already here or nearby and was not stopped, it goes on for a piece.
         let own = taken.map(|end| end - read.done_to);
         let own = own.map_or(rest, |own| if own == 0 { piece } else { own });
-        let ahead = (own / READ_AHEAD_DIVISOR).max(piece);
+        let ahead = match self.session.class() {
+            Class::Foreground => (own / READ_AHEAD_DIVISOR).max(piece),
+            // A job's other hosts only copy.
+            Class::Background => own,
+        };
         let end = read.done_to + ahead.min(own).min(MAX_READ_AHEAD_BLOCKS);
         Some(layout.range_of_run(&(0..end)).end)
     }
@@ -262,6 +267,7 @@ impl Task {
         };
         let (class, bytes) = (self.session.class(), self.session.bytes_of(block));
         cx.slots.downloads.note_read(cx.now, class, bytes);
+        cx.slots.downloads.busy.note(cx.now, self.id);
         if read.purpose == Purpose::Arbitration {
             return self.arbitrate(cx, lease, block, digest, version);
         }
@@ -278,11 +284,12 @@ impl Task {
             }
             return (Verdict::Useless, None);
         }
+        let signing = self.session.signing(cx);
         let unsigned = if signed.is_some() {
             read.note_done(block);
             None
         } else {
-            read.block(cx.now, block, digest, self.session.have.len())
+            read.block(cx.now, block, digest, signing)
         };
         self.session.reading.remove(block);
         let verdict = if self.session.have.contains(block) {
@@ -302,7 +309,7 @@ impl Task {
             self.end_read(cx, lease, Some(LeaseEnd::Returned));
             // After a returned lease, the coordinator may grant no other until this node registers again.
             self.registration.register_now(cx.now);
-        } else if read.is_some_and(|read| read.may_report(cx.now)) {
+        } else if read.is_some_and(|read| read.may_report(cx.now, signing)) {
             self.report(cx, lease, None);
         }
         (verdict, unsigned)
@@ -415,6 +422,7 @@ impl Task {
             }
             Err(failure) => {
                 let failure = failure.sanitized();
+                cx.small_files.decline_waiting(self.id);
                 if failure == SourceFailure::Changed {
                     self.note_change(cx, purpose, version);
                 } else if is_validation && is_outage(&failure) {

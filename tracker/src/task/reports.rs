@@ -8,10 +8,13 @@ use super::Task;
 use crate::context::Context;
 use crate::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
 use crate::rate_limit::RateLimit;
-use crate::reads::{COORDINATOR_TIMEOUT, Purpose, REPORT_PERIOD, Read};
+use crate::reads::{Purpose, Read};
+use crate::responses::Standing;
 
 /// How long to wait for the response to a read's final report before registering again.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
+/// The answer to any other report is overdue after this time. The next report has been sent by then.
+const OVERDUE_AFTER: Duration = Duration::from_millis(400);
 
 impl Task {
     /// Sets the rate limit, and registers again to report a change. A limit counts as reached until it changes.
@@ -68,10 +71,7 @@ impl Task {
         let Some(read) = self.reads.get_mut(&lease) else {
             return;
         };
-        // If this node has paused, the coordinator had no report to answer in that time.
-        let late = cx.now.saturating_since(read.report_at);
-        read.answered = cx.now.min(read.answered + late);
-        read.report_at = cx.now + REPORT_PERIOD;
+        read.schedule_report(cx.now, cx.stretch());
         let is_long = read.run.end.saturating_sub(read.run.start) > read.blocks_per_piece();
         let is_further = is_long && end.is_none() && read.done_to > read_to;
         // The coordinator takes the metadata in a report as the source's reply.
@@ -85,6 +85,7 @@ impl Task {
             return;
         };
         read.meta_reported |= meta.is_some();
+        read.unanswered.get_or_insert(cx.now);
         let report = LeaseReport {
             task: self.id,
             lease,
@@ -100,7 +101,8 @@ impl Task {
         }
         cx.send(coordinator, Message::LeaseReport(report));
         if ends {
-            self.registration.expect_answer(cx.now + RESPONSE_TIMEOUT);
+            let timeout = cx.stretch_for(&coordinator).period(RESPONSE_TIMEOUT);
+            self.registration.expect_answer(cx.now + timeout);
         }
     }
 
@@ -113,16 +115,31 @@ impl Task {
             .map(|(id, _)| *id)
             .collect();
         for lease in due {
+            self.tick_read(cx, lease);
+        }
+    }
+
+    /// Reports on a read, unless the coordinator is still behind with earlier reports.
+    fn tick_read(&mut self, cx: &mut Context<'_>, lease: u64) {
+        let Some(read) = self.reads.get_mut(&lease) else {
+            return;
+        };
+        read.schedule_report(cx.now, cx.stretch());
+        let overdue = read
+            .unanswered
+            .filter(|sent| cx.now - *sent >= OVERDUE_AFTER);
+        let Some((sent, coordinator)) = overdue.zip(self.registration.coordinator()) else {
+            return self.report(cx, lease, None);
+        };
+        let standing = cx.standing(coordinator, sent);
+        if standing == Standing::Behind {
+            return;
+        }
+        (read.unanswered, read.meta_reported) = (None, false);
+        if standing == Standing::CaughtUp {
             self.report(cx, lease, None);
-            if let Some(read) = self.reads.get_mut(&lease) {
-                read.report_at = cx.now + REPORT_PERIOD;
-                let silent = cx.now.saturating_since(read.answered) >= COORDINATOR_TIMEOUT;
-                if silent && read.purpose == Purpose::Leased {
-                    read.answered = cx.now;
-                    read.meta_reported = false;
-                    self.registration.coordinator_is_silent(cx.now);
-                }
-            }
+        } else if !self.registration.is_asking() {
+            self.registration.coordinator_is_silent(cx.now);
         }
     }
 }

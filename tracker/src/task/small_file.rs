@@ -5,14 +5,19 @@ use dfnode_gossip::PeerId;
 
 use super::Task;
 use super::state::FileRequest;
-use crate::context::Context;
+use crate::context::{Context, LinkActivity};
 use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::layout::Layout;
 use crate::message::{Message, PeerRef, SignedBatch};
-use crate::output::{BlameReason, Verdict};
+use crate::output::{BlameReason, Output, Verdict};
+use crate::responses::{CHECK_TIME, Standing};
 use crate::session::IDLE_TIMEOUT;
 use crate::small_files::{FileMessage, MAX_FILE_WAIT};
 use crate::wire;
+
+/// While at most this many files are starting, a node greets peers before it knows the length, which hides the handshakes
+/// of a large file. Many files are probably small.
+const FEW_STARTS: usize = 4;
 
 impl Task {
     /// Gets blocks from the peers that the coordinator has named, in a session unless the file is small.
@@ -23,37 +28,89 @@ impl Task {
             && !session.is_complete()
             && session.awaited.is_empty()
             && self.is_authorized();
+        if layout.is_some() && !peers.is_empty() && self.is_relay.is_none() {
+            let has_supplier = matches!(peers, [first, second, ..] if first == second);
+            self.is_relay = Some(has_supplier);
+            if !has_supplier && session.awaited.is_empty() && !session.is_complete() {
+                cx.small_files.decline_waiting(self.id);
+            }
+        }
         if layout.is_some_and(|layout| !layout.is_small()) {
-            self.session.add_neighbours(cx, peers);
+            // The first is a holder of missing blocks, if there is one.
+            let first = peers.get(..1).filter(|_| session.waits_in_company(cx.now));
+            self.session.add_neighbours(cx, first.unwrap_or(peers));
         } else if !needs_blocks {
-            // The other peers are linked already, and will ask or greet this node if they need it.
-            let mut peers = peers.to_vec();
-            peers.retain(|named| !cx.small_files.peers.contains(&named.peer));
-            self.session.add_neighbours(cx, &peers);
+            let may_be_large = layout.is_none() && cx.starts.len() <= FEW_STARTS;
+            if may_be_large || !cx.small_files.is_used {
+                let mut unlinked = peers.to_vec();
+                unlinked.retain(|named| !cx.small_files.peers.contains(&named.peer));
+                self.session.add_neighbours(cx, &unlinked);
+            }
         } else if self.file_request.is_none() && self.ask_for_file(cx, peers).is_none() {
             self.session.add_neighbours(cx, peers);
         }
     }
 
-    /// Asks the first of `peers`, because the coordinator names holders first. Returns `None` if a session serves better.
+    /// Whether this node would get a small file without delay, and pass it on.
+    pub(super) fn can_relay(&self, cx: &Context<'_>) -> bool {
+        let session = &self.session;
+        let is_hindered = cx.view.leech()
+            || cx.slots.upload_limit.is_some()
+            || session.limit.is_some()
+            || session.window.is_some()
+            || !session.outside.is_empty();
+        let has_callers = self.waits() && !self.is_only_claimed();
+        cx.small_files.is_used && has_callers && !is_hindered && self.is_relay != Some(false)
+    }
+
+    /// The length of a version that this node has or expects, if it is small. It is 0 before the `Welcome`, which a peer's
+    /// request may overtake.
+    pub(crate) fn length_to_give(&self, version: VersionId) -> Option<u64> {
+        let relays = self.waits() && self.is_relay.unwrap_or(self.registration.offers_relay);
+        if relays && self.version().is_none() {
+            return Some(0);
+        }
+        let gives = relays || self.is_complete_and_signed() || !self.session.awaited.is_empty();
+        self.small_layout(version).filter(|_| gives)?.length()
+    }
+
+    /// Asks the first of `peers`, which is a supplier or a holder. Returns `None` if a session serves better.
     fn ask_for_file(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) -> Option<()> {
-        let (session, holder, version) = (&self.session, peers.first()?.peer, self.version()?);
+        let (session, named) = (&self.session, peers.first()?);
+        let holder = named.peer;
         let wants_all = session.wants && session.have.is_empty() && session.outside.is_empty();
-        let is_near = cx.small_files.peers.contains(&holder) && !cx.view.is_far(&holder);
+        let is_near = may_support(cx, &holder) && !cx.view.is_far(&holder);
         let is_first_try = !self.has_asked_for_file && session.neighbour_count() == 0;
         if !wants_all || !is_near || !is_first_try || session.limit.is_some() {
             return None;
         }
-        cx.small_files
-            .send(holder, FileMessage::Ask(self.id, version));
+        if !cx.links.contains_key(&holder) {
+            cx.out.push_back(Output::Connect {
+                peer: named.clone(),
+            });
+        }
         self.has_asked_for_file = true;
         self.file_request = Some(Box::new(FileRequest {
             holder,
-            sent: cx.now,
-            due: cx.now + IDLE_TIMEOUT,
+            began: cx.now,
+            is_sent: false,
+            confirmed: cx.now,
+            due: cx.now + cx.stretch_for(&holder).period(CHECK_TIME),
             peers: peers.to_vec(),
         }));
+        self.send_file_request(cx);
         Some(())
+    }
+
+    /// Sends the request as soon as the holder has said that it understands it.
+    pub(crate) fn send_file_request(&mut self, cx: &mut Context<'_>) {
+        if let (Some(version), Some(request)) = (self.version(), &mut self.file_request)
+            && cx.small_files.peers.contains(&request.holder)
+            && !std::mem::replace(&mut request.is_sent, true)
+        {
+            cx.small_files
+                .send(request.holder, FileMessage::Ask(self.id, version));
+        }
     }
 
     /// Ends the request to `holder`, if there is one, and opens a session for any blocks that are still missing.
@@ -64,18 +121,31 @@ impl Task {
         }
     }
 
-    /// Gives up on an overdue request, unless other transfers of the same link are still arriving ahead of the file.
+    /// Gives up on a holder that has paused or is gone, or that takes much longer than this host's other peers.
     pub(super) fn check_file_request(&mut self, cx: &mut Context<'_>) {
         let Some(request) = self.file_request.as_mut().filter(|it| cx.now >= it.due) else {
             return;
         };
-        let holder = request.holder;
-        let moved = cx
-            .links
-            .get(&holder)
-            .map_or(request.sent, |link| link.moved);
-        request.due = (moved + IDLE_TIMEOUT).min(request.sent + MAX_FILE_WAIT);
-        if cx.now >= request.due {
+        let (now, holder) = (cx.now, request.holder);
+        let standing = if cx.responses.is_heard_since(&holder, request.confirmed) {
+            Standing::CaughtUp
+        } else {
+            cx.standing(holder, request.confirmed)
+        };
+        request.due = cx.responses.next_look(now);
+        if standing == Standing::CaughtUp {
+            request.confirmed = now;
+            request.due = now
+                + cx.stretch_for(&holder).period(
+                    IDLE_TIMEOUT
+                        .max((now - request.began) / 2)
+                        .min(MAX_FILE_WAIT),
+                );
+        }
+        let longest = cx.stretch().timeout(MAX_FILE_WAIT) + cx.stretch_for(&holder).slack();
+        let is_late = now - request.began >= longest;
+        let is_silent = matches!(standing, Standing::Paused | Standing::Gone);
+        if is_late || is_silent || !may_support(cx, &holder) || !self.session.wants {
             cx.small_files.send(holder, FileMessage::Cancel(self.id));
             self.end_file_request(cx, &holder);
         }
@@ -83,7 +153,10 @@ impl Task {
 
     /// Withdraws the request because the callers or the version are gone. The next download may ask again.
     pub(super) fn cancel_file_request(&mut self, cx: &mut Context<'_>) {
-        self.has_asked_for_file = false;
+        (self.has_asked_for_file, self.is_relay) = (false, None);
+        if !self.session.is_complete() {
+            cx.small_files.decline_waiting(self.id);
+        }
         if let Some(request) = self.file_request.take() {
             let message = FileMessage::Cancel(self.id);
             cx.small_files.send(request.holder, message);
@@ -141,4 +214,11 @@ impl Task {
         }
         Some(good)
     }
+}
+
+/// Whether `peer` has sent `Supported`, or may yet do so on a new link.
+fn may_support(cx: &Context<'_>, peer: &PeerId) -> bool {
+    let is_new = |link: &LinkActivity| cx.now - link.opened < cx.stretch().timeout(CHECK_TIME);
+    cx.small_files.peers.contains(peer)
+        || cx.small_files.is_used && !cx.is_isolated(peer) && cx.links.get(peer).is_none_or(is_new)
 }

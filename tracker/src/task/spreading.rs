@@ -90,7 +90,7 @@ impl Task {
             if cx.now < one.report_at {
                 return true;
             }
-            one.report_at = cx.now + REPORT_PERIOD;
+            one.report_at = cx.now + cx.stretch().period(REPORT_PERIOD);
             if cx.now < one.until {
                 one.run.start = session.spread_to(one.run.clone());
             } else {

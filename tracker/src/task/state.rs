@@ -21,7 +21,11 @@ pub(crate) enum Claim {
 #[derive(Debug)]
 pub(super) struct FileRequest {
     pub(super) holder: PeerId,
-    pub(super) sent: Now,
+    pub(super) began: Now,
+    /// Whether it has been sent. It waits for a link first.
+    pub(super) is_sent: bool,
+    /// When the holder was last known to be alive.
+    pub(super) confirmed: Now,
     pub(super) due: Now,
     /// The neighbours for a session, if the request fails.
     pub(super) peers: Vec<PeerRef>,

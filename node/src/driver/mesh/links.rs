@@ -14,9 +14,6 @@ use super::{Mesh, Report};
 
 /// The longest message that travels in a sealed packet instead of on a connection.
 const MAX_PACKET_MESSAGE_BYTES: usize = 1100;
-/// While a link's round-trip time exceeds this, messages that fit in a packet are sent in one. A link paces its messages
-/// by that estimate, which rises to seconds after a node has paused and falls only slowly.
-const MAX_LINK_RTT: Duration = Duration::from_millis(300);
 /// Maximum number of messages queued for one link. At the limit the oldest is dropped; the tracker retries.
 const MAX_WAITING_MESSAGES: usize = 64;
 /// Maximum number of peers with queued messages.
@@ -200,7 +197,6 @@ impl Mesh {
         if let Some(link) = self.links.open(&to)
             // A peer that was heard at another address gets a packet at both.
             && !(fits && self.context.transport.elsewhere(&to).is_some())
-            && !(fits && link.rtt() > MAX_LINK_RTT)
         {
             // A closed link is reported separately, and the tracker retries lost messages.
             let _ = link.try_send(bytes);

@@ -44,6 +44,10 @@ pub(super) enum Report {
     },
     /// The host of a silent peer accepted a connection.
     HostUp(PeerId),
+    /// It refused the connection.
+    HostRefuses(PeerId),
+    /// It has not answered in time.
+    HostDown(PeerId),
     /// A dial to a discovered address ended.
     Joined {
         candidate: Candidate,
@@ -232,6 +236,8 @@ impl Mesh {
             Report::Doubt { peer } => self.handle_doubt(peer),
             Report::Dialed { peer, result } => self.handle_dialed(now, tracker, peer, result),
             Report::HostUp(peer) => tracker.handle_host_up(&peer),
+            Report::HostDown(peer) => tracker.handle_host_down(&peer),
+            Report::HostRefuses(peer) => tracker.handle_host_refusal(&peer),
             Report::Joined { candidate, link } => self.handle_joined(discovery, candidate, link),
             // The push/pull may have been cancelled.
             Report::SyncStart { open } => drop(open.send(self.gossip.sync_open(now))),
@@ -265,6 +271,7 @@ impl Mesh {
         discovery: &mut Discovery,
     ) {
         if self.gossip.poll_timeout().is_some_and(|due| due <= now) {
+            self.gossip.set_delay(tracker.delay(now));
             self.gossip.handle_timeout(now);
         }
         self.joining.wait_for_names(now, discovery);

@@ -58,13 +58,14 @@ fn reading_among_stalled(zones: &[&str]) -> (Cluster, usize) {
         cluster.pass(Duration::from_millis(100));
     }
     let mut sent = cluster.sent.iter();
-    assert!(sent.any(|(_, _, to, message)| *to == reader && is_report_request(message)));
+    let is_checked = sent.any(|(_, _, to, message)| *to == reader && is_report_request(message));
+    // The lease covers every block, so none can be lost, and only a gateway is checked.
+    assert_eq!(is_checked, zones.first() != zones.last());
     (cluster, reader)
 }
 
 #[test]
 fn a_reader_keeps_its_lease_as_long_as_it_reports() {
-    // With several zones the reader is a gateway, which is checked separately.
     for zones in [["a"; 6], ["a", "a", "a", "b", "b", "b"]] {
         let (mut cluster, reader) = reading_among_stalled(&zones);
         let reads = cluster.reads();

@@ -132,7 +132,7 @@ impl Cluster {
         }
     }
 
-    fn number(&self, peer: &PeerId) -> usize {
+    pub(super) fn number(&self, peer: &PeerId) -> usize {
         self.members
             .iter()
             .position(|member| member.peer == *peer)

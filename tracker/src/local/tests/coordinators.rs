@@ -11,6 +11,7 @@ use crate::layout::{MAX_BLOCK_BYTES, MAX_BLOCKS};
 use crate::message::{Extent, Message, Outcome, Register, Registered};
 use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{BlameReason, TaskFailure};
+use crate::responses::CHECK_TIME;
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 
@@ -46,7 +47,7 @@ fn rank_one_grants_after_the_probe_timeout() {
     let start = cluster.now;
     cluster.want(ranks[4]);
     assert_eq!(cluster.first_grant(), None);
-    cluster.pass(Duration::from_millis(200));
+    cluster.pass(Duration::from_millis(200) + CHECK_TIME);
     let (at, _) = cluster.first_grant().expect("a grant");
     assert!(at.saturating_since(start) >= Duration::from_millis(150));
 }

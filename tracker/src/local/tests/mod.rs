@@ -20,6 +20,7 @@ mod parts;
 mod pauses;
 mod priorities;
 mod rate_limits;
+mod relays;
 mod runs;
 mod sessions;
 mod single_responses;

@@ -115,19 +115,18 @@ fn room_follows_the_missing_digests() {
     assert!(offered.calls());
 }
 
-#[test]
-fn only_some_neighbours_get_have_immediately() {
+/// How many neighbours have heard of a block after each of `times`, if it comes `pause` after the others.
+fn told_after(pause: u64, times: [u64; 2]) -> [usize; 2] {
     let mut cluster = Cluster::new(16);
     let reader = cluster.by_rank()[3];
     for node in 0..16 {
         cluster.want(node);
     }
-    cluster.pass(Duration::from_millis(600));
     cluster.head(reader);
     for block in 0..20 {
         cluster.read_block(reader, BlockIndex(block));
     }
-    cluster.pass(Duration::from_secs(1));
+    cluster.pass(Duration::from_millis(pause));
     cluster.sent.clear();
     cluster.read_block(reader, BlockIndex(20));
     let told = |cluster: &Cluster| {
@@ -137,11 +136,24 @@ fn only_some_neighbours_get_have_immediately() {
         });
         sent.count()
     };
-    cluster.pass(Duration::from_millis(30));
-    let at_once = told(&cluster);
+    times.map(|time| {
+        cluster.pass(Duration::from_millis(time));
+        told(&cluster)
+    })
+}
+
+#[test]
+fn only_some_neighbours_get_have_immediately() {
+    let [at_once, in_all] = told_after(150, [30, 300]);
     assert!((1..=6).contains(&at_once), "{at_once} at once");
-    cluster.pass(Duration::from_millis(300));
-    assert!(told(&cluster) > 6, "{} in all", told(&cluster));
+    assert!(in_all > 6, "{in_all} in all");
+}
+
+#[test]
+fn slow_blocks_are_gathered_for_longer() {
+    let [soon, in_all] = told_after(1000, [300, 600]);
+    assert!((1..=2).contains(&soon), "{soon} soon");
+    assert!(in_all > 6, "{in_all} in all");
 }
 
 /// The block that a reader of the first `own` blocks requests from a holder of `theirs`, which suggests its last one.

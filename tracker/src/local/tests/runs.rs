@@ -5,22 +5,34 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use super::sessions::pair;
-use crate::ids::BlockIndex;
+use crate::ids::{BlockIndex, TaskId};
 use crate::message::{Message, Want};
 use crate::output::Output;
 
+/// Makes so many other files busy on every node.
+fn keep_busy(cluster: &mut Cluster, others: u8) {
+    for node in &mut cluster.nodes {
+        for other in 0..others {
+            let other = TaskId::from_bytes([200 + other; 32]);
+            node.slots.downloads.busy.note(cluster.now, other);
+        }
+    }
+}
+
 /// Carries 20 MB in blocks of 32 KiB from a holder to a taker, `blocks` every 5 ms. Returns how many requests each
 /// accepted offer had.
-fn runs_at(blocks: usize) -> Vec<usize> {
+fn runs_at(blocks: usize, others: u8) -> Vec<usize> {
     let mut cluster = Cluster::new(5);
     cluster.file_bytes = 20_000_000;
     let ranks = cluster.by_rank();
     let (holder, taker) = (ranks[3], ranks[4]);
     cluster.want(holder);
     read_whole(&mut cluster, holder);
+    cluster.pass(Duration::from_secs(1));
     cluster.want(taker);
     let mut carried = 0;
     for _ in 0..1000 {
+        keep_busy(&mut cluster, others);
         cluster.pass(Duration::from_millis(5));
         let arrivals = std::iter::from_fn(|| cluster.carry_oldest(holder, taker));
         carried += arrivals.take(blocks).count();
@@ -45,12 +57,43 @@ fn wants(cluster: &Cluster) -> impl Iterator<Item = &Want> {
 
 #[test]
 fn a_fast_link_carries_runs() {
-    assert_eq!(runs_at(100).into_iter().max(), Some(32));
+    assert_eq!(runs_at(100, 0).into_iter().max(), Some(32));
 }
 
 #[test]
 fn a_slow_link_carries_single_blocks() {
-    assert_eq!(runs_at(2).into_iter().max(), Some(1));
+    for others in [0, 4] {
+        assert_eq!(runs_at(2, others).into_iter().max(), Some(1));
+    }
+}
+
+#[test]
+fn other_busy_files_lengthen_runs() {
+    let longest = [0, 4].map(|others| runs_at(3, others).into_iter().max());
+    assert_eq!(longest, [Some(2), Some(14)]);
+}
+
+#[test]
+fn a_busy_reader_signs_whole_runs() {
+    let longest = [0, 4].map(|others| {
+        let mut cluster = Cluster::new(5);
+        cluster.file_bytes = 20_000_000;
+        cluster.want(0);
+        cluster.pass(Duration::from_millis(600));
+        cluster.head(0);
+        keep_busy(&mut cluster, others);
+        for block in 0..400 {
+            cluster.read_block(0, BlockIndex(block));
+        }
+        let batches = cluster.done.iter().filter_map(|(.., output)| {
+            let Output::KeepBatch { batch, .. } = output else {
+                return None;
+            };
+            Some(batch.digests.len())
+        });
+        batches.max()
+    });
+    assert_eq!(longest, [Some(8), Some(32)]);
 }
 
 #[test]

@@ -131,8 +131,10 @@ fn an_older_peer_gets_a_session() {
 #[test]
 fn a_silent_holder_is_replaced_by_a_session() {
     let mut cluster = reading(3);
+    cluster.dead.insert(0);
     cluster.pass(Duration::from_millis(600));
     assert!(has_greeted(&cluster));
+    cluster.dead.clear();
     deliver(&mut cluster);
     finish_read(&mut cluster);
     assert_eq!(files_sent(&cluster), 0);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use crate::message::{Extent, Message, Outcome};
+use crate::responses::CHECK_TIME;
 use crate::tracker::Tracker as _;
 
 /// How the members vanish.
@@ -112,7 +113,7 @@ fn a_first_download_searches_little_or_nothing() {
         let ranks = cluster.by_rank();
         cluster.dead.extend(&ranks[1..][..dead]);
         cluster.want(ranks[50]);
-        cluster.pass(Duration::from_millis(150) * u32::from(dead > 0));
+        cluster.pass((Duration::from_millis(150) + CHECK_TIME) * u32::from(dead > 0));
         assert_eq!(cluster.reads().len(), 1, "{dead} dead");
         assert!(searches(&cluster) <= most, "{dead} dead");
     }

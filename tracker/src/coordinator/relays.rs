@@ -1,0 +1,62 @@
+//! Arranges the hosts that want a [small file](crate::small_files) at the same time in a tree.
+//!
+//! If all asked its reader, that host's link would set the pace for a whole folder. Each registrant therefore gets a
+//! *supplier*: a holder, the reader, or a registrant that has a supplier itself and passes the file on.
+
+use dfnode_gossip::PeerId;
+
+use super::registrants::Registrant;
+use super::table::Table;
+use crate::context::Context;
+
+/// A further upload of one host counts as much as this many hops. That favours even loads over the quickest tree.
+const HOPS_PER_UPLOAD: u32 = 2;
+
+impl Table {
+    /// The supplier of `to` among `sample` and the readers, if it waits for a small file and would pass that on.
+    pub(super) fn supplier_for(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: PeerId,
+        sample: &[PeerId],
+    ) -> Option<PeerId> {
+        let layout = self.leases.meta.as_ref()?.layout;
+        let taker = self.registrants.get(&to)?;
+        let waits = taker.wants && taker.relay.is_willing && self.leases.held_by(&to) == 0;
+        if !layout.is_small() || !waits || self.awaits_validation(&to) {
+            return None;
+        }
+        let hops_of = |peer: &PeerId, known: &Registrant| {
+            let mut leases = self.leases.out.values();
+            let reads = leases.any(|out| out.holder == *peer && !out.is_validation());
+            let has_file = reads || known.has_read || Some(known.holds().len()) == layout.blocks();
+            let relayed = known.relay.supplier.map(|(_, hops)| hops);
+            has_file.then_some(0).or(relayed)
+        };
+        let usable = |peer: &PeerId| {
+            let known = self.registrants.get(peer).filter(|it| it.asked.is_none())?;
+            let is_near = !self.zones.are_several() || self.zones.are_together(cx, peer, &to);
+            let gives = *peer != to && !cx.is_isolated(peer) && !cx.view.is_leech(peer);
+            let hops = hops_of(peer, known).filter(|_| is_near && gives)?;
+            Some((*peer, hops, known.relay.takers))
+        };
+        if let Some((supplier, ..)) = taker.relay.supplier.and_then(|(peer, _)| usable(&peer)) {
+            return Some(supplier);
+        }
+        let readers = self.leases.out.values().map(|out| &out.holder);
+        let candidates = sample.iter().chain(readers).filter_map(usable);
+        // A host that others wait for must not wait for one of them.
+        let candidates: Vec<_> = candidates
+            .filter(|(_, hops, _)| *hops == 0 || taker.relay.takers == 0)
+            .collect();
+        let (supplier, hops, _) = candidates.into_iter().min_by_key(|(peer, hops, takers)| {
+            let slowness = cx.stretch_for(peer).factor() / cx.stretch().factor();
+            let cost = u32::from(*takers) * HOPS_PER_UPLOAD + u32::from(*hops) + slowness;
+            (cost, *takers, cx.rng.draw())
+        })?;
+        let takers = &mut self.registrants.get_mut(&supplier)?.relay.takers;
+        *takers = takers.saturating_add(1);
+        self.registrants.get_mut(&to)?.relay.supplier = Some((supplier, hops.saturating_add(1)));
+        Some(supplier)
+    }
+}

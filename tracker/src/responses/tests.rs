@@ -1,0 +1,120 @@
+use super::*;
+
+const PEER: PeerId = PeerId::from_bytes([1; 32]);
+
+const fn at(millis: u64) -> Now {
+    Now::from_micros(millis * 1000)
+}
+
+fn look(responses: &mut Responses, now: u64, asked: u64) -> Standing {
+    responses.standing(at(now), &mut Rng::new(now), PEER, (at(asked), at(asked)))
+}
+
+/// Waits for a peer that is silent since `since`, looking first at `from`. Returns when it is gone.
+fn gone(responses: &mut Responses, since: u64, from: u64, is_host_up: bool) -> Option<u64> {
+    (from..60_000).step_by(50).find(|now| {
+        let standing = look(responses, *now, since);
+        if let Some(peer) = responses.poll_check() {
+            responses.note_host(&peer, if is_host_up { Host::Up } else { Host::Silent });
+        }
+        standing == Standing::Gone
+    })
+}
+
+#[test]
+fn only_a_live_host_extends_the_timeout() {
+    let ends = [false, true].map(|is_up| gone(&mut Responses::default(), 0, 750, is_up));
+    assert_eq!(ends, [Some(1000), Some(3000)]);
+}
+
+#[test]
+fn the_timeout_follows_the_last_pause() {
+    let mut responses = Responses::default();
+    gone(&mut responses, 0, 750, true);
+    responses.heard(at(4000), &PEER);
+    assert_eq!(gone(&mut responses, 5000, 5750, true), Some(13_000));
+}
+
+#[test]
+fn a_late_node_checks_before_it_gives_up() {
+    assert_eq!(gone(&mut Responses::default(), 0, 2000, false), Some(2250));
+}
+
+#[test]
+fn a_dead_host_is_checked_once() {
+    let mut responses = Responses::default();
+    gone(&mut responses, 0, 750, false);
+    assert_eq!(gone(&mut responses, 1900, 2000, false), Some(2000));
+}
+
+#[test]
+fn a_peer_that_is_heard_is_awaited_with_few_pings() {
+    let (mut responses, mut pings) = (Responses::default(), 0);
+    let end = (100..60_000).step_by(5).find(|now| {
+        responses.heard(at(*now), &PEER);
+        let standing = look(&mut responses, *now, 0);
+        pings += responses.poll_ping(at(*now)).iter().count();
+        standing != Standing::Behind
+    });
+    assert_eq!(end, Some(10_100));
+    assert!((5..15).contains(&pings), "{pings}");
+}
+
+#[test]
+fn an_answered_ping_settles_only_earlier_requests() {
+    let mut responses = Responses::default();
+    look(&mut responses, 100, 0);
+    let (_, request) = responses.poll_ping(at(100)).unwrap();
+    responses.handle_noted(at(200), &PEER, request + 2000);
+    assert_eq!(look(&mut responses, 300, 0), Standing::Behind, "not asked");
+    responses.heard(at(500), &PEER);
+    responses.handle_noted(at(500), &PEER, request);
+    let standings =
+        [(550, 0), (750, 0), (750, 150)].map(|(now, asked)| look(&mut responses, now, asked));
+    assert_eq!(
+        standings,
+        [Standing::Behind, Standing::CaughtUp, Standing::Behind]
+    );
+}
+
+#[test]
+fn only_queues_at_most_peers_stretch_the_host() {
+    let factors = |took: fn(u8) -> u64| {
+        let mut responses = Responses::default();
+        for number in 0..100 {
+            let (peer, now) = (number % 10, 5000 + u64::from(number) * 10);
+            let id = PeerId::from_bytes([peer; 32]);
+            responses.note_answer(at(now), id, at(now - took(peer)));
+        }
+        [6000, 20_000].map(|now| responses.stretch(at(now)).factor())
+    };
+    assert_eq!(factors(|_| 180), [1, 1], "distance");
+    assert_eq!(factors(|peer| if peer == 9 { 3000 } else { 5 }), [1, 1]);
+    assert_eq!(factors(|_| 1020), [16, 1]);
+}
+
+#[test]
+fn records_and_checks_are_bounded() {
+    let mut responses = Responses::default();
+    let mut look = |now, number: usize| {
+        let peer = PeerId::from_bytes(*blake3::hash(&number.to_le_bytes()).as_bytes());
+        responses.standing(at(now), &mut Rng::new(0), peer, (at(0), at(0)));
+        (responses.peers.len(), responses.to_check.len())
+    };
+    let sizes = (0..MAX_PEERS + 9).map(|number| look(750, number)).max();
+    assert_eq!(sizes, Some((MAX_PEERS, MAX_PEERS)));
+    assert_eq!(look(9000, usize::MAX), (1, 1));
+}
+
+#[test]
+fn a_starved_host_waits_longer_except_for_a_killed_peer() {
+    let ends = [Host::Silent, Host::Refuses].map(|host| {
+        let mut responses = Responses::default();
+        (0..60_000).step_by(50).find(|now| {
+            responses.note_lateness(at(*now), Duration::from_millis(100));
+            responses.note_host(&PEER, host);
+            *now >= 10_000 && look(&mut responses, *now, 10_000) == Standing::Gone
+        })
+    });
+    assert_eq!(ends, [Some(13_600), Some(11_200)]);
+}
