@@ -3,13 +3,13 @@
 //! It contains no swarm logic. Each node is a `Gossip` and a `LocalTracker`, as in a real node, and the simulator only
 //! delivers their messages and advances the clock. Runs are deterministic for a given seed.
 //!
-//! # The model
+//! # The model of a crowd
 //!
 //! - **Bandwidth** is shared with max-min fairness, to within 1 %. Packet loss and disks are not modelled.
 //! - **Messages** cost their size plus 40 bytes, and take 0.25 ms, or `--latency`. The source responds after 20 ms.
 //! - **Blocks** take only the time of their bytes. With `--tcp` they travel one by one on each lane, and also pay for
 //!   the latency, the lane's answer, its handshakes, and slow start after an idle time. Use it for distant hosts.
-//! - **Queues** on links and the short way of small files are not modelled.
+//! - **Queues** on links and the short way of small files are modelled only in a [`Rollout`].
 //! - **Zones**: see `--zones`, `--zone-blind`, `--zone-latency` and `--trunk-mbit`. A transfer between zones uses both
 //!   trunks. The source is outside, and every byte that enters a zone counts as its copy.
 //! - **Rate limits** apply to every host in the scenarios `limit-*`, with files of up to 100 GB. An upload limit is a
@@ -30,11 +30,13 @@ mod day;
 mod event_queue;
 mod links;
 mod node;
+mod overload;
 #[cfg(feature = "plots")]
 mod plot;
 mod preheat;
 mod record;
 mod report;
+mod rollout;
 mod scenario;
 mod signatures;
 mod view;
@@ -43,11 +45,13 @@ mod world;
 pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
 pub use day::{Day, DayProgress, DayReport, Snapshot, run_day};
+pub use overload::{Measure, Overload};
 #[cfg(feature = "plots")]
 pub use plot::{PlotError, plot_crowd, plot_growth};
 pub use preheat::{Preheat, PreheatReport, run_preheat};
 pub use record::{RecordReport, run_record};
 pub use report::{Crowd, Outcome, Report, Sample, Traffic};
+pub use rollout::{Abort, Rollout, RolloutReport, Slowdown, Stop, Tally, Work, run_rollout};
 pub use scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
 pub use view::{ViewReport, run_view};
 pub use world::{Progress, run, run_with_progress};

@@ -15,8 +15,10 @@ use mimalloc::MiMalloc;
 use crate::command::day::DayArgs;
 use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
+use crate::command::overload::OverloadArgs;
 use crate::command::preheat::PreheatArgs;
 use crate::command::record::RecordArgs;
+use crate::command::rollout::RolloutArgs;
 use crate::command::sweep::{Run, Sweep};
 use crate::command::view::ViewArgs;
 
@@ -41,6 +43,10 @@ enum Command {
     Growth(Growth),
     /// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
     Day(DayArgs),
+    /// Every host downloads the same files, with processors and queues that can be overloaded.
+    Rollout(RolloutArgs),
+    /// Check that slow processors and links cost a rollout only time.
+    Overload(OverloadArgs),
     /// Every host pulls a file, alone or beside a preheat.
     Preheat(PreheatArgs),
     /// Measure how fast a change of the cluster's record reaches all hosts, and what the record costs at rest.
@@ -60,6 +66,8 @@ fn main() -> anyhow::Result<()> {
         Command::FlashCrowd(command) => command.run(),
         Command::Growth(command) => command.run(),
         Command::Day(command) => command.run(|| HEAP.allocated()),
+        Command::Rollout(command) => command.run(),
+        Command::Overload(command) => command.run(),
         Command::Preheat(command) => command.run(),
         Command::Record(command) => {
             command.run();

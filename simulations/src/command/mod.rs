@@ -3,10 +3,12 @@
 pub(crate) mod day;
 pub(crate) mod flash_crowd;
 pub(crate) mod growth;
+pub(crate) mod overload;
 mod plot;
 pub(crate) mod preheat;
 mod progress;
 pub(crate) mod record;
+pub(crate) mod rollout;
 mod seeds;
 mod setting;
 mod size;

@@ -1,0 +1,14 @@
+//! Slow processors and links cost a rollout only time.
+
+use dfnode_simulations::Overload;
+
+#[test]
+fn overload_costs_only_time() {
+    for seed in [2, 4, 15, 22, 25, 59, 175] {
+        let violations = Overload::of_seed(seed).violations();
+        assert!(
+            violations.is_empty(),
+            "{violations:?}: cargo run --release -p dfnode-simulations -- overload --seed {seed}"
+        );
+    }
+}

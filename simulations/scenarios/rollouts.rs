@@ -1,0 +1,27 @@
+//! Rollouts of many files, with processors and queues.
+
+use dfnode_simulations::{Rollout, Stop, Work, run_rollout};
+
+use crate::trial::seed;
+
+fn folder() -> Rollout {
+    Rollout::new(8, vec![Work::files(40, 10_000, 8)], seed(1))
+}
+
+#[test]
+fn a_rollout_can_be_replayed() {
+    let plan = folder();
+    let report = run_rollout(&plan);
+    assert!(report.kinds.contains_key("file: ask"), "seed {}", plan.seed);
+    assert!(report == run_rollout(&plan), "seed {}", plan.seed);
+}
+
+#[test]
+fn a_stopped_coordinator_stops_no_download() {
+    let mut plan = folder();
+    let usual = run_rollout(&plan).time;
+    for stop in [Stop::Killed, Stop::Frozen] {
+        plan.stop = Some((stop, usual / 10));
+        assert_eq!(run_rollout(&plan).abort, None, "{plan:?}");
+    }
+}

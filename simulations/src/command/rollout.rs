@@ -1,0 +1,155 @@
+//! `rollout`: runs a custom rollout, and compares it with a slow one or with one whose coordinator stops.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::value_parser;
+use dfnode_simulations::{
+    Overload, Rollout, RolloutReport, Slowdown, Stop, Tally, Work, run_rollout,
+};
+
+use super::size;
+
+/// Every host downloads the same files.
+#[derive(clap::Args)]
+pub(crate) struct RolloutArgs {
+    /// Number of hosts.
+    #[arg(long, default_value_t = 32, value_parser = value_parser!(u16).range(1..))]
+    nodes: u16,
+    /// Number of files.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    files: u16,
+    /// The size of all files together.
+    #[arg(long, default_value = "50MB", value_parser = size::parse)]
+    size: u64,
+    /// The files are an image's layers: most are small, and digests name them.
+    #[arg(long)]
+    layers: bool,
+    /// The number of files that a host downloads at a time.
+    #[arg(long, default_value_t = 64, value_parser = value_parser!(u16).range(1..))]
+    at_once: u16,
+    /// The rate of each host's link.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(1..))]
+    host_mbit: u64,
+    /// The rate of the source's link.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(1..))]
+    source_mbit: u64,
+    /// All hosts have links to each other from the start.
+    #[arg(long)]
+    linked: bool,
+    /// Compare with a run in which all processors are this many times slower.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    slow_processors: u32,
+    /// Compare with a run in which all hosts' links are this many times slower.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    slow_links: u32,
+    /// Show the delay if the first file's coordinator is killed or frozen.
+    #[arg(long, conflicts_with_all = ["slow_processors", "slow_links"])]
+    stop_coordinator: bool,
+    /// Equal seeds give equal runs.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+impl RolloutArgs {
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        let (files, at_once) = (self.files.into(), self.at_once.into());
+        let work = if self.layers {
+            Work::layers(files, self.size, at_once)
+        } else {
+            Work::files(files, self.size / u64::from(self.files), at_once)
+        };
+        let mut plan = Rollout {
+            host_mbit: self.host_mbit,
+            source_mbit: self.source_mbit,
+            is_linked: self.linked,
+            ..Rollout::new(self.nodes.into(), vec![work], self.seed)
+        };
+        let usual = run_rollout(&plan);
+        if self.stop_coordinator {
+            ensure_ended(&usual)?;
+            return print_stops(plan, usual.time);
+        }
+        if (self.slow_processors, self.slow_links) == (1, 1) {
+            print_runs(&plan, &[("usual", &usual)]);
+            return ensure_ended(&usual);
+        }
+        plan.slowdown = Some(Slowdown {
+            hosts: plan.hosts,
+            processors: self.slow_processors,
+            links: self.slow_links,
+            from: Duration::ZERO,
+            until: None,
+        });
+        let slow = run_rollout(&plan);
+        compare(&Overload { plan, usual, slow })
+    }
+}
+
+fn ensure_ended(run: &RolloutReport) -> anyhow::Result<()> {
+    run.abort
+        .as_ref()
+        .map_or(Ok(()), |abort| anyhow::bail!("{abort}"))
+}
+
+fn print_stops(mut plan: Rollout, usual: Duration) -> anyhow::Result<()> {
+    println!("{plan}: {usual:.2?}");
+    for (name, stop) in [("killed", Stop::Killed), ("frozen", Stop::Frozen)] {
+        for at in [Duration::ZERO, usual / 10, usual / 2] {
+            plan.stop = Some((stop, at));
+            let run = run_rollout(&plan);
+            let delay = run.time.as_secs_f64() - usual.as_secs_f64();
+            let (at, copies) = (at.as_secs_f64(), run.copies);
+            println!("{name} after {at:.2} s: {delay:+.2} s, {copies:.2} copies");
+            ensure_ended(&run)?;
+        }
+    }
+    Ok(())
+}
+
+/// Prints both runs side by side, and fails if they break a promise.
+pub(super) fn compare(overload: &Overload) -> anyhow::Result<()> {
+    let Overload { plan, usual, slow } = overload;
+    print_runs(plan, &[("usual", usual), ("slow", slow)]);
+    for (measure, value) in overload.measures() {
+        println!("{measure} {value:.2}, at most {}", measure.limit());
+    }
+    let violations = overload.violations();
+    anyhow::ensure!(violations.is_empty(), violations.join(", "));
+    Ok(())
+}
+
+fn print_runs(plan: &Rollout, runs: &[(&str, &RolloutReport)]) {
+    println!("{plan}");
+    for (name, run) in runs {
+        let (seconds, each) = (run.time.as_secs_f64(), run.messages / plan.hosts as u64);
+        println!(
+            "{name}: {seconds:.2} s, {:.2} copies, {each} messages a host",
+            run.copies
+        );
+    }
+    print_tallies("reads", runs, |run| &run.reads);
+    print_tallies("messages", runs, |run| &run.kinds);
+    print_tallies("other", runs, |run| &run.incidents);
+}
+
+fn print_tallies(
+    title: &str,
+    runs: &[(&str, &RolloutReport)],
+    of: fn(&RolloutReport) -> &BTreeMap<&'static str, Tally>,
+) {
+    print!("{title:<26}");
+    for (name, _) in runs {
+        print!("{name:>10}{:>9}", "kB");
+    }
+    println!();
+    let kinds: BTreeSet<_> = runs.iter().flat_map(|(_, run)| of(run).keys()).collect();
+    for kind in kinds {
+        print!("  {kind:<24}");
+        for (_, run) in runs {
+            let tally = of(run).get(kind).copied().unwrap_or_default();
+            print!("{:>10}{:>9}", tally.count, tally.bytes / 1000);
+        }
+        println!();
+    }
+}
