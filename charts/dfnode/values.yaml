@@ -129,7 +129,8 @@ grafanaDashboard:
 # There is no memory limit, because it would also limit the page cache from which the node uploads.
 resources:
   requests:
-    cpu: 50m
+    # On a saturated host dfnode gets no more than this. Raise it if `dfnode status` shows a shortage of processor time.
+    cpu: 250m
     memory: 128Mi
 
 # Adds a Deployment that removes this taint from each new host once its dfnode is ready, so that the first pulls are

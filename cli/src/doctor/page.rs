@@ -69,6 +69,7 @@ impl Check {
             Kind::FailedPulls | Kind::UnsharedPulls => "pulls",
             Kind::PinLost | Kind::PinShort => "pins",
             Kind::WrongClock => "clock",
+            Kind::CpuStarved => "cpu",
             Kind::UnsafeKey => "key",
             Kind::ParentUnused => "parent",
             Kind::UpstreamDown

@@ -95,6 +95,13 @@ pub fn seed() -> u64 {
     u64::from_le_bytes(random_bytes())
 }
 
+/// The processor time that this process has used.
+#[doc(hidden)]
+pub fn processor_time() -> Duration {
+    let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    used.try_into().unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

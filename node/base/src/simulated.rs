@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::net::{TcpStream, lookup_host};
@@ -22,6 +23,10 @@ pub trait Host: Any + Send + Sync {
     fn write_error(&self, bytes: usize) -> Option<io::Error>;
     /// Whether its packets to `peer` are lost.
     fn is_cut_from(&self, peer: SocketAddr) -> bool;
+    /// How long its work seems to wait for a processor.
+    fn processor_wait(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Its name server and TCP connections, unless they are the machine's.
     fn network(&self) -> Option<Arc<dyn Network>> {
         None

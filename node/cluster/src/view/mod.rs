@@ -3,7 +3,7 @@
 //! - `gather` asks the members, and answers them. `asking` begins that for a command.
 //! - `state` owns the history and the `cache` of lists and replies.
 //! - `here` is this host's own summary, from its `inventory`, its `runs` and its `history`.
-//! - `problems` makes the list of problems, for which `clock` checks the time.
+//! - `problems` makes the list of problems, for which `clock` checks the time and `processor` the load.
 //! - `names` says which image, model, share or folder a URL belongs to. `members` describes the roster's hosts.
 
 mod asking;
@@ -16,6 +16,7 @@ mod inventory;
 pub(crate) mod members;
 mod names;
 pub(crate) mod problems;
+mod processor;
 mod runs;
 mod state;
 

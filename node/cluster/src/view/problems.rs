@@ -74,6 +74,7 @@ async fn with_those_in_memory(view: &View, mut found: Vec<Finding>) -> Vec<Findi
             .verdict()
             .map(|it| saying(ProblemKind::WrongClock, it)),
     );
+    found.extend(view.processor.finding());
     found.extend(of_settings(&view.cx.config.borrow()));
     let mut merged = Vec::new();
     problems::merge(&mut merged, found);

@@ -14,6 +14,7 @@ use super::cache::{Kept, Recent};
 use super::clock::ClockCheck;
 use super::history::History;
 use super::names::Index;
+use super::processor::ProcessorCheck;
 use crate::context::Context;
 use crate::jobs::Jobs;
 use crate::members::Members;
@@ -28,6 +29,7 @@ pub(crate) struct View {
     pub(crate) history: History,
     pub(super) recent: Recent,
     pub(super) clock: ClockCheck,
+    pub(super) processor: ProcessorCheck,
     /// The size and the free space of the cache's disk.
     pub(super) disk: Kept<Option<(u64, u64)>>,
     /// The members that did not answer the last question for an overview, and when that was.
@@ -50,6 +52,7 @@ impl View {
             data,
             recent: Recent::default(),
             clock: ClockCheck::default(),
+            processor: ProcessorCheck::default(),
             disk: Kept::default(),
             silent: Mutex::default(),
             index: Kept::default(),
@@ -61,6 +64,8 @@ impl View {
         let own = Arc::clone(&view);
         view.cx
             .spawn(async move { own.clock.keep(&own.members).await });
+        let own = Arc::clone(&view);
+        view.cx.spawn(async move { own.processor.keep().await });
         view
     }
 

@@ -65,6 +65,8 @@ kinds! {
     UnsharedPulls: "unshared-pulls", Error;
     /// A node cannot use one of its parents.
     ParentUnused: "parent-unused", Error;
+    /// A node is short of processor time.
+    CpuStarved: "cpu-starved", Warning;
     /// Members did not answer in time.
     HostSilent: "host-silent", Warning;
     /// A registry, hub, store or web server is down or busy.

@@ -33,6 +33,7 @@ pub(super) fn of(kind: ProblemKind) -> &'static [fn(Views)] {
         ProblemKind::UnsafeKey => &[writable_key],
         ProblemKind::UnsharedPulls => &[bypassing_engine],
         ProblemKind::ParentUnused => &[refusing_parent],
+        ProblemKind::CpuStarved => &[late_timers],
         ProblemKind::HostSilent => &[mute_member],
         ProblemKind::UpstreamDown => &[registry_down, hub_down, store_down, web_server_down],
         ProblemKind::PinShort => &[unmatched_selector, blocked_pin],
@@ -227,6 +228,17 @@ fn refusing_parent(views: Views) {
             parent.ok(&["access", "grant", "child", "--role", "viewer"]),
         )
         .unwrap();
+    });
+}
+
+fn late_timers(views: Views) {
+    let cluster = Cluster::start(&[""]);
+    let ([node], words) = (cluster.each(), "is short of processor time");
+    node.set_processor_wait(50);
+    views.see(node, Warning, words, || {
+        assert_eq!(node.log().matches(words).count(), 1);
+        node.set_processor_wait(0);
+        node.set_clock(MEMORY);
     });
 }
 

@@ -45,6 +45,10 @@ impl ProblemKind {
                 "run `sudo dfnode doctor` there, which tests the engines and names the fix",
                 "run `dfnode doctor` in dfnode's pod there with `kubectl exec`; the chart takes a registry's certificate in `caCertificates`, and other settings in `config`",
             ),
+            Self::CpuStarved => platform.choose(
+                "reduce the other load there, or give dfnode more: raise `CPUWeight` and remove any `CPUQuota` with `systemctl edit dfnode`, or raise Slurm's `--cpus-per-task`",
+                "raise the chart's `resources.requests.cpu`, and set no `resources.limits.cpu`",
+            ),
             Self::HostSilent => {
                 "the node there is stopped, overloaded or cut off; `dfnode doctor` tests the network"
             }
@@ -160,6 +164,7 @@ fn from_figures(finding: &Finding, hosts: &str) -> Option<(String, String)> {
         | Kind::UnsafeKey
         | Kind::UnsharedPulls
         | Kind::ParentUnused
+        | Kind::CpuStarved
         | Kind::UpstreamDown
         | Kind::PinShort
         | Kind::StalledDownloads
