@@ -1,16 +1,19 @@
 //! Log lines, on stderr.
 
 mod lines;
+mod repeats;
 
 use std::env;
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use self::lines::Output;
+use self::repeats::Repeats;
 use crate::exit::Failure;
 use crate::settings::LogFormat;
 
@@ -45,7 +48,8 @@ const INTERNAL_TARGETS: &[(&str, &str)] = &[
 pub fn start(format: Option<LogFormat>, level: Option<&str>, default: &str) -> Result<(), Failure> {
     let (filter, handle) = reload::Layer::new(filter_or(level, default)?);
     let _ = FILTER.set(handle);
-    let log = Registry::default().with(filter);
+    let repeats = Repeats::new(|| LevelFilter::current() > LevelFilter::INFO);
+    let log = Registry::default().with(filter).with(repeats);
     let output = Output::new();
     let lines = tracing_subscriber::fmt::layer()
         // Internal errors also go to stderr, and would panic if that is a file on a full disk.
