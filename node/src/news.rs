@@ -8,6 +8,7 @@ use dfnode_http::Incidents;
 use tokio::sync::{Mutex, Notify, mpsc};
 
 use crate::counters::Counter;
+use crate::detours::Heartbeat;
 use crate::holders::Holders;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
@@ -29,6 +30,7 @@ pub(crate) struct News {
     pub(crate) from_parent: Counter,
     pub(crate) incidents: Arc<Incidents>,
     pub(crate) bursts: Bursts,
+    pub(crate) heartbeat: Heartbeat,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
     pub(crate) waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
@@ -45,6 +47,7 @@ impl News {
             from_parent: Counter::default(),
             incidents,
             bursts: Bursts::default(),
+            heartbeat: Heartbeat::default(),
             hints,
             waiting_hints: Mutex::new(waiting),
         }

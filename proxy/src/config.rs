@@ -52,6 +52,8 @@ pub struct Timeouts {
     /// Shorter than clients' own timeouts, but long enough for a busy registry.
     pub response: Duration,
     /// How long the node may deliver nothing before the proxy fails over to the upstream. Default: 6 s.
+    ///
+    /// A node that is behind gets longer.
     pub node: Duration,
     /// Timeout for a client's next request head, which closes idle connections. Default: 5 min.
     pub head: Duration,

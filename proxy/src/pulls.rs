@@ -157,6 +157,11 @@ impl Pulls {
     }
 }
 
+/// Whether a container engine has sent the request.
+pub(crate) fn is_from_engine(request: &Request<()>) -> bool {
+    client_of_blob(request).is_some_and(|client| client.engine != OTHER_CLIENT)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

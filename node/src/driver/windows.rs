@@ -25,8 +25,9 @@ use tokio::time::sleep;
 const MAX_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
 /// A reader has its window moved after this many bytes.
 const STEP_BYTES: u64 = 512 * 1024;
-/// How often a waiting reader asks whether its block will come.
-pub(super) const POLL_PERIOD: Duration = Duration::from_millis(25);
+/// How often a waiting reader asks whether its block will come. The period grows by an eighth with each question.
+const POLL_PERIOD: Duration = Duration::from_millis(25);
+const MAX_POLL_PERIOD: Duration = Duration::from_millis(500);
 /// Maximum number of remembered versions that have not matched their digest. The oldest goes first.
 const MAX_SPOILT: usize = 256;
 
@@ -88,6 +89,7 @@ pub(super) struct Cursor {
     written: Option<watch::Receiver<Progress>>,
     /// Whether the store has gained a block since [`Self::take_gain`].
     has_stored: bool,
+    poll_period: Duration,
 }
 
 impl Windows {
@@ -134,6 +136,7 @@ impl Windows {
             changed,
             written: None,
             has_stored: false,
+            poll_period: POLL_PERIOD,
         }
     }
 
@@ -275,6 +278,7 @@ impl Cursor {
         self.written = self.store.progress(self.key.0);
         let read = self.windows.read(&self.store, self.key, block).await;
         if read.is_ok() {
+            self.poll_period = POLL_PERIOD;
             self.move_to(block, true);
         }
         read
@@ -311,13 +315,21 @@ impl Cursor {
         place.is_some_and(|place| std::mem::take(&mut place.has_gained)) || has_stored
     }
 
+    /// The longest time that [`Self::changed`] will wait.
+    pub(super) const fn poll_period(&self) -> Duration {
+        self.poll_period
+    }
+
     /// Waits briefly for the next block, or for news of it. Cancel safe.
     pub(super) async fn changed(&mut self) {
         let written = self.written.take();
         tokio::select! {
             () = self.changed.notified() => {}
             Some(()) = async move { written?.changed().await.ok() } => self.has_stored = true,
-            () = sleep(POLL_PERIOD) => self.windows.moved.notify_one(),
+            () = sleep(self.poll_period) => {
+                self.poll_period = MAX_POLL_PERIOD.min(self.poll_period * 9 / 8);
+                self.windows.moved.notify_one();
+            }
         }
     }
 }

@@ -19,13 +19,18 @@ use crate::serve::range::RequestedRange;
 use crate::shared::ProxyContext;
 use crate::usage::Origins;
 
-/// Starts a download on the node and waits for its length.
+/// A head that only the node can supply waits at most so many stall timeouts on a host that is behind.
+const MAX_HEAD_STALLS: u32 = 4;
+
+/// Starts a download on the node and waits for its length, where the upstream is no alternative.
 pub(crate) async fn open(
     shared: &ProxyContext,
     get: impl Into<Fetch>,
     wanted: RequestedRange,
 ) -> Result<Started, OpenError> {
-    open_within(shared, get.into(), wanted, Duration::MAX, Duration::ZERO).await
+    let stalls = shared.node.hooks().stretch().min(MAX_HEAD_STALLS);
+    let delay = shared.timeouts.node * (stalls - 1);
+    open_within(shared, get.into(), wanted, Duration::MAX, delay).await
 }
 
 /// Like [`open`], for a client whose length is known. After `patience` the response begins without the node.

@@ -388,6 +388,26 @@ async fn unstarted_downloads_fail_over_in_two_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn responses_beyond_the_budget_are_kept_alive() {
+    let world = short_timeout_world().await;
+    let bytes = content(48, 10_000);
+    let (registry, url) = slow_to_nodes(&world, Resource::Blob, &bytes).await;
+    let client = world.host(0).client();
+    let reads = (0..100).map(async |_| {
+        let mut answer = client.get(&url).send().await.unwrap();
+        let mut seen = answer.chunk().await.unwrap().unwrap().to_vec();
+        if seen.len() == 1 {
+            registry.resume();
+        }
+        assert!(rest_within(TIMEOUT, answer, &mut seen).await);
+        assert!(seen == bytes);
+    });
+    futures::future::join_all(reads).await;
+    let copies = registry.counts().blob_bytes.load(SeqCst) / 10_000;
+    assert!(copies < 100, "{copies} copies");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn files_replaced_before_failover_are_relayed_whole() {
     let world = short_timeout_world().await;
     let (registry, url) = slow_to_nodes(&world, Resource::File, &content(44, 2_000_000)).await;

@@ -222,7 +222,14 @@ impl ByteStream {
     /// # Errors
     /// If no more will come. See [`StreamError`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-        let mut deadline = Instant::now() + self.stall_timeout;
+        self.next_within(self.stall_timeout).await
+    }
+
+    /// Like [`Self::next`], but stalls after `limit` unless the download makes progress or restarts.
+    #[doc(hidden)]
+    pub async fn next_within(&mut self, limit: Duration) -> Result<Option<Bytes>, StreamError> {
+        let began = Instant::now();
+        let mut deadline = began + limit;
         loop {
             if self.can_read_pipe() {
                 if let Some(bytes) = self.read_pipe().await? {
@@ -259,6 +266,9 @@ impl ByteStream {
                 } else {
                     Ok(None)
                 };
+            }
+            if self.in_doubt {
+                deadline = deadline.max(began + self.stall_timeout);
             }
             let before = self.seen.done_bytes;
             // A range cannot be checked against a digest, so a stall before the comparison would end the stream for

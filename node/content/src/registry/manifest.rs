@@ -10,7 +10,7 @@ use dfnode_api::policy::Blocked;
 use dfnode_http::copy;
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{GetRequest, SourcePolicy, StreamError};
-use dfnode_tracker::Digest;
+use dfnode_tracker::{Detour, Digest};
 use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
@@ -21,6 +21,9 @@ use super::{ContentPath, Registries, authorize, question, witness};
 use crate::catalogue::Catalogue;
 use crate::upstream::credential::for_source;
 use crate::upstream::{Event, UpstreamError, redirect, strip, url_of};
+
+/// The longest wait for a node that is behind. The head needs the whole manifest, and containerd gives up after 30 s.
+const MAX_WAIT: Duration = Duration::from_secs(20);
 
 /// Why the node does not supply a manifest.
 #[derive(Debug)]
@@ -135,8 +138,21 @@ async fn read(
     // The node may have to open a connection first, and giving up would only repeat its request.
     stream.allow_for(2 * delay);
     let mut bytes = Vec::new();
-    while let Some(chunk) = stream.next().await? {
-        bytes.extend_from_slice(&chunk);
+    let (began, hooks) = (Instant::now(), registries.client.node.hooks());
+    loop {
+        match stream.next().await {
+            Ok(Some(chunk)) => bytes.extend_from_slice(&chunk),
+            Ok(None) => break,
+            Err(StreamError::Stalled(patience)) => {
+                let waited = began.elapsed();
+                if delay + waited + patience > MAX_WAIT
+                    || hooks.allow_detour(Detour::Stall { waited, patience }).await
+                {
+                    return Err(StreamError::Stalled(patience));
+                }
+            }
+            Err(error) => return Err(error),
+        }
     }
     Ok(bytes.into())
 }

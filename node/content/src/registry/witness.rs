@@ -34,6 +34,9 @@ const MAX_BATCH: usize = 256;
 /// In a large cluster a host waits at random, so that one asks the registry and the others find its notes.
 const SPREAD_MS_PER_PEER: u64 = 10;
 const MAX_SPREAD_MS: u64 = 3000;
+/// A host that is behind collects responses this much longer for each step of its stretch, because every batch costs
+/// handshakes with the same few keepers.
+const BATCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// Queues a note that the registry answered `request` with `given`, or refused it if that is `None`.
 pub fn saw(
@@ -125,6 +128,10 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
                 rest.by_ref().take(MAX_BATCH).collect(),
             )
             .await;
+        }
+        let stretch = registries.client.node.hooks().stretch();
+        if stretch > 1 {
+            sleep(BATCH_PAUSE * (stretch - 1)).await;
         }
     }
 }

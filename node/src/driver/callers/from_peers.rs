@@ -11,6 +11,7 @@
 //! | the host gets less than 25 MB/s from peers, and the rest would take over 7 s | a 400th of the rest as a trial, and all of it if growing trials are twice as fast |
 //! | a neighbour offers the next block, but sends nothing for 30 s | from the next byte |
 //!
+//! Unless nobody has the block, the tracker must allow the read, and it waits longer on a host that is behind.
 //! The peers go on beside such a read, which ends if they get 16 MiB ahead. If the source cannot continue the version,
 //! the caller starts over with the source alone; slow peers cause that only below 1 MB/s.
 
@@ -39,7 +40,7 @@ use super::sink::{Sink, internal};
 use super::stream::{Origin, Recipient, Stream};
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::TaskState;
-use crate::driver::windows::{Cursor, POLL_PERIOD};
+use crate::driver::windows::Cursor;
 
 /// A read of the source ends when the peers are this far ahead of it.
 const OVERTAKEN_BYTES: u64 = 16 * 1024 * 1024;
@@ -207,13 +208,13 @@ impl<'a> Supplier<'a> {
             if is_near {
                 self.started()?;
             }
-            self.consider_source()?;
+            self.consider_source().await?;
             let Some(read) = &mut self.source else {
-                let began = Instant::now();
+                let (began, period) = (Instant::now(), self.cursor.poll_period());
                 self.cursor.changed().await;
                 let waited = began.elapsed();
                 // A late timer shows that this host is busy, which is not the peers' fault.
-                self.pace.note_wait(waited.min(2 * POLL_PERIOD));
+                self.pace.note_wait(waited.min(2 * period));
                 if began >= self.keep_alive_at && self.cursor.take_gain() {
                     self.keep_alive_at = began + KEEP_ALIVE_PERIOD;
                     self.started()?.keep_alive()?;
@@ -263,7 +264,7 @@ impl<'a> Supplier<'a> {
     }
 
     /// Starts a read of the source if the peers will not do. The tracker fails a caller that has no source.
-    fn consider_source(&mut self) -> Result<(), Stop> {
+    async fn consider_source(&mut self) -> Result<(), Stop> {
         if self.source.is_some() || self.to.request.source == SourcePolicy::Never {
             return Ok(());
         }
@@ -282,7 +283,7 @@ impl<'a> Supplier<'a> {
         }
         let rest = self.rest();
         let limit = self.limits.iter().filter_map(Limiter::rate).min();
-        let reason = self.pace.judge(Sight {
+        let reason = self.pace.propose(Sight {
             availability,
             host_bytes: self.context.stats.from_peers.get(),
             left_bytes: rest.end - rest.start,
@@ -291,13 +292,21 @@ impl<'a> Supplier<'a> {
         });
         let can_join =
             self.stream.is_some() && self.meta.is_resumable() && !self.meta.has_no_source();
-        match reason {
-            Some(reason) if can_join => self.read_source(reason),
-            Some(Reason::Trial { peer_rate, .. })
-                if peer_rate >= UNBEARABLE_RATE || !self.history.is_confirmed => {}
-            None => {}
-            Some(_) => return Err(Stop::NeedsSource),
+        let is_bearable = |reason: &Reason| matches!(reason, Reason::Trial { peer_rate, .. } if *peer_rate >= UNBEARABLE_RATE || !self.history.is_confirmed);
+        let Some(reason) = reason.filter(|it| can_join || !is_bearable(it)) else {
+            return Ok(());
+        };
+        if let Some(detour) = self.pace.detour(reason, availability) {
+            let asking = self.context.request(|reply| Report::Detour(detour, reply));
+            if asking.await != Some(true) {
+                self.pace.note_refusal();
+                return Ok(());
+            }
         }
+        if !can_join {
+            return Err(Stop::NeedsSource);
+        }
+        self.read_source(reason);
         Ok(())
     }
 

@@ -102,18 +102,25 @@ impl Callers {
                 of_authority.entry(caller.task).or_insert(gain);
             }
         }
+        let sums = gains
+            .iter()
+            .map(|(authority, gains)| (authority, gains.values().sum()));
+        let sums: BTreeMap<&String, u64> = sums.collect();
         for (caller, supply) in watched {
             let Some(waiting) = self.waiting.get_mut(&caller) else {
                 continue;
             };
-            let gain = gains[&waiting.authority()].values().sum();
+            let gain = sums[&waiting.authority()];
+            let is_guest = waiting.awaits_digest(tasks, caller.task);
+            let can_leave = is_guest || supply.is_none();
+            let allow = |detour| can_leave && machines.tracker.allow_detour(now, detour);
             let is_over = waiting
                 .patience
                 .as_mut()
-                .is_some_and(|it| it.is_over(now, gain));
+                .is_some_and(|it| it.is_over(now, gain, allow));
             if is_over && supply.is_none() {
                 reads.try_own_authority(&machines.access, caller);
-            } else if waiting.awaits_digest(tasks, caller.task) {
+            } else if is_guest {
                 let lengths = waiting.request.expected().zip(supply);
                 let is_other = lengths.is_some_and(|(own, supply)| own.length() != supply.length);
                 if is_other || tasks.is_disputed(caller.task) {

@@ -1,9 +1,9 @@
-//! Decides how long a guest waits for a download from another authority. It is pure: the time is an argument.
+//! Measures whether a download from another authority keeps a guest waiting. The tracker decides whether it may leave.
 
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::VersionId;
+use dfnode_tracker::{Detour, VersionId};
 
 /// The period over which a source's speed is measured.
 const WINDOW: Duration = Duration::from_secs(4);
@@ -37,6 +37,8 @@ pub(super) struct Supply {
 pub(super) struct Patience {
     pace: Pace,
     came: Now,
+    /// After this wait the caller leaves a slow download without asking, because it would time out.
+    limit: Duration,
     last: Option<Supply>,
     /// When this host last got a block, or was itself the cause of the wait.
     advanced: Now,
@@ -70,8 +72,10 @@ impl Patience {
         } else {
             USUAL_PACE
         };
+        let limit = timeout.map_or(Duration::MAX, |timeout| timeout / 2);
         Self {
-            pace: (timeout.map_or(time, |timeout| time.min(timeout / 2)), rate),
+            pace: (time.min(limit), rate),
+            limit,
             came: now,
             last: None,
             advanced: now,
@@ -100,9 +104,16 @@ impl Patience {
     }
 
     /// Whether the download has taken too long. `gain` is the sum of the last observations for the caller's authority.
-    pub(super) fn is_over(&mut self, now: Now, gain: u64) -> bool {
+    ///
+    /// `allow` is asked if it has. After a refusal the measurement goes on, and the next call asks again.
+    pub(super) fn is_over(
+        &mut self,
+        now: Now,
+        gain: u64,
+        allow: impl FnOnce(Detour) -> bool,
+    ) -> bool {
         self.window.all += gain;
-        let Window { began, own, all } = self.window;
+        let began = self.window.began;
         // Until the download begins, each period is as long as all earlier ones.
         let period = self
             .last
@@ -110,18 +121,35 @@ impl Patience {
         if now - began < period {
             return false;
         }
+        let detour = self.detour(now);
+        if now - self.came < self.limit && !detour.is_none_or(allow) {
+            return false;
+        }
         self.window = Window::at(now);
+        detour.is_some()
+    }
+
+    /// The reason to leave at the end of a period, if there is one.
+    fn detour(&self, now: Now) -> Option<Detour> {
+        let Window { began, own, all } = self.window;
+        let stall = |since: Now, patience| {
+            let waited = now - since;
+            (waited >= patience).then_some(Detour::Stall { waited, patience })
+        };
         let Some(supply) = self.last else {
-            return true;
+            return stall(self.came, WINDOW);
         };
         if !supply.awaits_source {
-            return now - self.advanced >= PEER_TIMEOUT;
+            return stall(self.advanced, PEER_TIMEOUT);
         }
-        let (time, rate) = self.pace;
-        let rate = rate.min(supply.length / time.as_secs().max(1));
-        let is_fast = all >= rate * (now - began).as_secs();
+        if own == 0 {
+            return stall(began, WINDOW);
+        }
+        let (time, enough) = self.pace;
+        let rate = all / (now - began).as_secs().max(1);
+        let is_fast = rate >= enough.min(supply.length / time.as_secs().max(1));
         let ends_soon = own >= supply.length.saturating_sub(supply.nearby);
-        own == 0 || !(is_fast || ends_soon)
+        (!is_fast && !ends_soon).then_some(Detour::Trial { rate })
     }
 }
 
@@ -150,7 +178,7 @@ mod tests {
                 awaits_this_host: here >= 600,
             };
             let gain = patience.observe(at(*second), Some(supply));
-            patience.is_over(at(*second), gain * files)
+            patience.is_over(at(*second), gain * files, |_| true)
         })
     }
 
@@ -183,9 +211,19 @@ mod tests {
     }
 
     #[test]
+    fn a_refused_guest_stays_within_its_timeout() {
+        let allow = |it| matches!(it, Detour::Stall { waited, .. } if waited.as_secs() >= 21);
+        for (timeout, expected) in [(None, 21), (Some(Duration::from_secs(20)), 10)] {
+            let mut patience = Patience::new(at(0), false, timeout);
+            let left = (0..40).find(|second| patience.is_over(at(*second), 0, allow));
+            assert_eq!(left, Some(expected));
+        }
+    }
+
+    #[test]
     fn an_unbegun_download_is_doubted_with_backoff() {
         let mut patience = Patience::new(at(0), false, None);
-        let doubts = (0..40).filter(|second| patience.is_over(at(*second), 0));
+        let doubts = (0..40).filter(|second| patience.is_over(at(*second), 0, |_| true));
         assert_eq!(doubts.collect::<Vec<_>>(), [4, 8, 16, 32]);
     }
 }

@@ -1,13 +1,17 @@
-//! Decides when a stream from peers reads the source as well. Only time spent waiting counts, so a slow caller is no reason.
+//! Measures whether a stream from peers should read the source as well. The tracker decides whether it may.
+//!
+//! Only time spent waiting counts, so a slow caller is no reason.
 
 use std::time::Duration;
 
-use dfnode_tracker::Availability;
+use dfnode_tracker::{Availability, Detour};
 
 /// How long a stream waits for a block that no neighbour has, and over how long it measures its peers.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long it waits for a block that a neighbour claims to have.
 const LONG_PATIENCE: Duration = Duration::from_secs(30);
+/// How long it waits after the tracker has refused a read.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// A stream that will end within this time leaves the source alone.
 const TOLERATED_SECONDS: u64 = 7;
 /// So does a host that gets this many bytes per second from its peers. A short trial cannot measure more.
@@ -49,6 +53,8 @@ pub(super) struct PeerPace {
     /// The wait in this measurement, and the host's bytes at its start.
     waited: Duration,
     host_bytes: Option<u64>,
+    /// What is left of the pause after a refusal.
+    pause: Duration,
     /// The bytes per second of the last trial that the source has lost.
     source_rate: Option<u64>,
 }
@@ -57,6 +63,11 @@ impl PeerPace {
     pub(super) fn note_wait(&mut self, time: Duration) {
         self.stalled += time;
         self.waited += time;
+        self.pause = self.pause.saturating_sub(time);
+    }
+
+    pub(super) const fn note_refusal(&mut self) {
+        self.pause = REFUSAL_PAUSE;
     }
 
     pub(super) const fn note_bytes(&mut self) {
@@ -69,11 +80,12 @@ impl PeerPace {
     }
 
     /// Why the source should be read now, if it should.
-    pub(super) fn judge(&mut self, sight: Sight) -> Option<Reason> {
+    pub(super) fn propose(&mut self, sight: Sight) -> Option<Reason> {
         let before = *self.host_bytes.get_or_insert(sight.host_bytes);
         match sight.availability {
             Availability::Certain => return None,
             Availability::Absent => return Some(Reason::Absent),
+            Availability::Near | Availability::Unknown if !self.pause.is_zero() => return None,
             Availability::Unknown if self.stalled >= PATIENCE => return Some(Reason::Absent),
             Availability::Near if self.stalled >= LONG_PATIENCE && sight.limit >= FAST_RATE => {
                 return Some(Reason::Slow);
@@ -95,6 +107,18 @@ impl PeerPace {
             .min(FAST_RATE)
             .max(sight.block_bytes);
         is_worth.then_some(Reason::Trial { bytes, peer_rate })
+    }
+
+    /// The question to the tracker for a proposed read. A block that nobody has needs none.
+    pub(super) fn detour(&self, reason: Reason, availability: Availability) -> Option<Detour> {
+        let patience = match reason {
+            Reason::Trial { peer_rate, .. } => return Some(Detour::Trial { rate: peer_rate }),
+            Reason::Absent if availability == Availability::Absent => return None,
+            Reason::Absent => PATIENCE,
+            Reason::Slow => LONG_PATIENCE,
+        };
+        let waited = self.stalled;
+        Some(Detour::Stall { waited, patience })
     }
 
     /// Why the source should be read further, after a trial whose body `took` so long.
@@ -132,7 +156,7 @@ mod tests {
         let mut pace = PeerPace::default();
         let mut trials = 0;
         for second in 0..60 {
-            let mut reason = pace.judge(Sight {
+            let mut reason = pace.propose(Sight {
                 availability: Availability::Near,
                 host_bytes: second * peers,
                 left_bytes: 400 * MB,
@@ -151,6 +175,27 @@ mod tests {
             pace.note_bytes();
         }
         (trials, false)
+    }
+
+    #[test]
+    fn a_refusal_delays_all_but_absent_blocks() {
+        let asks = |pace: &mut PeerPace, availability| {
+            let reason = pace.propose(Sight {
+                availability,
+                host_bytes: 0,
+                left_bytes: MB,
+                block_bytes: MB,
+                limit: u64::MAX,
+            })?;
+            Some(pace.detour(reason, availability).is_some())
+        };
+        let mut pace = PeerPace::default();
+        pace.note_wait(PATIENCE);
+        pace.note_refusal();
+        assert_eq!(asks(&mut pace, Availability::Unknown), None);
+        assert_eq!(asks(&mut pace, Availability::Absent), Some(false));
+        pace.note_wait(REFUSAL_PAUSE);
+        assert_eq!(asks(&mut pace, Availability::Unknown), Some(true));
     }
 
     #[test]

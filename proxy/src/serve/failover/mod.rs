@@ -1,6 +1,7 @@
 //! A response body that streams from the node and fails over to the upstream.
 
 mod retry;
+mod stall;
 mod twin;
 mod upstream;
 mod validator;
@@ -20,18 +21,18 @@ use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Request;
 use hyper::body::Frame;
-use hyper::header::{HeaderValue, RANGE};
+use hyper::header::HeaderValue;
 use tokio::select;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use self::retry::Retry;
+use self::stall::{KEEP_ALIVE_BYTES, Stall, is_one_of_many};
 use self::twin::Twin;
 use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
 use self::whole_file::WholeFile;
 use crate::origin::Origin;
-use crate::s3::is_signed;
 use crate::shared::ProxyContext;
 use crate::usage::Origins;
 
@@ -40,12 +41,6 @@ const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes read from the upstream before a stalled node is tried again; doubles each time. This keeps a stalled cluster
 /// from fetching one copy per host.
 const INITIAL_FAILOVER_BYTES: u64 = 4 * 1024 * 1024;
-/// Bytes read from the upstream at each stall while the node waits for a digest. They keep the client from timing out.
-const KEEP_ALIVE_BYTES: u64 = 64;
-/// A shorter range that is not signed may be a lazy pull's, whose reader must not wait behind others.
-const MIN_PART_BYTES: u64 = 2 * INITIAL_FAILOVER_BYTES;
-/// Maximum consecutive stalls of a range that waits behind others.
-const MAX_STALLS: u32 = 6;
 
 /// Streams one response body in order.
 pub(crate) struct FailoverBody {
@@ -73,6 +68,8 @@ pub(crate) struct FailoverBody {
     is_one_of_many: bool,
     /// Node stalls since the last byte that led to no failover.
     stalls: u32,
+    /// Present from the node's stall until its next bytes.
+    stall: Option<Stall>,
     retry: Retry,
     /// Present if the response is the whole file.
     whole: Option<Box<WholeFile>>,
@@ -130,6 +127,7 @@ impl FailoverBody {
             failover_bytes: INITIAL_FAILOVER_BYTES,
             has_changed: false,
             stalls: 0,
+            stall: None,
             trial: None,
             node_bytes: 0,
             sent_bytes: 0,
@@ -137,8 +135,8 @@ impl FailoverBody {
         }
     }
 
-    /// Starts with the upstream because the node is not ready. Returns `None` if the upstream does not serve the range;
-    /// the request should then be relayed.
+    /// Starts with the upstream because the node is not ready, unless that is only behind. Returns `None` if the upstream
+    /// does not serve the range; the request should then be relayed.
     pub(crate) async fn behind_upstream(
         source: Source,
         node: Box<ByteStream>,
@@ -148,6 +146,11 @@ impl FailoverBody {
         let mut failover = Self::new(source, node, range);
         if failover.at >= failover.end {
             return None;
+        }
+        if let StreamError::Stalled(patience) = error
+            && failover.begins_without_bytes(*patience).await
+        {
+            return Some(failover);
         }
         failover.fail_over(error).ok()?;
         // The node may still supply content that has a digest, so a slow upstream does not hold up the head.
@@ -244,11 +247,7 @@ impl FailoverBody {
             } else if self.upstream.is_some() {
                 self.next_of_upstream().await?
             } else {
-                let Some(node) = &mut self.node else {
-                    return Err("neither the node nor the upstream can continue".into());
-                };
-                let read = node.next().await;
-                self.handle_node_read(read)?
+                self.next_of_node().await?
             };
             let task = self.node.as_ref().and_then(|node| node.task());
             self.handover.read_from(task);
@@ -288,23 +287,13 @@ impl FailoverBody {
                     }
                 }
                 self.source.origins.set_lacks_space(false);
+                self.stall = None;
                 self.node_bytes += bytes.len() as u64;
                 Ok(Some(bytes))
             }
             Ok(None) => Err("the node's file is shorter than it was".into()),
-            Err(StreamError::Stalled(_)) if self.waits_its_turn() => Ok(None),
             Err(error) => self.fail_over(&error).map(|()| None),
         }
-    }
-
-    /// Whether a stalled range only waits behind others of its object. Failover would read it once more on each host.
-    fn waits_its_turn(&mut self) -> bool {
-        let task = self.node.as_ref().and_then(|node| node.task());
-        let is_queued = self.is_one_of_many
-            && self.stalls + 1 < MAX_STALLS
-            && task.is_some_and(|task| self.source.shared.advancing.has(&task));
-        self.stalls += u32::from(is_queued);
-        is_queued
     }
 
     /// Whether the node's `error` shows that the response cannot end right.
@@ -330,20 +319,12 @@ impl FailoverBody {
             }
             return Err(self.abort(error));
         }
-        let node = self.node.as_ref();
-        if let Some((whole, node)) = self.whole.as_mut().zip(node) {
-            whole.leave(node);
-        }
-        // The node itself limits its wait for the digest, so keep waiting. Only a short range fails over instead.
-        if matches!(error, StreamError::Stalled(_))
-            && node.is_some_and(|node| node.awaits_digest())
-            && (self.whole.is_some() || self.is_one_of_many)
-        {
-            let few = at..self.end.min(at + KEEP_ALIVE_BYTES);
-            let has_upstream = !self.has_changed && self.source.get.source != SourcePolicy::Never;
-            self.upstream = has_upstream.then(|| Upstream::new(few, self.end));
+        if matches!(error, StreamError::Stalled(_)) && self.awaits_digest() {
+            self.keep_alive(KEEP_ALIVE_BYTES);
             return Ok(());
         }
+        self.leave_node();
+        let node = self.node.as_ref();
         // Treat a node that has not started after the first upstream range as failed. Every further range takes another
         // request, and the upstream's response may change in between.
         let never_begins = node.is_some_and(|node| node.task().is_none());
@@ -370,6 +351,13 @@ impl FailoverBody {
         }
         self.upstream = Some(Upstream::new(at..until, self.end));
         Ok(())
+    }
+
+    /// Prepares the check of a whole file for bytes from the upstream.
+    fn leave_node(&mut self) {
+        if let Some((whole, node)) = self.whole.as_mut().zip(self.node.as_ref()) {
+            whole.leave(node);
+        }
     }
 
     fn return_to_node(&mut self) {
@@ -466,12 +454,6 @@ impl FailoverBody {
     }
 }
 
-/// Whether a request looks like one of many that fetch a file in parts at once, as S3 clients and ollama do.
-fn is_one_of_many(request: &Request<()>, range: &Range<u64>) -> bool {
-    let is_long = range.end.saturating_sub(range.start) >= MIN_PART_BYTES;
-    is_signed(request, &RANGE) || is_long && request.headers().contains_key(RANGE)
-}
-
 /// Waits for the node's next bytes, ignoring stalls.
 async fn next_ignoring_stalls(node: &mut ByteStream) -> Result<Option<Bytes>, StreamError> {
     loop {
@@ -479,21 +461,5 @@ async fn next_ignoring_stalls(node: &mut ByteStream) -> Result<Option<Bytes>, St
             Err(StreamError::Stalled(_)) => {}
             read => return read,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_long_ranges_wait_behind_others() {
-        let ranged = Request::get("/")
-            .header(RANGE, "bytes=0-")
-            .body(())
-            .unwrap();
-        assert!(is_one_of_many(&ranged, &(200_000_000..262_144_000)));
-        assert!(!is_one_of_many(&ranged, &(200_000_000..201_000_000)));
-        assert!(!is_one_of_many(&Request::new(()), &(0..262_144_000)));
     }
 }
