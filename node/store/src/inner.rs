@@ -182,24 +182,32 @@ impl Inner {
         }
     }
 
-    /// Reserves space for the whole task or, failing that, for `part` more bytes. Blocking.
+    /// Reserves space for `part` more bytes, or else for the whole task. Blocking.
     pub(super) fn admit(&self, entry: &Entry, part: Option<u64>) -> Result<(), ReserveError> {
         let _one_at_a_time = self
             .admission
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let rest = entry.whole_bytes().saturating_sub(entry.charge());
-        let all = self.make_room(entry, rest);
-        if all.is_ok() {
-            entry.set_part(false);
-            return Ok(());
-        }
-        let Some(part) = part.filter(|part| *part < rest) else {
-            return all;
-        };
-        self.make_room(entry, part)?;
-        entry.set_part(true);
+        let part = part.filter(|part| *part < rest);
+        self.make_room(entry, part.unwrap_or(rest))?;
+        entry.set_part(part.is_some());
         Ok(())
+    }
+
+    /// Extends a partial reservation to blocks that no caller has asked for, such as those that a digest needs. The task
+    /// fails if they have no room. Blocking.
+    fn reserve_written(&self, entry: &Entry) {
+        let excess = || entry.written_bytes().saturating_sub(entry.charge());
+        if !entry.is_part() || excess() == 0 || entry.has_outside() {
+            return;
+        }
+        let turn = self.admission.lock();
+        let made = self.make_room(entry, excess());
+        drop(turn);
+        if made.is_err_and(|error| error != ReserveError::Gone) {
+            self.fail(entry, WriteFailure::NoSpace);
+        }
     }
 
     /// Reserves `need` more bytes for a task, evicting others as necessary.
@@ -301,6 +309,7 @@ impl Inner {
 
     /// Accounts for a written block and schedules its commit.
     pub(super) fn written(&self, entry: &Arc<Entry>, bytes: u64) {
+        self.reserve_written(entry);
         self.queue.count_waiting(0, bytes);
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         let to_sync = if entry.is_fresh() { 0 } else { bytes };

@@ -37,8 +37,7 @@ impl Store {
         self.reserve_for(task, meta, about, Wanted::Whole)
     }
 
-    /// Like [`Self::reserve`], but settles for what is `wanted` if the whole version does not fit. Stored blocks are
-    /// kept even if that fails too.
+    /// Like [`Self::reserve`], but only for what is `wanted`. Stored blocks are kept even if that fails.
     #[doc(hidden)]
     pub fn reserve_for(
         &self,

@@ -178,6 +178,10 @@ impl Tasks {
         meta: &Meta,
         file: Result<ReservedFile, ReserveError>,
     ) {
+        let is_too_small = self.context.store.is_part(task)
+            && !self.context.store.is_unreserved(task)
+            && !self.context.store.has_outside(task)
+            && self.needed_space(task, meta, false) == Wanted::Whole;
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };
@@ -197,6 +201,8 @@ impl Tasks {
         match file {
             // No caller needs the open file.
             Ok(_) if entry.requests.is_empty() => {}
+            // A caller of the whole file has come while a part was being reserved.
+            Ok(_) if is_too_small => self.ensure_file(now, machines, task),
             // The task was removed and recreated in the meantime.
             Ok(file) if file.written.borrow().gone => self.ensure_file(now, machines, task),
             Ok(file) => {

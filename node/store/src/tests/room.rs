@@ -366,10 +366,30 @@ async fn large_files_can_be_reserved_in_parts() {
         );
         assert!(store.progress(task(1)).is_some(), "what is here stays");
     }
-    let small = meta(Some(50 * SIXTEEN), "\"2\"");
+}
+
+#[tokio::test]
+async fn a_part_evicts_only_for_its_blocks() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path()).store;
+    let file = meta(Some(98 * SIXTEEN), "\"1\"");
     store
-        .reserve_for(task(2), &small, About::default(), Wanted::Part(SIXTEEN))
+        .reserve(task(1), &file, About::default())
         .await
         .unwrap();
-    assert!(!store.is_part(task(2)), "there is room for all of it");
+    let _read = store.pin(task(2));
+    let part = store.reserve_for(task(2), &file, About::default(), Wanted::Part(SIXTEEN));
+    part.await.unwrap();
+    assert!(store.progress(task(1)).is_some());
+    for block in 0..file.layout.block_at(3 * SIXTEEN).unwrap().0 {
+        let bytes = content(1, &file.layout, block);
+        store
+            .put(task(2), file.version, BlockIndex(block), bytes)
+            .unwrap();
+    }
+    store.flush().await;
+    assert!(
+        store.progress(task(1)).is_none(),
+        "further blocks count too"
+    );
 }
