@@ -7,6 +7,7 @@ use bytes::{Buf as _, Bytes};
 use dfnode_content::upstream::set;
 use dfnode_http::{Body, BodyError};
 use dfnode_node::ambient;
+use futures::future::try_join_all;
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Response;
@@ -19,8 +20,13 @@ use crate::serve::range::RequestedRange;
 
 /// Ranges that are this close share one download. Reading the gap is quicker than another request.
 const MIN_GAP_BYTES: u64 = 256 * 1024;
-/// Larger gaps are read too, until at most this many downloads remain, because they run one after another.
-const MAX_SPANS: usize = 16;
+/// Larger gaps are read too until this many downloads remain, but at most as many bytes as the ranges have.
+const FEW_SPANS: usize = 16;
+/// This many short downloads begin together, so that their round trips overlap.
+const MAX_OPEN_SPANS: usize = 16;
+/// A longer download begins only when its turn has come.
+const SHORT_SPAN_BYTES: u64 = 1024 * 1024;
+const UNREADABLE: &str = "cannot read a range of the blob";
 
 /// Builds a `multipart/byteranges` response. The ranges must lie within the blob, and ascend without overlap.
 pub(crate) async fn respond(blob: Blob, ranges: Vec<Range<u64>>) -> Result<Response<Body>, Bypass> {
@@ -55,6 +61,7 @@ pub(crate) async fn respond(blob: Blob, ranges: Vec<Range<u64>>) -> Result<Respo
         blob,
         parts,
         spans,
+        opened: VecDeque::new(),
         body,
         unread: first,
         chunk: Bytes::new(),
@@ -69,22 +76,34 @@ pub(crate) async fn respond(blob: Blob, ranges: Vec<Range<u64>>) -> Result<Respo
     ))
 }
 
-/// Joins the ranges across all but their largest gaps.
+/// Joins the ranges across their smallest gaps.
 fn spans(ranges: &[Range<u64>]) -> VecDeque<Range<u64>> {
-    let gap = |pair: &[Range<u64>]| pair[1].start - pair[0].end;
-    let mut gaps: Vec<u64> = ranges.windows(2).map(gap).collect();
-    gaps.sort_unstable_by(|one, other| other.cmp(one));
-    let widest = gaps.get(MAX_SPANS - 1).copied().unwrap_or_default();
+    let gap_before = |at: usize| (ranges[at].start - ranges[at - 1].end, at);
+    let mut gaps: Vec<_> = (1..ranges.len()).map(gap_before).collect();
+    gaps.sort_unstable();
+    let mut allowance: u64 = ranges.iter().map(|range| range.end - range.start).sum();
+    let mut is_joined = vec![false; ranges.len()];
+    for (joined, (gap, at)) in gaps.into_iter().enumerate() {
+        is_joined[at] =
+            gap <= MIN_GAP_BYTES || gap <= allowance && ranges.len() - joined > FEW_SPANS;
+        allowance = allowance.saturating_sub(gap);
+    }
     let mut spans = VecDeque::<Range<u64>>::new();
-    for range in ranges {
+    for (range, is_joined) in ranges.iter().zip(is_joined) {
         match spans.back_mut() {
-            Some(last) if range.start - last.end <= widest.max(MIN_GAP_BYTES) => {
-                last.end = range.end;
-            }
+            Some(last) if is_joined => last.end = range.end,
             Some(_) | None => spans.push_back(range.clone()),
         }
     }
     spans
+}
+
+async fn open(blob: &Blob, span: Range<u64>) -> Result<(Range<u64>, Body), BodyError> {
+    let body = match blob.respond(whole(&span)).await {
+        Ok(response) => response.into_body(),
+        Err(_) => blob.read_upstream(&span).await.ok_or(UNREADABLE)?,
+    };
+    Ok((span, body))
 }
 
 const fn whole(span: &Range<u64>) -> RequestedRange {
@@ -97,7 +116,9 @@ struct Writer {
     parts: VecDeque<(Bytes, Range<u64>)>,
     /// The downloads that have not begun.
     spans: VecDeque<Range<u64>>,
-    /// The running download.
+    /// The downloads that have begun, and wait for their turn.
+    opened: VecDeque<(Range<u64>, Body)>,
+    /// The download that is being sent.
     body: Body,
     /// The part of the blob that `chunk` and the rest of `body` hold.
     unread: Range<u64>,
@@ -129,15 +150,21 @@ impl Writer {
     }
 
     async fn read(&mut self) -> Result<(), BodyError> {
-        const SHORT: &str = "cannot read a range of the blob";
         if self.unread.is_empty() {
-            self.unread = self.spans.pop_front().ok_or(SHORT)?;
-            self.body = match self.blob.respond(whole(&self.unread)).await {
-                Ok(response) => response.into_body(),
-                Err(_) => self.blob.read_upstream(&self.unread).await.ok_or(SHORT)?,
-            };
+            if self.opened.is_empty() {
+                let mut opening = Vec::new();
+                while opening.len() < MAX_OPEN_SPANS
+                    && let Some(span) = self.spans.pop_front_if(|it| {
+                        opening.is_empty() || it.end - it.start <= SHORT_SPAN_BYTES
+                    })
+                {
+                    opening.push(open(&self.blob, span));
+                }
+                self.opened = try_join_all(opening).await?.into();
+            }
+            (self.unread, self.body) = self.opened.pop_front().ok_or(UNREADABLE)?;
         }
-        let frame = self.body.frame().await.ok_or(SHORT)??;
+        let frame = self.body.frame().await.ok_or(UNREADABLE)??;
         self.chunk = frame.into_data().unwrap_or_default();
         Ok(())
     }
@@ -152,12 +179,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_largest_gaps_are_skipped() {
+    fn wide_gaps_cost_at_most_the_ranges_bytes() {
         let far = 10 * MIN_GAP_BYTES;
         assert_eq!(spans(&[0..1, 5..9, far..far + 1]), [0..9, far..far + 1]);
-        let many: Vec<_> = (0..100).map(|n| n * n * far..n * n * far + 1).collect();
-        let joined = spans(&many);
-        assert_eq!(joined.len(), MAX_SPANS);
-        assert_eq!(joined[0], 0..many[100 - MAX_SPANS].end);
+        for (bytes, count) in [(1, 100), (far / 10, 89), (far / 2, FEW_SPANS)] {
+            let many: Vec<_> = (0..100).map(|n| n * far..n * far + bytes).collect();
+            assert_eq!(spans(&many).len(), count);
+        }
     }
 }
