@@ -163,6 +163,7 @@ impl Handle {
         }
         let job = DownloadJob {
             caller,
+            is_sparse: self.ops.is_sparse_download(&request).await,
             request: Arc::new(request),
             sender,
         };

@@ -18,7 +18,7 @@ pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use dfnode_store::notes::Note;
 use dfnode_store::notes::book::Book;
 pub use dfnode_store::notes::book::JobNote;
-use dfnode_tracker::{TaskId, VersionId};
+use dfnode_tracker::{Detour, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
 use url::Url;
@@ -31,6 +31,7 @@ pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
 pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
+pub use crate::sparse::AskedRange;
 pub use crate::web::pages::RefreshMetrics;
 use crate::{Handle, Warning};
 
@@ -57,6 +58,23 @@ impl<'a> Hooks<'a> {
     /// Counts bytes that the proxy has read from a source in the node's place.
     pub fn count_from_source(self, bytes: u64) {
         self.0.ops.stats.from_source.add(bytes);
+    }
+
+    /// Whether a slow download may read the source, which spends one read of the host's budget. It takes at most a
+    /// second. After a refusal, ask again in about a second.
+    #[dfnode_base::compiled_once]
+    pub async fn allow_detour(&self, detour: Detour) -> bool {
+        let asking = self
+            .0
+            .ops
+            .ask_driver(|reply| Command::Detour(detour, reply));
+        let answer = async { asking.await.ok() };
+        self.0.ops.news.heartbeat.verdict(answer).await
+    }
+
+    /// The factor by which waits for peers grow. It is 1 on a calm host.
+    pub fn stretch(self) -> u32 {
+        self.0.ops.news.heartbeat.stretch()
     }
 
     /// Of the bytes that the node has read from sources, those that a parent cluster has supplied.
@@ -198,6 +216,13 @@ impl<'a> Hooks<'a> {
     ) -> Result<Offered, OpError> {
         let store = self.store().ok_or_else(OpError::stopping)?;
         ops::shares::offer(&self.0.ops, &store, file, key, false).await
+    }
+
+    /// Notes that a client of the proxy asks for a range of `request`, and returns whether it should go past the cluster.
+    #[dfnode_base::compiled_once]
+    pub async fn is_sparse(&self, mut request: Fetch, asked: AskedRange) -> bool {
+        self.0.ops.host_local.localise(&mut request).await;
+        self.0.ops.is_sparse(&request, asked).await
     }
 
     /// The task of a URL, as a download would name it.

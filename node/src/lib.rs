@@ -4,6 +4,7 @@ pub mod checkup;
 pub mod config;
 pub mod control;
 mod counters;
+mod detours;
 mod driver;
 mod exports;
 mod faults;
@@ -29,6 +30,7 @@ mod proofs;
 mod removals;
 mod replica;
 mod settings;
+mod sparse;
 mod start_error;
 #[doc(hidden)]
 pub mod traces;

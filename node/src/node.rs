@@ -203,6 +203,7 @@ impl Node {
             ),
             settings: settings.subscribe(),
             store: Arc::downgrade(&store),
+            range_readers: crate::sparse::RangeReaders::default(),
             silent: ops::Silent::default(),
             notes: Arc::new(Book::new(
                 &config.data,

@@ -88,6 +88,8 @@ pub(crate) enum Bypass {
     ResponseOverride,
     NoKey,
     Short,
+    /// The client skips through a file, and no member has its range. Sharing would cost more, so this is no loss.
+    Sparse,
     HubPath,
     Xet,
 }
@@ -102,6 +104,7 @@ impl Bypass {
             Self::NoContent | Self::Package | Self::UnlistedStore => return ("no-content", None),
             Self::Refused => return ("refused", None),
             Self::FromNode => return ("from-node", None),
+            Self::Sparse => return ("sparse", None),
             Self::Write => return ("write", None),
             Self::CustomerKey => (
                 "customer-key",
@@ -203,6 +206,10 @@ impl Bypass {
             Some("the node runs without --packages")
         } else if matches!(self, Self::UnlistedStore) {
             Some("this is an S3 store that no --store of the node names")
+        } else if matches!(self, Self::Sparse) {
+            Some(
+                "the client reads scattered ranges that no host has; preheat the file to share them",
+            )
         } else {
             self.words().1
         }

@@ -11,7 +11,7 @@ use dfnode_api::principal::Principal;
 use dfnode_gossip::{EventKind, Member, Now, PeerId, PublishError, Subject};
 use dfnode_store::outside::{HashedFile, OfferError};
 use dfnode_store::version_id;
-use dfnode_tracker::{TaskId, VersionId};
+use dfnode_tracker::{Detour, TaskId, VersionId};
 use dfnode_transport::Transport;
 use tokio::sync::oneshot;
 
@@ -20,6 +20,7 @@ use super::{DownloadJob, Driver, compat};
 use crate::Warning;
 use crate::checkup::ClusterView;
 use crate::replica::Replica;
+use crate::sparse::Supply;
 
 /// A request from a local caller to the loop.
 pub(crate) enum Command {
@@ -27,6 +28,10 @@ pub(crate) enum Command {
     Get(DownloadJob),
     /// Ask for the first read of a file.
     Claim(Box<ClaimRequest>),
+    /// Say what is known of a file's copies, once the node has found its cluster.
+    Supply(TaskId, oneshot::Sender<Option<Supply>>),
+    /// Say whether a slow download may read the source.
+    Detour(Detour, oneshot::Sender<bool>),
     /// Report the node's status.
     Status(oneshot::Sender<Status>),
     /// List the node's current problems.
@@ -96,6 +101,11 @@ impl Driver {
                     .handle_get(now, &mut self.machines, &mut self.tasks, job);
             }
             Command::Claim(claim) => self.callers.handle_claim(now, &mut self.machines, *claim),
+            Command::Supply(task, reply) => drop(reply.send(self.supply(now, task))),
+            Command::Detour(_, reply) if reply.is_closed() => {}
+            Command::Detour(detour, reply) => {
+                let _ = reply.send(self.machines.tracker.allow_detour(now, detour));
+            }
             Command::Status(reply) => drop(reply.send(views.status(now))),
             Command::Warnings(reply) => {
                 drop(reply.send(self.mesh.warnings(&self.inputs.discovery)));
@@ -151,6 +161,16 @@ impl Driver {
                 drop(reply.send(self.remove(now, who, &request)));
             }
         }
+    }
+
+    fn supply(&mut self, now: Now, task: TaskId) -> Option<Supply> {
+        let (tracker, gossip) = (&mut self.machines.tracker, self.mesh.gossip());
+        let coordinator = tracker.remote_coordinator(now, &task);
+        self.mesh.is_ready().then(|| Supply {
+            ranges: tracker.supply(&task),
+            coordinator: coordinator.and_then(|peer| gossip.member(&peer).cloned()),
+            has_peers: gossip.members().next().is_some(),
+        })
     }
 
     /// The task that a caller names.

@@ -70,15 +70,18 @@ pub(super) enum Bypass {
     Inconsistent,
     /// No coordinator answers.
     NoCoordinator,
+    /// The caller skips through a file, and no member has its range.
+    Sparse,
 }
 
 impl Bypass {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::SourceOnly,
         Self::NoSpace,
         Self::Unshareable,
         Self::Inconsistent,
         Self::NoCoordinator,
+        Self::Sparse,
     ];
 
     pub(super) const fn label(self) -> &'static str {
@@ -88,6 +91,7 @@ impl Bypass {
             Self::Unshareable => "unshareable",
             Self::Inconsistent => "inconsistent",
             Self::NoCoordinator => "no-coordinator",
+            Self::Sparse => "sparse",
         }
     }
 

@@ -23,6 +23,7 @@ use crate::news::News;
 use crate::observer::Observer;
 use crate::removals::Removals;
 use crate::settings::Settings;
+use crate::sparse::RangeReaders;
 use crate::traces::Traces;
 
 /// Lists the program's problems, in the words that a principal may see.
@@ -42,6 +43,7 @@ pub(crate) struct Operations {
     pub(crate) removals: Arc<Removals>,
     pub(crate) notes: Arc<Book>,
     pub(crate) store: std::sync::Weak<dfnode_store::Store>,
+    pub(crate) range_readers: RangeReaders,
     pub(crate) silent: super::Silent,
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,

@@ -12,6 +12,7 @@ mod layers;
 mod local;
 mod notes;
 mod operation;
+mod ranges;
 mod reasons;
 mod removal;
 #[doc(hidden)]
@@ -19,6 +20,7 @@ pub mod row;
 pub(crate) mod shares;
 mod table;
 
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 pub use self::cluster::{HostReply, Survey};
@@ -44,6 +46,7 @@ pub use self::notes::Sought;
 use self::notes::{FindFiles, FindNotes, KeepNotes, SentNote};
 pub(crate) use self::notes::{Silent, Topic};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
+use self::ranges::FindRanges;
 #[doc(hidden)]
 pub use self::reasons::{ShowReason, ShowUpstreamHub};
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
@@ -89,6 +92,7 @@ crate::operations! {
         "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
         "keep-notes":        KeepNotes        => (),                                  Member, notes::keep_here;
         "find-files":        FindFiles        => Vec<usize>,                          Member, notes::files_here;
+        "find-ranges":       FindRanges       => Vec<Range<u64>>,                     Member, ranges::find_here;
         "trace-uploads":     TraceUploads     => (),                                  Member, traces::answer;
     }
     pages::page {
@@ -184,6 +188,7 @@ mod tests {
                 "find-notes",
                 "keep-notes",
                 "find-files",
+                "find-ranges",
                 "trace-uploads"
             ]
         );

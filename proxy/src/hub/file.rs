@@ -13,15 +13,15 @@ use dfnode_api::stand_in::Witness;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_content::catalogue::notes::{Notes, is_of_nothing};
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
-use dfnode_content::upstream::{body, set};
+use dfnode_content::upstream::{body, head, set};
 use dfnode_http::{Body, Wait};
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::hooks::Observer as _;
 use dfnode_source::hubs::{DigestKind, Expected, File, Hub, Mismatch, Place, Question, is_hash};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
-    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, RANGE,
-    USER_AGENT, WARNING,
+    ACCEPT, ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
+    RANGE, USER_AGENT, WARNING,
 };
 use hyper::{Method, Request, Response};
 use tokio::time::Instant;
@@ -35,6 +35,7 @@ use crate::bypass::{Bypass, check_for_content};
 use crate::serve::download::{OpenError, Whole, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
+use crate::serve::sparse;
 use crate::shared::ProxyContext;
 use crate::tools::Site;
 
@@ -62,6 +63,20 @@ pub(super) async fn serve(
         Credential::of(headers, shared.registries.authorizations.hash_key()),
         key_of(&[fetch.url.as_str()]),
     );
+    let range = (!is_head && wanted != RequestedRange::All).then_some(Ranged {
+        shared,
+        site,
+        place,
+        request: &request,
+        fetch: &fetch,
+        wanted,
+    });
+    if let Some(range) = &range
+        && let Some(file) = shared.hubs.described.get(&key)
+        && let Some(answer) = range.pass_if_sparse(&file, false).await
+    {
+        return Ok(answer);
+    }
     // A client's later ranges get the branch's current commit, so its first range must not use the commit of an earlier
     // HEAD.
     let is_one_of_many = headers
@@ -89,6 +104,16 @@ pub(super) async fn serve(
         Catalogue::of(&shared.node)
             .pinned(None, place.revision.clone(), pinned)
             .await;
+    }
+    if witness == Witness::Hub {
+        if site.hub == Hub::HuggingFace {
+            shared.hubs.described.insert(key, file.clone());
+        }
+        if let Some(range) = range
+            && let Some(answer) = range.pass_if_sparse(&file, true).await
+        {
+            return Ok(answer);
+        }
     }
     *described = pinned.filter(|_| !is_head);
     let about = headers_of(site, &file, witness).ok_or(Bypass::Response)?;
@@ -206,6 +231,58 @@ fn headers_of(site: &Site, file: &File, witness: Witness) -> Option<HeaderMap> {
         headers.insert(WARNING, STAND_IN);
     }
     Some(headers)
+}
+
+/// A GET of a range.
+struct Ranged<'a> {
+    shared: &'a ProxyContext,
+    site: &'a Site,
+    place: &'a Place,
+    request: &'a Request<()>,
+    fetch: &'a Fetch,
+    wanted: RequestedRange,
+}
+
+impl Ranged<'_> {
+    /// Responds from the hub to a sparse reader of a file in LFS. The hub judges that request, so `file` need not be
+    /// fresh if the hub names the same commit again.
+    async fn pass_if_sparse(&self, file: &File, is_fresh: bool) -> Option<Response<Body>> {
+        let (shared, hooks) = (self.shared, self.shared.node.hooks());
+        let length = file.length.filter(|_| file.kind() == DigestKind::Sha256)?;
+        let asked = sparse::asked(shared, self.wanted, Some(length))?;
+        let range = asked.bytes.clone();
+        let pinned = self.fetch.clone().pinned_to(self.place, file).ok()?;
+        hooks.policy().check_request(&pinned).ok()?;
+        if !hooks.is_sparse(pinned, asked).await {
+            return None;
+        }
+        let mut request = head(self.request);
+        // With this header the hub describes a file of Xet instead of sending it.
+        request.headers_mut().remove(ACCEPT);
+        let revision = if is_fresh {
+            &file.revision
+        } else {
+            &self.place.revision
+        };
+        let url = self.place.at(revision, &self.place.path).served_at().ok()?;
+        *request.uri_mut() = url[Position::BeforePath..].parse().ok()?;
+        let got = sparse::read(shared, &self.site.origin, &request, &range, length).await?;
+        let of_hub = got
+            .first_redirect
+            .as_deref()
+            .unwrap_or_else(|| got.answer.headers());
+        if !is_fresh && of_hub.get(COMMIT)? != file.revision.as_str() {
+            return None;
+        }
+        let about = headers_of(self.site, file, Witness::Hub)?;
+        Some(sparse::respond(
+            shared,
+            got.answer.into_body(),
+            about,
+            &range,
+            length,
+        ))
+    }
 }
 
 /// A file that the client may read.

@@ -35,6 +35,8 @@ pub(super) fn repository_key(place: &Place) -> Key {
 pub(crate) struct Hubs {
     /// The files that a HEAD was answered for. Each authorizes one GET.
     pub(super) announced: Recent<(Credential, Key), (File, Witness)>,
+    /// What the hub last said of each file, for sparse readers. An entry authorizes nothing.
+    pub(super) described: Recent<(Credential, Key), File>,
     /// When the listing of each repository was last relayed.
     pub(super) listed: Recent<Key, Instant>,
     /// The files in git whose response has broken off after unchecked bytes.
@@ -79,6 +81,7 @@ impl Default for Hubs {
     fn default() -> Self {
         Self {
             announced: Recent::new(AUTHORIZATION_TTL),
+            described: Recent::new(AUTHORIZATION_TTL),
             listed: Recent::new(LISTING_TTL),
             broken_off: Recent::new(RESUMPTION_TIME),
             abandoned: Arc::new(Semaphore::new(MAX_ABANDONED)),

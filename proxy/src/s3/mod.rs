@@ -33,7 +33,7 @@ use crate::bypass::Bypass;
 use crate::origin::Origin;
 use crate::serve::download::{Whole, open_within, part};
 use crate::serve::failover::Validator;
-use crate::serve::relay;
+use crate::serve::{relay, sparse};
 use crate::shared::ProxyContext;
 use crate::usage::Account;
 
@@ -88,6 +88,7 @@ impl Client<'_> {
             Some(fetch) => fetch,
             None => self.with_client_signature()?,
         };
+        sparse::check(shared, self.read.wanted, || fetch.clone()).await?;
         let asked = Instant::now();
         let grant = match Box::pin(authorize::check(&self)).await? {
             Verdict::Granted(grant) => grant,

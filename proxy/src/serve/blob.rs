@@ -18,13 +18,12 @@ use dfnode_content::registry::authorization_cache::Key;
 use dfnode_content::registry::authorize::{self, Verdict};
 use dfnode_content::registry::question::DIGEST;
 use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
-use dfnode_content::upstream::{body, head, redirect, set, url_of};
-use dfnode_http::{Body, Wait, copy};
+use dfnode_content::upstream::{body, head, set, url_of};
+use dfnode_http::{Body, Wait};
 use dfnode_node::get::{GetRequest, SourcePolicy};
-use dfnode_node::source::{Held, held};
+use dfnode_tracker::{Layout, MIN_BLOCK_BYTES};
 use hyper::header::{
-    ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LOCATION,
-    RANGE, USER_AGENT,
+    ACCEPT, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LOCATION, USER_AGENT,
 };
 use hyper::{Request, Response};
 use tokio::time::Instant;
@@ -35,7 +34,7 @@ use crate::origin::Origin;
 use crate::serve::download::{Whole, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
-use crate::serve::{checked_blob, multipart, relay};
+use crate::serve::{checked_blob, multipart, relay, sparse};
 use crate::shared::ProxyContext;
 
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
@@ -110,6 +109,11 @@ pub(crate) async fn serve(
         delay: asked.elapsed(),
         length,
     };
+    if let ([only], false) = (&wanted[..], wants_location)
+        && let Some(answer) = blob.pass_if_sparse(*only).await
+    {
+        return Ok(answer);
+    }
     let within = wanted.iter().filter_map(|wanted| wanted.within(length));
     let ranges: Vec<_> = within.map(|(first, end)| first..end).collect();
     let mut answer = match (&wanted[..], &ranges[..]) {
@@ -201,21 +205,35 @@ impl Blob {
 
     /// Reads a range from the registry alone.
     pub(crate) async fn read_upstream(&self, range: &Range<u64>) -> Option<Body> {
-        let (mut request, last) = (copy(&self.request), range.end - 1);
-        let asked = format!("bytes={}-{last}", range.start);
-        set(request.headers_mut(), RANGE, asked);
-        set(
-            request.headers_mut(),
-            ACCEPT_ENCODING,
-            "identity".to_owned(),
+        let got = sparse::read(
+            &self.shared,
+            &self.origin,
+            &self.request,
+            range,
+            self.length,
         );
-        let answer = redirect::send(&self.shared.client, &self.origin, request).await;
-        let answer = answer.ok()?.answer;
-        let expected = Held::Part {
-            first: range.start,
-            last,
-            total: Some(self.length),
-        };
-        (held(answer.status(), answer.headers()) == expected).then(|| answer.into_body())
+        Some(got.await?.answer.into_body())
+    }
+
+    /// Responds from the registry to a sparse reader on a host without peers. In a cluster, the other hosts of a lazy image
+    /// want the same ranges. The smallest blocks waste too little to go without the cache.
+    async fn pass_if_sparse(&self, wanted: RequestedRange) -> Option<Response<Body>> {
+        let (shared, length) = (&self.shared, self.length);
+        let mut asked = sparse::asked(shared, wanted, Some(length))?;
+        asked.is_popular = true;
+        let (range, hooks) = (asked.bytes.clone(), shared.node.hooks());
+        if Layout::of_length(length)?.block_bytes() == MIN_BLOCK_BYTES
+            || !hooks.is_sparse(self.get.clone().into(), asked).await
+        {
+            return None;
+        }
+        let body = self.read_upstream(&range).await?;
+        Some(sparse::respond(
+            shared,
+            body,
+            self.headers(),
+            &range,
+            length,
+        ))
     }
 }

@@ -36,7 +36,7 @@ use crate::serve::download::{Whole, open, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::first_request::FirstRequest;
 use crate::serve::range::RequestedRange;
-use crate::serve::relay;
+use crate::serve::{relay, sparse};
 use crate::shared::ProxyContext;
 
 /// Content headers copied from the upstream's response.
@@ -77,9 +77,7 @@ pub(crate) async fn serve_or_redirect(
     origin: &Origin,
     request: &Request<()>,
 ) -> Result<Response<Body>, Bypass> {
-    let wanted = RequestedRange::of(request.headers());
-    let wanted = wanted.filter(|wanted| !matches!(wanted, RequestedRange::Last(_)));
-    let wanted = wanted.ok_or(Bypass::Range)?;
+    let wanted = RequestedRange::of(request.headers()).ok_or(Bypass::Range)?;
     check_for_content(request.headers())?;
     if !is_plain(request.headers()) {
         return Err(Bypass::Header);
@@ -87,6 +85,8 @@ pub(crate) async fn serve_or_redirect(
     let url = url_of(origin, request).ok_or(Bypass::OtherTarget)?;
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
+    sparse::check(shared, wanted, || get.clone().into()).await?;
+    let wanted = wanted.without_suffix(None).ok_or(Bypass::Range)?;
     let is_private = has_login(&get.url, request.headers());
     let FirstRequest {
         asked,
@@ -153,7 +153,7 @@ pub(crate) async fn serve_or_redirect(
         // A node that is not ready can take over later only if the version is already identified. A length that equals
         // that of the first request's range may be only the range's.
         let told = told.filter(|told| ![1, MAX_SMALL_FILE_BYTES].contains(told));
-        told.zip(seen.map(Some))
+        told.zip(seen.or_else(|| named.filter(|_| !is_private)).map(Some))
     };
     let Some((length, version)) = known else {
         shared.stats.fallbacks.add(1);

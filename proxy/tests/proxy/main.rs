@@ -16,6 +16,7 @@ mod outages;
 mod packages;
 mod passing;
 mod pulls;
+mod ranges;
 mod registry;
 mod scripted;
 mod small_files;

@@ -76,7 +76,7 @@ async fn a_refusal_answers_only_a_like_request() {
     let headers = [
         ("accept-encoding", "identity", 1),
         ("accept-encoding", "gzip", 2),
-        ("range", "bytes=5-9", 2),
+        ("range", "bytes=5-", 2),
     ];
     for (name, value, requests) in headers {
         let before = registry.counts().requests.load(SeqCst);

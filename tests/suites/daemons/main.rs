@@ -24,6 +24,7 @@ mod outages;
 mod pins;
 mod preheat;
 mod problems;
+mod ranges;
 mod record;
 mod removal;
 mod restarts;

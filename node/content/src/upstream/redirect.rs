@@ -2,7 +2,7 @@
 
 use dfnode_http::origin::Origin;
 use dfnode_http::{Body, RedirectChain, RedirectPolicy, Wait, copy};
-use hyper::header::HOST;
+use hyper::header::{HOST, HeaderMap};
 use hyper::{Request, Response, Uri};
 use tokio::select;
 use tracing::debug;
@@ -16,6 +16,8 @@ pub struct FinalResponse {
     pub answer: Response<Body>,
     /// Whether a redirect was followed.
     pub was_redirected: bool,
+    /// The headers of the first redirect that was followed.
+    pub first_redirect: Option<Box<HeaderMap>>,
     /// Whether it is a redirect to a host that is down.
     pub(crate) leads_to_outage: bool,
 }
@@ -26,6 +28,7 @@ impl FinalResponse {
         Self {
             answer,
             was_redirected: false,
+            first_redirect: None,
             leads_to_outage: false,
         }
     }
@@ -69,7 +72,12 @@ pub(crate) async fn follow(
             }
         };
         match answered {
-            Ok(answer) => (last.answer, last.was_redirected) = (answer, true),
+            Ok(answer) => {
+                let (redirect, _) = std::mem::replace(&mut last.answer, answer).into_parts();
+                last.first_redirect
+                    .get_or_insert_with(|| Box::new(redirect.headers));
+                last.was_redirected = true;
+            }
             Err(error) => {
                 debug!(host = %origin.authority, %error, "cannot follow a redirect");
                 last.leads_to_outage = error.is_outage();

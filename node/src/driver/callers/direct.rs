@@ -1,6 +1,7 @@
 //! Direct downloads, which read from the source and bypass both peers and the cache.
 
 use dfnode_api::get::{GetError, GetEvent, GetSummary};
+use dfnode_api::wanted::part_of;
 use dfnode_base::ambient;
 use dfnode_base::backoff::Backoff;
 use dfnode_base::limits::{ByteRate, Limiter};
@@ -10,7 +11,9 @@ use dfnode_store::{Returns, SpaceWatch};
 use dfnode_tracker::source_retries::{
     INITIAL_BACKOFF, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
 };
-use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
+use dfnode_tracker::{
+    Digest, Extent, MAX_SMALL_FILE_BYTES, Meta, SourceFailure, SourceHead, TaskId,
+};
 use tokio::time::{Instant, sleep};
 
 use super::job::DownloadJob;
@@ -156,12 +159,27 @@ impl Direct<'_> {
         !self.is_plain && !self.to.context.source.has_plain_get_failed(&request)
     }
 
+    /// The last byte of the caller's range, if that lies so far into the file that it gets a request of its own.
+    fn end_of_far_range(&self) -> Option<u64> {
+        let (first, last) = part_of(self.to.request)?;
+        (first >= MAX_SMALL_FILE_BYTES).then(|| last.unwrap_or(u64::MAX))
+    }
+
+    fn new_read(&self) -> ResumableRead {
+        let mut request = self
+            .to
+            .request
+            .for_source(Extent::Probe, self.limits.clone());
+        request.set_plain(self.is_plain);
+        if let Some(last) = self.end_of_far_range() {
+            request.limit_exactly(last);
+        }
+        ResumableRead::new(&self.to.context.source, request, RETRIES)
+    }
+
     /// Reads one version, with retries. The outer error ends the download; the inner one is the source's.
     async fn read(&mut self) -> Result<Result<(), SourceFailure>, Stop> {
-        let limits = self.limits.clone();
-        let mut request = self.to.request.for_source(Extent::Probe, limits);
-        request.set_plain(self.is_plain);
-        let mut read = ResumableRead::new(&self.to.context.source, request, RETRIES);
+        let mut read = self.new_read();
         let wait = self.to.sender.wait_reason();
         loop {
             match read.next().await {
@@ -236,6 +254,11 @@ impl Direct<'_> {
         self.named = Instant::now();
         let sink = self.to.sink().await?;
         let stream = self.to.start(meta.clone(), self.to.request.range, sink)?;
+        let can_skip = meta.ranges && !meta.single && meta.layout.length().is_some();
+        if can_skip && self.end_of_far_range().is_some() && !stream.wanted().is_empty() {
+            // The same read would pause after a response that brought so little.
+            *read = self.new_read();
+        }
         read.want(meta, stream.wanted());
         self.stream = Some(stream);
         Ok(())

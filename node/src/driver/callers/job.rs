@@ -13,6 +13,8 @@ use crate::driver::context::DriverContext;
 #[derive(Clone)]
 pub(crate) struct DownloadJob {
     pub(crate) caller: Caller,
+    /// Whether its range goes past the cluster.
+    pub(crate) is_sparse: bool,
     pub(crate) request: Arc<Fetch>,
     pub(crate) sender: Arc<DownloadSender>,
 }

@@ -126,10 +126,14 @@ impl Callers {
         if earlier.is_some() {
             job.sender.set_file_task(asked_for);
         }
-        if job.request.source == SourcePolicy::Only {
+        if job.is_sparse || job.request.source == SourcePolicy::Only {
             return Stage::Direct {
                 caller,
-                why: Bypass::SourceOnly,
+                why: if job.is_sparse {
+                    Bypass::Sparse
+                } else {
+                    Bypass::SourceOnly
+                },
                 may_return: false,
             };
         }
@@ -166,7 +170,7 @@ impl Callers {
             task,
             &clip(&had, &wanted(request.range, None)),
         );
-        let seen = just_seen(request);
+        let seen = just_seen(request, machines.tracker.stretch(now));
         if let Some((version, _)) = seen {
             machines.access.authorize(now, caller, version);
         }
