@@ -60,6 +60,13 @@ impl Store {
         Ok(())
     }
 
+    /// Wakes the writers only after `work`, so that adjacent blocks that it puts share one write. It must not wait.
+    #[doc(hidden)]
+    pub fn gather_writes<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _gathering = self.inner().queue.gather();
+        work()
+    }
+
     /// Stores a partial block, so that a later read of the source can resume after it, even following a crash.
     ///
     /// `bytes` start at the beginning of the block and replace any earlier partial data. They need no extra space, and

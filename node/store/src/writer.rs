@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::ErrorKind;
-use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use dfnode_base::simulated;
 use dfnode_tracker::BlockIndex;
 use tokio::sync::{oneshot, watch};
 
-use super::entry::{Entry, Stamp, Written};
+use super::entry::{BlockLocation, Entry, Stamp, Written};
 use super::inner::Inner;
 use super::progress::WriteFailure;
 
@@ -32,7 +31,7 @@ impl Job {
 
 /// The part of a block to write.
 pub(super) enum Part {
-    /// All of it; the entry has the bytes.
+    /// All of it; the entry has the bytes. Pending blocks that follow it share its write.
     Whole,
     /// Nothing; the block is only hashed for the file's digest, which any number of threads can do at once.
     Subtrees,
@@ -60,6 +59,8 @@ struct State {
     /// Generations of the files being written. The kernel serializes writes to one file, so a second thread would only
     /// contend for its lock.
     busy: BTreeSet<u64>,
+    /// While jobs are [gathered](WriteQueue::gather), the number of writers to wake afterwards.
+    to_wake: Option<usize>,
     next: u64,
     stop: bool,
 }
@@ -90,6 +91,7 @@ impl WriteQueue {
             jobs: VecDeque::new(),
             in_flight: BTreeSet::new(),
             busy: BTreeSet::new(),
+            to_wake: None,
             next: 0,
             stop: false,
         };
@@ -118,10 +120,18 @@ impl WriteQueue {
                 .is_none_or(|it| !state.ends_with(it) && !state.busy.contains(&it));
             state.jobs.push_back((ticket, job));
         }
-        drop(state);
-        if needs_writer {
+        if let Some(to_wake) = &mut state.to_wake {
+            *to_wake += usize::from(needs_writer);
+        } else if needs_writer {
+            drop(state);
             self.wake.notify_one();
         }
+    }
+
+    /// Wakes no writer until the result is dropped.
+    pub(super) fn gather(&self) -> Gathering<'_> {
+        self.lock().to_wake.get_or_insert(0);
+        Gathering(self)
     }
 
     /// Whether blocks of this file wait for its writer, so that another thread has time to hash a new one.
@@ -190,17 +200,28 @@ impl WriteQueue {
     }
 }
 
+/// See [`WriteQueue::gather`].
+pub(super) struct Gathering<'a>(&'a WriteQueue);
+
+impl Drop for Gathering<'_> {
+    fn drop(&mut self) {
+        let to_wake = self.0.lock().to_wake.take();
+        match to_wake {
+            None | Some(0) => {}
+            Some(1) => self.0.wake.notify_one(),
+            Some(_) => self.0.wake.notify_all(),
+        }
+    }
+}
+
 /// Writes until the queue is stopped and empty. One of several threads.
 pub(super) fn run(inner: &Inner) {
     while let Some((ticket, job)) = inner.queue.take() {
-        // Check first, because our write would mask an external modification. The write reports any I/O error.
-        if job.generation().is_some() {
-            let _ = job.entry.check(Clock::now());
-        }
         match job.part {
             Part::Subtrees => job.entry.hash_subtrees(job.block),
             Part::Whole => write(inner, &job),
             Part::Beginning { ref bytes, .. } => {
+                check_before_write(&job.entry);
                 if job.entry.write_begun(job.block, bytes) {
                     inner.committer.touch(&job.entry, bytes.len() as u64);
                 }
@@ -210,8 +231,14 @@ pub(super) fn run(inner: &Inner) {
     }
 }
 
+/// Looks for an external modification, which the write would mask. The write reports any I/O error.
+fn check_before_write(entry: &Entry) {
+    let _ = entry.check(Clock::now());
+}
+
 fn write(inner: &Inner, job: &Job) {
-    if job.entry.awaits_draft() {
+    let is_pending = matches!(job.entry.locate(job.block), BlockLocation::Memory(_));
+    if !is_pending || job.entry.awaits_draft() {
         return;
     }
     job.entry.hash_subtrees(job.block);
@@ -219,26 +246,33 @@ fn write(inner: &Inner, job: &Job) {
         return inner.written(&job.entry, count);
     }
     inner.reserve_late(&job.entry, job.block);
-    while let Some((bytes, offset)) = job.entry.begin_write(job.block) {
+    check_before_write(&job.entry);
+    while let Some(run) = job.entry.begin_write(job.block) {
         let outcome = job.entry.file().and_then(|file| {
-            simulated::check_write(bytes.len())?;
-            file.write_all_at(&bytes, offset)?;
+            simulated::check_write(run.bytes)?;
+            run.write_to(&file)?;
             Stamp::of(&file)
         });
         let stamp = outcome.as_ref().ok().copied();
-        let written = job
-            .entry
-            .end_write_if(job.block, &bytes, stamp.is_some(), stamp);
-        let outcome = outcome.map(drop);
-        match (outcome, written) {
-            (Ok(()), Written::Done(count)) => {
-                inner.written(&job.entry, count);
-                return;
+        let (mut done, mut is_left) = (0, false);
+        for (block, bytes) in &run.blocks {
+            match job
+                .entry
+                .end_write_if(*block, bytes, stamp.is_some(), stamp)
+            {
+                Written::Done(count) => done += count,
+                Written::Again => is_left = true,
+                Written::Dropped => {}
             }
-            (Err(error), Written::Again) if is_full(error.kind()) && inner.evict_one() => {}
-            (Ok(()), Written::Again) => {}
-            (_, Written::Dropped) => return,
-            (Err(error), Written::Done(_) | Written::Again) => {
+        }
+        if done > 0 {
+            inner.written(&job.entry, done);
+        }
+        match outcome {
+            _ if !is_left => return,
+            Ok(_) => {}
+            Err(error) if is_full(error.kind()) && inner.evict_one() => {}
+            Err(error) => {
                 let is_no_room = is_full(error.kind()) || error.kind() == ErrorKind::FileTooLarge;
                 let failure = if is_no_room {
                     WriteFailure::NoSpace

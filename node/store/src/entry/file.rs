@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dfnode_tracker::BlockIndex;
 use tracing::warn;
 
+use super::run::Run;
 use super::{Entry, Opening, Stage, Stamp, Written};
 use crate::error::ReadError;
 use crate::files::{is_disk_fault, is_unusable, read_range};
@@ -138,15 +139,17 @@ impl Entry {
         }
     }
 
-    /// Claims a pending block and returns its bytes and offset, unless another thread is writing it.
-    pub(crate) fn begin_write(&self, block: BlockIndex) -> Option<(Bytes, u64)> {
+    /// Claims the run of pending blocks that begins at `block`, unless another thread is writing it.
+    pub(crate) fn begin_write(&self, block: BlockIndex) -> Option<Run> {
         let mut state = self.lock();
-        let bytes = state.pending.get(&block)?.clone();
-        let offset = state.meta.layout.range_of(block).start;
-        state.writing.insert(block).then_some((bytes, offset))
+        let run = state.run_from(block)?;
+        state
+            .writing
+            .extend(run.blocks.iter().map(|(block, _)| *block));
+        Some(run)
     }
 
-    /// Records the outcome of a write started with [`begin_write`](Self::begin_write).
+    /// Records the outcome for one block of a write started with [`begin_write`](Self::begin_write).
     pub(crate) fn end_write_if(
         &self,
         block: BlockIndex,

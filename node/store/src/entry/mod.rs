@@ -11,6 +11,7 @@ mod fresh;
 mod moved;
 mod outside;
 mod packed;
+mod run;
 mod snapshot;
 mod subtrees;
 mod twins;

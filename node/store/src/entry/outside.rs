@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -359,20 +359,18 @@ impl Entry {
         });
     }
 
-    /// Writes a pending block into the draft, and returns its length. With `None` it is still pending. Blocking; the
-    /// caller must be the task's only writer.
-    pub(crate) fn write_outside(&self, block: BlockIndex) -> Option<u64> {
-        let (file, bytes, offset) = {
+    /// Writes the run of pending blocks that begins at `first` into the draft, and returns its length. With `None` they
+    /// are still pending. Blocking; the caller must be the task's only writer.
+    pub(crate) fn write_outside(&self, first: BlockIndex) -> Option<u64> {
+        let (file, run) = {
             let state = self.lock();
-            let outside = state.outside.as_ref().filter(|it| it.is_placing())?;
-            outside.digests.get(&block)?;
-            let (bytes, range) = (
-                state.pending.get(&block)?,
-                state.meta.layout.range_of(block),
-            );
-            (Arc::clone(outside.file()), bytes.clone(), range.start)
+            let outside = state
+                .outside
+                .as_ref()
+                .filter(|_| state.is_for_draft(first))?;
+            (Arc::clone(outside.file()), state.run_from(first)?)
         };
-        let written = file.write_all_at(&bytes, offset);
+        let written = run.write_to(&file);
         let state = &mut *self.lock();
         let is_open = |it: &&mut Box<Outside>| it.is_placing() && Arc::ptr_eq(it.file(), &file);
         let outside = state.outside.as_mut().filter(is_open)?;
@@ -381,14 +379,18 @@ impl Entry {
             outside.seal(Some(Fallback::Unsuitable));
             return None;
         }
-        if state.pending.get(&block)?.as_ptr() != bytes.as_ptr() {
-            return None;
+        for (block, bytes) in &run.blocks {
+            if state.pending.get(block)?.as_ptr() != bytes.as_ptr() {
+                return None;
+            }
         }
-        state.pending.remove(&block);
-        outside.blocks.insert(block);
-        outside.placed.insert(block);
+        for (block, _) in run.blocks {
+            state.pending.remove(&block);
+            outside.blocks.insert(block);
+            outside.placed.insert(block);
+        }
         self.progress.change(|_| true);
-        Some(bytes.len() as u64)
+        Some(run.bytes as u64)
     }
 
     /// Drops an outside block that failed verification. Returns whether the task now lacks it.

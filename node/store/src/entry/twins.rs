@@ -13,6 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_base::disk::read_resident;
 use dfnode_tracker::{BlockDigest, BlockIndex};
 use tracing::warn;
 
@@ -21,6 +22,8 @@ use super::outside::{Look, MAX_TWINS, OutsideFile};
 use crate::files::{current_path, read_range};
 
 const WRITE_BY_OTHERS: u32 = 0o022;
+/// Hashing a longer block would hold up the other tasks of its thread.
+const MAX_AT_ONCE_BYTES: u64 = 1024 * 1024;
 
 impl Entry {
     pub(crate) fn outside_files(&self) -> Vec<OutsideFile> {
@@ -114,6 +117,25 @@ impl Entry {
             });
         }
         due
+    }
+
+    /// Reads a short outside block, if it is in the page cache and matches its digest.
+    pub(super) fn read_outside_at_once(&self, block: BlockIndex) -> Option<Bytes> {
+        let (file, digest, range) = {
+            let state = self.lock();
+            let outside = state.outside.as_ref().filter(|it| it.holds(block))?;
+            let intact = outside.files.iter().find(|it| !it.is_changed)?;
+            let range = state.meta.layout.range_of(block);
+            (
+                Arc::clone(&intact.file),
+                *outside.digests.get(&block)?,
+                range,
+            )
+        };
+        if range.end - range.start > MAX_AT_ONCE_BYTES {
+            return None;
+        }
+        read_resident(&file, &range).filter(|bytes| BlockDigest::of(bytes) == digest)
     }
 
     /// Reads an outside block from a file in which it matches its digest. Blocking.

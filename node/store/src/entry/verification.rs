@@ -238,7 +238,7 @@ impl Entry {
         verification.round += 1;
     }
 
-    /// Reads a block if that needs neither the disk nor hashing.
+    /// Reads a block if that needs neither the disk nor the index.
     pub(crate) fn read_at_once(&self, block: BlockIndex, now: Now) -> Option<Bytes> {
         let round = self.round();
         let BlockLocation::File {
@@ -247,7 +247,7 @@ impl Entry {
             ..
         } = self.locate(block)
         else {
-            return None;
+            return self.read_outside_at_once(block);
         };
         let file = self.lock().file.clone()?;
         let bytes = read_resident(&file, &range)?;

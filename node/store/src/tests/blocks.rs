@@ -26,6 +26,29 @@ async fn blocks_are_readable_before_and_after_writing() {
 }
 
 #[tokio::test]
+async fn only_adjacent_blocks_share_a_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, meta) = (open(folder.path()).store, meta(None, "\"a\""));
+    store
+        .reserve(task(1), &meta, About::default())
+        .await
+        .unwrap();
+    let entry = store.inner().entry(task(1)).unwrap();
+    for block in [0, 1, 3, 4, 5, 6, 7, 8, 9] {
+        let mut bytes = content(1, &meta.layout, block);
+        if block == 4 {
+            bytes.truncate(10);
+        }
+        entry.put(BlockIndex(block), bytes, None).unwrap();
+    }
+    let run = |first| Some(entry.begin_write(BlockIndex(first))?.blocks.len());
+    assert_eq!(
+        [0, 1, 2, 3, 5].map(run),
+        [Some(2), None, None, Some(2), Some(4)]
+    );
+}
+
+#[tokio::test]
 async fn a_restarted_version_drops_the_older_bytes() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;

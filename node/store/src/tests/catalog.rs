@@ -128,8 +128,9 @@ fn change(entry: &Entry, data: &Data) {
             }
         }
         Data::Write { block } => {
-            if let Some((bytes, _)) = entry.begin_write(BlockIndex(block)) {
-                entry.end_write_if(BlockIndex(block), &bytes, true, None);
+            let run = entry.begin_write(BlockIndex(block));
+            for (block, bytes) in run.into_iter().flat_map(|run| run.blocks) {
+                entry.end_write_if(block, &bytes, true, None);
             }
         }
         Data::Discard { block } => drop(entry.discard(BlockIndex(block))),
