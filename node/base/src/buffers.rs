@@ -31,8 +31,8 @@ impl Buffer {
     /// Takes a spare buffer, or allocates one.
     pub fn new(length: usize) -> Self {
         let padded = length + ALIGNMENT - 1;
-        let spare = pool().take(padded);
-        let memory = spare.unwrap_or_else(|| vec![0; padded]);
+        let spare = (padded > MIN_BLOCK_BYTES as usize / 2).then(|| pool().take(padded));
+        let memory = spare.flatten().unwrap_or_else(|| vec![0; padded]);
         let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
         Self {
             memory,

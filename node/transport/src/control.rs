@@ -90,11 +90,12 @@ pub(crate) async fn write(
             _ = link.connection().closed() => return Ok(()),
         }
         let bytes: usize = batch.iter().map(Bytes::len).sum();
-        let mut chunks: Vec<Bytes> = batch
-            .drain(..)
-            .flat_map(|message| [frame::prefix(message.len()), message])
-            .collect();
-        let written = send.write_all_chunks(&mut chunks).await;
+        let mut frames = Vec::with_capacity(bytes + batch.len() * frame::PREFIX_BYTES);
+        for message in batch.drain(..) {
+            frames.extend_from_slice(&frame::prefix(message.len()));
+            frames.extend_from_slice(&message);
+        }
+        let written = send.write_chunk(frames.into()).await;
         link.queue().bytes.fetch_sub(bytes, Ordering::Relaxed);
         written.map_err(|_| Close::Unwanted)?;
     }

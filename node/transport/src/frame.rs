@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quinn::{ReadError, ReadExactError, RecvStream};
 
+pub(crate) const PREFIX_BYTES: usize = 4;
 /// The limit on a frame's initial allocation, because the announced length is untrusted.
 const FIRST_BYTES: usize = 64 * 1024;
 
@@ -30,14 +31,14 @@ impl From<ReadExactError> for FrameError {
 }
 
 /// Encodes the length prefix of a frame.
-pub(crate) fn prefix(length: usize) -> Bytes {
+pub(crate) fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
     let length = u32::try_from(length).expect("the bounds on frames are far below 4 GiB");
-    Bytes::copy_from_slice(&length.to_le_bytes())
+    length.to_le_bytes()
 }
 
 /// Reads one frame of at most `limit` bytes. Not cancel safe.
 pub(crate) async fn read(recv: &mut RecvStream, limit: usize) -> Result<Bytes, FrameError> {
-    let mut prefix = [0; 4];
+    let mut prefix = [0; PREFIX_BYTES];
     recv.read_exact(&mut prefix).await?;
     let length = u32::from_le_bytes(prefix) as usize;
     if length > limit {

@@ -143,7 +143,10 @@ async fn receive(link: Link, send: SendStream, mut recv: RecvStream, arrivals: A
 }
 
 async fn write(send: &mut SendStream, bytes: Vec<u8>) -> Result<(), SyncError> {
-    let mut chunks = [frame::prefix(bytes.len()), bytes.into()];
+    let mut chunks = [
+        Bytes::copy_from_slice(&frame::prefix(bytes.len())),
+        bytes.into(),
+    ];
     send.write_all_chunks(&mut chunks)
         .await
         .map_err(|_| SyncError::Ended)

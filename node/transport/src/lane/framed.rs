@@ -9,15 +9,21 @@
 //! From version 4 on, a record's tag covers its [`Kind`]. Version 5 allows [several lanes](super::spread).
 
 use std::io;
+use std::pin::pin;
+
+use futures::future::poll_immediate;
 
 use super::cipher::{Cipher, Kind, Secret, Suite};
-use super::protocol::{AnswerReader, BlockReader, BlockWriter, OutgoingBlock, Stream};
+use super::protocol::{AnswerReader, BlockReader, BlockWriter, OutgoingBlock, Stream, TAKEN};
 use super::records::{RecordReader, RecordWriter};
 use crate::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::close::Close;
 
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-lane/3";
+/// Answers wait for each other only until their blocks have so many bytes, or are so many. The sender needs them to go on.
+const MAX_UNANSWERED_BYTES: usize = 1024 * 1024;
+const MAX_UNANSWERED_BLOCKS: usize = 32;
 
 /// Leaves TLS after its handshake, and continues with records.
 pub(super) async fn start(
@@ -70,6 +76,23 @@ impl BlockWriter for RecordWriter {
         }
         Ok(())
     }
+
+    fn run_bytes(&self) -> usize {
+        self.content_bytes()
+    }
+
+    async fn write_run(&mut self, run: &[OutgoingBlock]) -> io::Result<()> {
+        if let [outgoing] = run {
+            return self.write_block(outgoing).await;
+        }
+        let headers: Vec<_> = run.iter().map(|it| encode_header(it.block)).collect();
+        let mut contents = Vec::with_capacity(2 * run.len());
+        for (header, outgoing) in headers.iter().zip(run) {
+            contents.push((Kind::Header, &header[..]));
+            contents.push((Kind::Payload, &outgoing.payload[..]));
+        }
+        self.write(&contents).await
+    }
 }
 
 impl AnswerReader for RecordReader {
@@ -80,10 +103,30 @@ impl AnswerReader for RecordReader {
     }
 }
 
+/// The answers that have yet to be sent.
+struct Answers {
+    writer: RecordWriter,
+    owed: Vec<u8>,
+    /// The payload bytes of the blocks that have begun since the last answer was sent.
+    bytes: usize,
+}
+
+impl Answers {
+    async fn send(&mut self) -> io::Result<()> {
+        if !self.owed.is_empty() {
+            let contents: Vec<_> = self.owed.chunks(1).map(|it| (Kind::Answer, it)).collect();
+            self.writer.write(&contents).await?;
+            self.owed.clear();
+            self.bytes = 0;
+        }
+        Ok(())
+    }
+}
+
 /// The receiving end.
 pub(super) struct Reader {
     blocks: RecordReader,
-    answers: RecordWriter,
+    answers: Answers,
     /// The payload bytes of the current block that are still to come.
     remaining: usize,
     /// Whether a record failed. Anybody on the path can cause that, so it ends the lane and blames nobody.
@@ -94,7 +137,11 @@ impl Reader {
     pub(super) const fn new(blocks: RecordReader, answers: RecordWriter) -> Self {
         Self {
             blocks,
-            answers,
+            answers: Answers {
+                writer: answers,
+                owed: Vec::new(),
+                bytes: 0,
+            },
             remaining: 0,
             is_broken: false,
         }
@@ -118,12 +165,24 @@ impl Reader {
 impl BlockReader for Reader {
     async fn header(&mut self) -> Result<Option<BlockAnnouncement>, Close> {
         let mut buffer = [0; HEADER_BYTES + size_of::<u32>()];
-        let Ok(record) = self.blocks.read(Kind::Header, &mut buffer).await else {
+        let read = async {
+            let mut read = pin!(self.blocks.read(Kind::Header, &mut buffer));
+            if let Some(record) = poll_immediate(&mut read).await {
+                return record.map(decode_header);
+            }
+            self.answers.send().await?;
+            read.await.map(decode_header)
+        };
+        let Some(block) = read.await.unwrap_or(Ok(None))? else {
             return Ok(None);
         };
-        let block = decode_header(record)?;
-        self.remaining = block.map_or(0, |block| block.payload_bytes());
-        Ok(block)
+        self.remaining = block.payload_bytes();
+        let must_answer = !self.answers.owed.is_empty() && !self.blocks.has_arrived(self.remaining);
+        if must_answer && self.answers.send().await.is_err() {
+            return Ok(None);
+        }
+        self.answers.bytes += self.remaining;
+        Ok(Some(block))
     }
 
     async fn answer(&mut self, answer: u8) -> io::Result<()> {
@@ -131,7 +190,14 @@ impl BlockReader for Reader {
             // Without an answer the sender repeats the block over the link.
             return Err(io::ErrorKind::InvalidData.into());
         }
-        self.answers.write(&[(Kind::Answer, &[answer])]).await
+        self.answers.owed.push(answer);
+        if answer != TAKEN
+            || self.answers.bytes >= MAX_UNANSWERED_BYTES
+            || self.answers.owed.len() >= MAX_UNANSWERED_BLOCKS
+        {
+            self.answers.send().await?;
+        }
+        Ok(())
     }
 
     fn remaining(&self) -> usize {

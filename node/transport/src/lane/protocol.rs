@@ -41,6 +41,19 @@ impl OutgoingBlock {
 pub(super) trait BlockWriter {
     /// Writes a block, or its beginning if it becomes unwanted.
     async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()>;
+
+    /// The most payload bytes that several blocks may have together in [`Self::write_run`].
+    fn run_bytes(&self) -> usize {
+        0
+    }
+
+    /// Writes one block, or several that have no throttle.
+    async fn write_run(&mut self, run: &[OutgoingBlock]) -> io::Result<()> {
+        for outgoing in run {
+            self.write_block(outgoing).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Reads the receiver's answers in a lane protocol.
@@ -54,6 +67,7 @@ pub(super) trait BlockReader: ChunkSource + Send {
     /// length cannot be skipped.
     async fn header(&mut self) -> Result<Option<BlockAnnouncement>, Close>;
 
+    /// Answers the current block. [`TAKEN`] may wait for the answers to further blocks that have already arrived.
     async fn answer(&mut self, answer: u8) -> io::Result<()>;
 
     /// The payload bytes of the current block that are still to come.

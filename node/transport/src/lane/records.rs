@@ -121,6 +121,11 @@ impl RecordReader {
         }
     }
 
+    /// Whether so many bytes can be read without waiting.
+    pub(super) fn has_arrived(&self, bytes: usize) -> bool {
+        rustix::io::ioctl_fionread(self.socket.as_ref()).is_ok_and(|unread| unread >= bytes as u64)
+    }
+
     /// Reads a whole record into the start of `buffer`, and returns its content.
     pub(super) async fn read<'a>(
         &mut self,

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::poll_immediate;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -154,19 +155,39 @@ async fn send_blocks(lane: Lane, feed: Feed<'_, impl FnMut(Duration)>) -> io::Re
 }
 
 /// Writes blocks in sequence. Interleaved blocks would all complete only at the end.
+///
+/// Short blocks that are already waiting share one write.
 async fn write_blocks(
     writer: &mut impl BlockWriter,
     mut feed: Feed<'_, impl FnMut(Duration)>,
     asked: mpsc::Sender<Answer>,
 ) -> io::Result<()> {
-    while let Some(Job { outgoing, answer }) = feed.next().await {
-        if outgoing.unwanted.is_cancelled() {
-            continue;
+    let (mut run, mut bytes) = (Vec::new(), 0);
+    let mut next = feed.next().await;
+    while let Some(Job { outgoing, answer }) = next.take() {
+        let is_alone = outgoing.throttle.is_some();
+        if !outgoing.unwanted.is_cancelled() {
+            if asked.send(answer).await.is_err() {
+                break;
+            }
+            bytes += outgoing.payload.len();
+            run.push(outgoing);
         }
-        if asked.send(answer).await.is_err() {
-            break;
+        let room = writer.run_bytes().saturating_sub(bytes);
+        // With a full `asked`, the next block would wait for answers to blocks that were never written.
+        if !is_alone && room > 0 && asked.capacity() > 0 {
+            next = poll_immediate(feed.next()).await.flatten();
         }
-        writer.write_block(&outgoing).await?;
+        let joins =
+            |job: &Job| job.outgoing.throttle.is_none() && job.outgoing.payload.len() <= room;
+        if !run.is_empty() && !next.as_ref().is_some_and(joins) {
+            writer.write_run(&run).await?;
+            run.clear();
+            bytes = 0;
+        }
+        if next.is_none() {
+            next = feed.next().await;
+        }
     }
     Ok(())
 }

@@ -83,6 +83,27 @@ async fn send_all_sizes(mut pair: Pair) {
 }
 
 #[tokio::test]
+async fn waiting_blocks_all_arrive_and_are_answered() {
+    let mut pair = pair().await;
+    let link = pair.link.clone();
+    // More short blocks than may be unanswered, and then some that cannot share a write.
+    let lengths = std::iter::repeat_n(100, 200).chain([32_768, 600_000, 300_000, 300_000, 1]);
+    let blocks: Vec<_> = (0..).zip(lengths).map(|(at, it)| block(at, it)).collect();
+    let sending = futures::future::join_all(blocks.iter().map(|(header, body)| {
+        link.lanes()
+            .send(BlockAnnouncement::plain(*header), body, None)
+    }));
+    let receiving = async {
+        for _ in &blocks {
+            let (header, body, _) = pair.block().await;
+            assert!(blocks[header.block.0 as usize] == (header, body));
+        }
+    };
+    let (sent, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, sending), receiving);
+    assert_eq!(sent.unwrap(), vec![Some(Ok(())); blocks.len()]);
+}
+
+#[tokio::test]
 async fn a_lane_survives_cancelled_blocks() {
     cancel_blocks(pair().await).await;
     cancel_blocks(pair_with_second_release().await).await;

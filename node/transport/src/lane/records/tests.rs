@@ -3,10 +3,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::block_body::BlockAnnouncement;
+use crate::block_body::{BlockAnnouncement, Body, ChunkSource as _};
 use crate::block_header::{BlockHeader, HEADER_BYTES};
 use crate::lane::cipher::{Secret, Suite};
-use crate::lane::protocol::{BlockWriter as _, OutgoingBlock};
+use crate::lane::framed::Reader;
+use crate::lane::protocol::{
+    AnswerReader as _, BlockReader as _, BlockWriter as _, OutgoingBlock, TAKEN,
+};
 
 const SECRET: Secret = [7; 32];
 const KINDS: [Kind; 4] = [Kind::Ready, Kind::Header, Kind::Payload, Kind::Answer];
@@ -183,6 +186,38 @@ async fn records_are_short_after_a_slow_write() {
     let slow = [HEADER_BYTES, long, short, short, short, short];
     let fast = [HEADER_BYTES, long, long];
     assert_eq!(lengths.await.unwrap(), [&slow[..], &fast].concat());
+}
+
+#[tokio::test]
+async fn answers_wait_only_for_arrived_blocks() {
+    let suite = suites()[0];
+    let header = BlockHeader {
+        task: TaskId::from_bytes([1; 32]),
+        version: VersionId::from_bytes([2; 32]),
+        block: BlockIndex(0),
+        length: 100,
+    };
+    let header = header.encode();
+    let blocks = [(Kind::Header, &header[..]), (Kind::Payload, &[0; 100])].repeat(3);
+    let mut wire = sealed(suite, 0, &blocks).await;
+    wire.pop();
+    let (near, far) = connection().await;
+    let mut answers = RecordReader::new(far, Cipher::new(suite, SECRET));
+    let mut reader = Reader::new(
+        reader_of(suite, wire, usize::MAX).await,
+        RecordWriter::new(near, Cipher::new(suite, SECRET)),
+    );
+    for _ in 0..2 {
+        reader.header().await.unwrap().unwrap();
+        assert!(reader.next(&mut Body::new(100, true)).await.is_ok());
+        reader.answer(TAKEN).await.unwrap();
+        assert!(!answers.has_arrived(1));
+    }
+    reader.header().await.unwrap().unwrap();
+    drop(reader);
+    for _ in 0..2 {
+        assert_eq!(answers.read_answer().await.unwrap(), TAKEN);
+    }
 }
 
 /// The hashes were computed in Python from the rules in docs/internals/protocol.md.
