@@ -13,6 +13,7 @@ pub mod folder;
 pub mod limits;
 pub mod locality;
 pub mod lookup;
+pub mod memory;
 pub mod metrics;
 pub mod private_file;
 pub mod service_user;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
+use dfnode_base::memory::files_at_once;
 use dfnode_node::get::GetError;
 use dfnode_node::hooks::{HoldError, Keeping, OfferedVersion, Replica, WantedVersion};
 use dfnode_node::store::{Against, TaskSummary, UnsavedHold, version_id};
@@ -21,12 +22,11 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::progress::Problem;
+use super::state::MAX_COPIES;
 use super::versions::{Held, can_change, follows};
 use super::{Jobs, holders};
 use crate::entries::job::{File, Job};
 
-/// How many files of a job a host transfers at once.
-pub(super) const FILES_AT_ONCE: usize = 8;
 /// The pauses between the attempts at a file, and then between the passes over all files.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 const ATTEMPTS: u32 = 4;
@@ -234,8 +234,10 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
     // `open` has the files that are running or have failed.
     let (mut open, mut failures) = (BTreeSet::new(), Vec::new());
     let (mut job, mut next) = (changes.borrow_and_update().get(&id).cloned()?, 0);
+    // One job leaves room for others.
+    let at_once = files_at_once(false).min(MAX_COPIES / 2);
     loop {
-        while running.len() < FILES_AT_ONCE
+        while running.len() < at_once
             && failures.len() < MAX_FAILURES
             && let Some(file) = job.files.get(next)
         {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dfnode_api::names::url_for_replicas;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
+use dfnode_base::memory::files_at_once;
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::Resolved;
 use dfnode_content::catalogue::notes::job::{Subject, of_listings, of_read};
@@ -24,7 +25,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::copy::FILES_AT_ONCE;
 use super::keeping::source_error;
 use super::listing::{Listing, write_notes};
 use super::reading::Reading;
@@ -178,11 +178,12 @@ impl JobSource {
         mut subjects: Vec<Subject>,
         mut first: Option<Begun>,
     ) -> Result<(), Error> {
+        let at_once = files_at_once(files.iter().any(|file| is_web(&file.entry.url)));
         // Unlike a vector, this frees each file's memory while the cache takes more.
         let files = LinkedList::from_iter(files).into_iter();
         let reads = files.map(|wanted| Box::pin(self.read(jobs, id, wanted, first.take())));
         let reads = stream::iter(reads)
-            .buffer_unordered(FILES_AT_ONCE)
+            .buffer_unordered(at_once)
             .try_collect();
         let noting = of_listings(&jobs.notes, &mut subjects);
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;

@@ -19,7 +19,7 @@ use crate::members::Members;
 use crate::record::RecordStore;
 
 /// The limit on files that this host copies at once, over all jobs.
-const MAX_COPIES: usize = 64;
+pub(super) const MAX_COPIES: usize = 64;
 /// The limit on jobs for which this host lists or reads files at once.
 const MAX_FED: usize = 64;
 

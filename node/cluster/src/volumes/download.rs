@@ -5,9 +5,11 @@ use std::fmt;
 
 use dfnode_api::get::WaitReasonCell;
 use dfnode_api::policy::plain;
+use dfnode_base::memory::files_at_once;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Fetch, GetError};
 use dfnode_node::store::{Against, UnsavedHold};
+use dfnode_source::is_web;
 use dfnode_view::{counted, size};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
@@ -16,8 +18,6 @@ use super::layout::Cached;
 use super::room::ROOM_ADVICE;
 use crate::error::{Error, printable};
 use crate::fetch::{self, Step};
-
-const FILES_AT_ONCE: usize = 8;
 
 /// A file's request, and its length if a listing has named that.
 pub(super) type Wanted = (Fetch, Option<u64>);
@@ -75,7 +75,8 @@ pub(super) async fn all(
             }
         })
     });
-    let running = stream::iter(each).buffer_unordered(FILES_AT_ONCE);
+    let at_once = files_at_once(wanted.iter().any(|(request, _)| is_web(&request.url)));
+    let running = stream::iter(each).buffer_unordered(at_once);
     let found: BTreeMap<_, _> = running.try_collect().await?;
     Ok(found.into_values().collect())
 }
