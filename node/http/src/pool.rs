@@ -11,8 +11,8 @@ use super::client::Connection;
 use super::health::Wait;
 use super::origin::Origin;
 
-/// Maximum number of idle connections per origin.
-const MAX_PER_ORIGIN: usize = 32;
+/// Maximum number of idle connections per origin. The parts of a wide read end at about the same time.
+const MAX_PER_ORIGIN: usize = 128;
 /// How often a request that is still connecting looks for an idle connection.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between sweeps for expired connections.

@@ -9,7 +9,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::events::{Redirects, SourceEvent};
-use super::failure::{final_, of_error, of_unframed_error, transient};
+use super::failure::{final_, of_error, of_unframed_error, silent, transient};
+use super::parts::Flow;
 use super::response::{Response, next_chunk};
 use super::timeouts::Patience;
 
@@ -93,10 +94,14 @@ pub(super) struct Sink {
     pub(super) redirects: Redirects,
     pub(super) limits: Vec<Meter>,
     pub(super) patience: Patience,
+    pub(super) flow: Option<Flow>,
 }
 
 impl Sink {
     pub(super) async fn emit(&self, event: SourceEvent) -> Result<(), ReadError> {
+        if let Some(flow) = &self.flow {
+            flow.see(&event);
+        }
         self.events
             .send(event)
             .await
@@ -192,8 +197,7 @@ impl Sink {
             if let Ok(chunk) = timeout(limit, next_chunk(body)).await {
                 break chunk;
             }
-            let seconds = limit.as_secs_f32();
-            let failure = transient(format!("{host} has sent nothing for {seconds} s"));
+            let failure = silent(host, limit);
             match &self.stalls {
                 Some(stalls) if limit < self.patience.silence => drop(stalls.try_send(failure)),
                 Some(_) | None => return Err(failure),

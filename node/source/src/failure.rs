@@ -22,6 +22,11 @@ pub(super) fn transient(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Transient { what: what.into() }
 }
 
+pub(super) fn silent(host: &str, time: Duration) -> SourceFailure {
+    let seconds = time.as_secs_f32();
+    transient(format!("{host} has sent nothing for {seconds} s"))
+}
+
 pub(super) fn final_(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Final { what: what.into() }
 }

@@ -160,6 +160,7 @@ fn pump(
 ) -> (Vec<u8>, Result<u64, SourceFailure>, Tail) {
     let (events, mut told) = mpsc::channel(chunks.len() + 1);
     let sink = Sink {
+        flow: None,
         stalls: None,
         redirects: super::Redirects::default(),
         events,

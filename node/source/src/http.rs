@@ -96,6 +96,7 @@ impl HttpReader {
             parents: request.parents.as_deref(),
             from_parent: request.from_parent.as_deref(),
             probe_bytes: request.probe_bytes,
+            request,
         };
         read.run().await
     }
@@ -378,25 +379,20 @@ struct Read<'a> {
     parents: Option<&'a Parents>,
     from_parent: Option<&'a AtomicU64>,
     probe_bytes: u64,
+    request: &'a ReadRequest,
 }
 
 impl Read<'_> {
     async fn run(&self) -> Result<u64, ReadError> {
-        let SourceRequest {
-            extent,
-            from,
-            plain,
-            ..
-        } = self.context.request;
+        let SourceRequest { extent, plain, .. } = self.context.request;
         match extent {
             Extent::Probe if *plain => self.plain(Strategy::Once).await,
             Extent::Probe => self.probe().await,
             Extent::Blocks { run, .. } if run.is_empty() => Ok(0),
             Extent::Blocks { meta, .. } if meta.single => self.plain(Strategy::Once).await,
             Extent::Blocks { meta, run } => {
-                let range = meta.layout.range_of_run(run);
-                let from = (*from).clamp(range.start, range.end);
-                self.part_through(meta, from..range.end).await
+                let range = self.request.within(meta.layout.range_of_run(run));
+                self.part_through(meta, range).await
             }
             Extent::Validate { meta } => self.validate(meta).await,
         }

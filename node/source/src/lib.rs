@@ -95,7 +95,7 @@ use self::hubs::{Lookups, Repositories};
 pub use self::inspection::Inspection;
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
-use self::parts::Role;
+use self::parts::{Flow, Gauges};
 pub use self::pause::Pause;
 pub use self::ranged::Description;
 use self::reasons::Topic;
@@ -120,6 +120,7 @@ pub struct Source {
     http: Arc<HttpReader>,
     repositories: Arc<Repositories>,
     lookups: Arc<Lookups>,
+    gauges: Arc<Gauges>,
 }
 
 impl Source {
@@ -141,6 +142,7 @@ impl Source {
             http: Arc::new(HttpReader::new(config, routes)?),
             repositories: Arc::default(),
             lookups: Arc::default(),
+            gauges: Arc::default(),
         })
     }
 
@@ -151,16 +153,11 @@ impl Source {
 
     /// Starts a read. Must be called within a tokio runtime.
     pub fn fetch(&self, request: ReadRequest) -> SourceRead {
-        self.spawn(request, Role::Whole, None)
+        self.spawn(request, None)
     }
 
-    fn spawn(&self, request: ReadRequest, role: Role, stalls: Option<Stalls>) -> SourceRead {
-        let is_part = role != Role::Whole;
-        let (sender, events) = mpsc::channel(if role == Role::PartAhead {
-            parts::MAX_WAITING_EVENTS
-        } else {
-            MAX_WAITING_EVENTS
-        });
+    fn spawn(&self, request: ReadRequest, stalls: Option<Stalls>) -> SourceRead {
+        let (sender, events) = mpsc::channel(MAX_WAITING_EVENTS);
         let redirects = Redirects::default();
         let sink = Sink {
             redirects: Arc::clone(&redirects),
@@ -174,8 +171,9 @@ impl Source {
                 .map(Meter::new)
                 .collect(),
             patience: self.http.patience,
+            flow: None,
         };
-        let task = tokio::spawn(self.clone().read_into(request, sink, is_part));
+        let task = tokio::spawn(self.clone().read_into(request, sink));
         SourceRead {
             redirects,
             events,
@@ -299,25 +297,21 @@ impl Source {
     }
 
     /// Performs a read and sends all of its events to `sink`.
-    fn read_into(self, request: ReadRequest, sink: Sink, is_part: bool) -> BoxFuture<'static, ()> {
+    fn read_into(self, request: ReadRequest, mut sink: Sink) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let end = match self.deliver(&request, &sink, is_part).await {
+            let end = match self.deliver(&request, &mut sink).await {
                 Ok(bytes) => Ok(bytes),
                 Err(ReadError::Failed(failure)) => Err(failure),
                 Err(ReadError::Cancelled) => return,
             };
+            sink.flow = None;
             // The receiver may already be gone.
             let _ = sink.emit(SourceEvent::End(end)).await;
         })
     }
 
     /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
-    async fn deliver(
-        &self,
-        request: &ReadRequest,
-        sink: &Sink,
-        is_part: bool,
-    ) -> Result<u64, ReadError> {
+    async fn deliver(&self, request: &ReadRequest, sink: &mut Sink) -> Result<u64, ReadError> {
         if let Some(supply) = &request.supply {
             return ranged::reader::read(supply.ranged(), request, sink).await;
         }
@@ -326,10 +320,21 @@ impl Source {
         if let Some(ranged) = requester.backend.ranged(requester) {
             return ranged::reader::read(&*ranged, request, sink).await;
         }
-        match parts::Plan::of(self, request).filter(|_| !is_part) {
-            Some(plan) => Box::pin(plan.run(sink)).await,
-            None => self.http.read(endpoint, request, sink).await,
+        let gauge = self.gauges.of(&endpoint.url);
+        if let Some(range) = parts::range_of(self, request, &gauge) {
+            return Box::pin(parts::read(self, request, range, gauge, sink)).await;
         }
+        sink.flow = Some(Flow::new(Arc::clone(&gauge)));
+        let outcome = self.http.read(endpoint, request, sink).await;
+        if let Err(ReadError::Failed(failure)) = &outcome
+            && sink.flow.as_ref().is_some_and(|flow| !flow.has_begun())
+            && parts::make_way(&gauge, request, failure).await
+        {
+            sink.flow = Some(Flow::new(gauge));
+            let endpoint = endpoint_of(&request.what.url)?;
+            return self.http.read(endpoint, request, sink).await;
+        }
+        outcome
     }
 }
 

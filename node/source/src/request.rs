@@ -1,6 +1,7 @@
 //! Requests to read from a source.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -14,6 +15,7 @@ use super::content::ContentName;
 use super::hubs::Expected;
 use super::parent::Parents;
 use super::parent::protocol::Reason;
+use super::parts::Role;
 use super::redact::Redacted;
 use super::response::FirstResponse;
 use super::supply::Supply;
@@ -60,6 +62,11 @@ pub struct ReadRequest {
     pub(crate) expected: Option<Arc<Expected>>,
     pub(crate) is_authorized: bool,
     pub(crate) probe_bytes: u64,
+    pub(crate) can_log_in: bool,
+    pub(crate) received: Option<Arc<AtomicU64>>,
+    pub(crate) role: Role,
+    /// The offset at which a part ends.
+    pub(crate) to: u64,
 }
 
 impl ReadRequest {
@@ -77,6 +84,10 @@ impl ReadRequest {
             expected: None,
             is_authorized: false,
             probe_bytes: PROBE_BYTES,
+            can_log_in: false,
+            received: None,
+            role: Role::Whole,
+            to: u64::MAX,
         }
     }
 
@@ -120,7 +131,23 @@ impl ReadRequest {
         self
     }
 
-    /// Has a long read of a store or hub end its requests at the current value of `limit`, and pause there briefly.
+    /// Says whether the caller gets a new token after a refusal, and asks again.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_login(mut self, can_log_in: bool) -> Self {
+        self.can_log_in = can_log_in;
+        self
+    }
+
+    /// Has a long read keep `count` at the bytes that it has received, including those that wait for their turn.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_received_count(mut self, count: Arc<AtomicU64>) -> Self {
+        self.received = Some(count);
+        self
+    }
+
+    /// Has a long read end its parts at the current value of `limit`, and pause there briefly.
     #[doc(hidden)]
     #[must_use]
     pub fn with_read_ahead_limit(mut self, limit: Arc<AtomicU64>) -> Self {
@@ -168,6 +195,11 @@ impl ReadRequest {
     /// rounded up, so that a small file or a usual block comes in one response.
     #[doc(hidden)]
     pub fn limit_probe(&mut self, (first, last): Part) -> Option<u64> {
+        if first >= MAX_SMALL_FILE_BYTES && last.is_some_and(|last| first > last / 2) {
+            // The bytes before the part would cost more than the part.
+            self.probe_bytes = SHORT_PROBE_BYTES;
+            return Some(SHORT_PROBE_BYTES - 1);
+        }
         let end = last.and_then(|last| {
             last.checked_add(1)?
                 .checked_next_multiple_of(MAX_SMALL_FILE_BYTES)
@@ -180,9 +212,21 @@ impl ReadRequest {
         end.map(|end| end - 1)
     }
 
+    /// Has a probe request one byte, and a read of blocks end with the byte `last`. Such a read is of no use to the cache.
+    #[doc(hidden)]
+    pub const fn limit_exactly(&mut self, last: u64) {
+        (self.probe_bytes, self.to) = (1, last.saturating_add(1));
+    }
+
     /// Sets [`SourceRequest::plain`].
     pub const fn set_plain(&mut self, plain: bool) {
         self.what.plain = plain;
+    }
+
+    /// The bytes to read of an extent that covers `range`.
+    pub(crate) fn within(&self, range: Range<u64>) -> Range<u64> {
+        let from = self.what.from.clamp(range.start, range.end);
+        from..self.to.clamp(from, range.end)
     }
 
     pub(crate) fn secrets(&self) -> Vec<(String, String)> {

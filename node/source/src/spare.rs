@@ -5,19 +5,21 @@
 use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
-use dfnode_tracker::SourceFailure;
+use dfnode_tracker::{Extent, SourceFailure};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::select;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::events::SourceEvent;
-use super::parts::Role;
-use super::{ReadRequest, Source, SourceRead};
+use super::{ReadRequest, Source, SourceRead, endpoint_of, is_web};
 
 /// The pause after a spare request has failed, unless the source asks for a longer one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+
+/// A server answers others if it has sent a byte since this long before a request.
+const RECENTLY: Duration = Duration::from_secs(1);
 
 /// A read that reports its stalls, and that a spare request may replace.
 pub(crate) struct Attempt {
@@ -37,10 +39,51 @@ impl std::fmt::Debug for Attempt {
 }
 
 impl Attempt {
+    /// Starts a read. If it brings no byte while the server answers others, it is asked for once more.
     pub(crate) fn start(source: &Source, request: ReadRequest) -> Self {
+        // Any other response may be one that the server has to build first.
+        let is_stored = match request.extent() {
+            Extent::Blocks { meta, .. } => meta.is_resumable(),
+            Extent::Probe => request.what.content.is_some(),
+            Extent::Validate { .. } => false,
+        };
+        let spare = is_stored.then(|| Self::second(source.clone(), request.clone()).boxed());
+        let mut attempt = Self::alone(source, request);
+        *attempt.spare.get_mut() = spare;
+        attempt
+    }
+
+    async fn second(source: Source, request: ReadRequest) -> (Self, Option<SourceEvent>) {
+        let asked = Instant::now();
+        let last_byte = || {
+            source
+                .gauges
+                .of(&endpoint_of(&request.what.url).ok()?.url)
+                .heard()
+        };
+        loop {
+            sleep(source.http.patience.stall).await;
+            if last_byte().is_some_and(|at| asked < at + RECENTLY) {
+                break;
+            }
+        }
+        let mut second = Self::alone(&source, request);
+        match second.read.next().await {
+            // A response without ranges may be busy with the bytes that it has to skip.
+            Some(SourceEvent::Head(head)) if head.head.ranges => {
+                (second, Some(SourceEvent::Head(head)))
+            }
+            _ => {
+                drop(second);
+                std::future::pending().await
+            }
+        }
+    }
+
+    fn alone(source: &Source, request: ReadRequest) -> Self {
         let (sender, stalls) = mpsc::channel(1);
         Self {
-            read: source.spawn(request, Role::Whole, Some(sender)),
+            read: source.spawn(request, Some(sender)),
             stalls,
             spare: parking_lot::Mutex::default(),
         }
@@ -48,17 +91,18 @@ impl Attempt {
 
     /// Sends the request for the `rest`, until that gets a definite answer or the first response goes on.
     pub(crate) fn add_spare(&mut self, source: Source, rest: ReadRequest) {
+        let can_renew = rest.can_log_in || !is_web(&rest.what.url);
         let asking = async move {
             let mut failures = 0;
             loop {
-                let mut spare = Self::start(&source, rest.clone());
+                let mut spare = Self::alone(&source, rest.clone());
                 let pause = match spare.read.next().await {
                     Some(SourceEvent::End(Err(SourceFailure::Transient { .. }))) => Duration::ZERO,
                     Some(SourceEvent::End(Err(SourceFailure::Busy { retry_after_ms, .. }))) => {
                         Duration::from_millis(retry_after_ms)
                     }
                     // A token or a signed URL may have expired since the first request, which can still finish.
-                    Some(SourceEvent::End(Err(SourceFailure::Refused { .. }))) => {
+                    Some(SourceEvent::End(Err(SourceFailure::Refused { .. }))) if !can_renew => {
                         return std::future::pending().await;
                     }
                     event => return (spare, event),
@@ -81,7 +125,9 @@ impl Attempt {
         select! {
             biased;
             event = self.read.next() => {
-                *self.spare.get_mut() = None;
+                if !matches!(event, Some(SourceEvent::Head(_))) {
+                    *self.spare.get_mut() = None;
+                }
                 drop(self.stalls.try_recv());
                 Ok(event)
             }

@@ -373,6 +373,7 @@ impl Fetch {
         ReadRequest::new(what, self.auth.clone())
             .with_allowlist(self.allowlist.clone())
             .with_expected(self.expected.clone())
+            .with_login(self.is_background() && self.content.is_some())
             .with_supply(self.supplied.as_ref().and_then(|it| it.supply.clone()))
     }
 

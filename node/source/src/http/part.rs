@@ -14,6 +14,7 @@ use crate::body::{ReadError, Window};
 use crate::failure::final_;
 use crate::held::Held;
 use crate::hints::Strategy;
+use crate::parts::Role;
 use crate::redact::host_of;
 use crate::send::Target;
 use crate::version_match::{Fit, Mismatches};
@@ -52,6 +53,9 @@ impl Read<'_> {
         meta: &Meta,
         range: Range<u64>,
     ) -> Result<FoundPart, ReadError> {
+        if matches!(self.request.role, Role::Extra | Role::Redirected) {
+            return Ok(Box::pin(self.find_extra_part(meta, range)).await?);
+        }
         let (hints, key) = self.hints();
         let mut redirect = hints.redirect(key, meta.version);
         let mut others = Mismatches::default();
@@ -137,6 +141,35 @@ impl Read<'_> {
             return Err(self.contradicted(meta).into());
         }
         Err(SourceFailure::Changed.into())
+    }
+
+    /// Asks once. A server that refuses a further connection says nothing about its ranges and conditions.
+    async fn find_extra_part(
+        &self,
+        meta: &Meta,
+        range: Range<u64>,
+    ) -> Result<FoundPart, SourceFailure> {
+        let (hints, key) = self.hints();
+        if self.request.role == Role::Extra && !hints.has_seen(key, meta.version) {
+            // One request renews the hint for all parts.
+            return Err(final_("the redirect target is no longer known"));
+        }
+        let redirect = hints.redirect(key, meta.version);
+        let redirect = redirect.filter(|_| self.request.role == Role::Extra);
+        let is_conditional = hints.strategy(key) != Strategy::Unconditional;
+        let mut asked = range_header(&range);
+        if is_conditional {
+            asked.extend(unchanged_headers(&meta.validators));
+        }
+        let answer = self.ask_for_part(redirect.as_ref(), &asked).await?;
+        match answer.fit(meta, &range, is_conditional) {
+            Fit::Good(window) if window.can_resume => Ok(FoundPart {
+                answer,
+                window,
+                redirect,
+            }),
+            Fit::Good(_) | Fit::Other | Fit::Useless => Err(answer.failure()),
+        }
     }
 
     /// Repeats a request after a store's passing error. A failed read would discard the parts that were read ahead.

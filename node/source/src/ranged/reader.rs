@@ -20,10 +20,7 @@ pub(crate) async fn read(
         Extent::Blocks { meta, .. } if meta.version != found.version() => {
             return Err(SourceFailure::Changed.into());
         }
-        Extent::Blocks { meta, run } => {
-            let range = meta.layout.range_of_run(run);
-            request.what.from.clamp(range.start, range.end)..range.end
-        }
+        Extent::Blocks { meta, run } => request.within(meta.layout.range_of_run(run)),
         Extent::Validate { meta } => {
             file.read(0..found.length.min(1)).await?;
             if meta.version != found.version() {

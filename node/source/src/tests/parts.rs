@@ -1,6 +1,9 @@
-//! The requests of a long read from a store.
+//! The requests of a long read from a store, and those beside a silent response.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use dfnode_base::backoff::Backoff;
+use dfnode_http::RetryPolicy;
 
 use super::*;
 
@@ -66,4 +69,51 @@ async fn a_stores_passing_error_repeats_the_range() {
         );
         assert!(server.asked().iter().all(|head| head.contains("range: ")));
     }
+}
+
+/// Reads 1000 bytes. The first response falls silent after `sent` bytes, and later ones have the status `later`.
+async fn read_after_silence(sent: Option<usize>, later: u16) -> Result<(), SourceFailure> {
+    let count = AtomicU64::new(0);
+    let server = Server::start(move |request| {
+        let whole = good(request, &content(1000), "\"a\"");
+        match (count.fetch_add(1, Ordering::Relaxed), &whole[0]) {
+            (1, Step::Send(all)) => {
+                let length = sent.map_or(0, |sent| all.len() - 1000 + sent);
+                vec![Step::Send(all[..length].to_vec())]
+            }
+            (2.., _) if later != 206 => status(later, &[]),
+            _ => whole,
+        }
+    })
+    .await;
+    let mut config = SourceConfig::default();
+    config.patience.stall = Duration::from_millis(100);
+    let (source, minute) = (
+        Source::new(&config).expect("a source"),
+        Duration::from_mins(1),
+    );
+    let request = request(server.url("/"), Extent::Probe);
+    collect(source.read(request.clone())).await;
+    let policy = RetryPolicy::new(Backoff::new(minute, minute), 1);
+    let mut read = ResumableRead::new(&source, ReadRequest::from(request).with_login(true), policy);
+    read.want(meta(1000, "\"a\"", true), 0..1000);
+    loop {
+        let step = tokio::time::timeout(minute, read.next()).await;
+        if let ReadStep::End(_) = step.expect("a step")? {
+            return Ok(());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_request_without_a_first_byte_is_repeated() {
+    for sent in [None, Some(0)] {
+        assert_eq!(read_after_silence(sent, 206).await, Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_job_hears_of_its_expired_token() {
+    let refused = SourceFailure::Refused { status: 401 };
+    assert_eq!(read_after_silence(Some(400), 401).await, Err(refused));
 }

@@ -1,5 +1,8 @@
 //! Reads an extent from the source and turns the responses into hashed blocks.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
 use dfnode_gossip::Now;
@@ -67,6 +70,7 @@ impl<'a> Reading<'a> {
             intake,
             heartbeat: Heartbeat {
                 bytes: 0,
+                received: Arc::default(),
                 last: None,
             },
             cutting: None,
@@ -101,6 +105,7 @@ impl<'a> Reading<'a> {
         } else {
             Some(self.intake.open(*request.extent() == Extent::Probe).await)
         };
+        let request = request.with_received_count(Arc::clone(&self.heartbeat.received));
         let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
         loop {
             match read.next().await? {
@@ -277,6 +282,8 @@ impl<'a> Reading<'a> {
 
 struct Heartbeat {
     bytes: u64,
+    /// Includes the parts that wait for their turn, so that no other host takes those over.
+    received: Arc<AtomicU64>,
     last: Option<Instant>,
 }
 
@@ -291,7 +298,7 @@ impl Heartbeat {
             context
                 .report(Report::Bytes {
                     key,
-                    bytes: self.bytes,
+                    bytes: self.bytes.max(self.received.load(Ordering::Relaxed)),
                 })
                 .await;
         }

@@ -1,0 +1,222 @@
+//! Handles the answers to a read's requests, their refusals and their silence.
+
+use std::time::Duration;
+
+use dfnode_tracker::SourceFailure;
+use tokio::time::Instant;
+
+use super::part::{Part, Request, Role};
+use super::{DRAIN_TIME, Plan};
+use crate::body::Sink;
+use crate::failure::{silent, transient};
+use crate::pause::Pause;
+use crate::redact::host_of;
+
+/// A part is silent after this time, and as many usual response times as below.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
+const SILENT_LATENCIES: u32 = 4;
+/// A new redirect target that fails sooner has not expired, but refuses the width.
+const MIN_TARGET_LIFE: Duration = Duration::from_secs(1);
+
+/// Two passing errors within this time count as a refusal.
+const ERRORS_WITHIN: Duration = Duration::from_secs(2);
+
+/// What a read knows of the place where its further parts are requested.
+#[derive(Debug, Default)]
+pub(super) struct Target {
+    /// When a response came from there, unless it has refused a request since.
+    found: Option<Instant>,
+    has_served_extra: bool,
+    /// Whether it refuses all further parts, as a URL does that works once.
+    pub(super) is_narrow: bool,
+    /// When a further request last failed in a way that may pass.
+    failed: Option<Instant>,
+    /// The end of the pause that the server has asked for.
+    paused_until: Option<Instant>,
+}
+
+impl Target {
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused_until.is_some_and(|end| Instant::now() < end)
+    }
+}
+
+impl Plan<'_> {
+    /// The role of a further request. It is `None` while one request finds the target for all.
+    pub(super) fn extra_role(&self) -> Option<Role> {
+        if self.target.found.is_some() {
+            return Some(Role::Extra);
+        }
+        let finds =
+            |it: &Part| it.is_open() && !it.request.is_answered && it.request.role != Role::Extra;
+        (!self.parts.iter().any(finds)).then_some(Role::Redirected)
+    }
+
+    pub(super) fn open_parts(&self) -> usize {
+        self.parts.iter().filter(|part| part.is_open()).count()
+    }
+
+    /// Requests the rest of a broken part.
+    pub(super) fn repeat(&mut self, index: usize, role: Role) {
+        let part = &mut self.parts[index];
+        part.request = Request::new((self.ask)(part.missing(), role), role, part.received);
+        part.is_repeated = true;
+    }
+
+    pub(super) fn handle_answer(&mut self, index: usize) {
+        if self.parts[index].request.role == Role::Extra {
+            self.target.has_served_extra = true;
+        } else {
+            self.target.found.get_or_insert_with(Instant::now);
+        }
+        let Some(cut) = self.cut else { return };
+        let first = self.parts.partition_point(|part| part.range.start < cut);
+        if self.parts.range(first..).all(|it| it.request.is_answered) {
+            self.cut = None;
+            if let Some(before) = first.checked_sub(1) {
+                self.parts[before].cut(cut);
+            }
+        }
+    }
+
+    pub(super) fn handle_end(&mut self, index: usize) {
+        let (open, part) = (self.open_parts() + 1, &self.parts[index]);
+        let request = &part.request;
+        if request.is_answered || request.role == Role::Needed {
+            // The server limits the length of its responses, so further parts would only leave gaps.
+            self.target.is_narrow |= part.is_broken() && request.failure.is_none();
+            return;
+        }
+        let narrow = |pause| self.share.narrow(request.asked, open, pause);
+        match request.failure {
+            Some(SourceFailure::Busy { retry_after_ms, .. }) => {
+                let pause = Duration::from_millis(retry_after_ms);
+                self.target.paused_until = Some(Instant::now() + pause);
+                narrow(pause);
+            }
+            Some(SourceFailure::Transient { .. }) => {
+                let before = self.target.failed.replace(Instant::now());
+                if before.is_some_and(|at| at.elapsed() < ERRORS_WITHIN) {
+                    narrow(Duration::ZERO);
+                }
+            }
+            None => narrow(Duration::ZERO),
+            Some(_) if request.role == Role::Redirected => self.target.is_narrow = true,
+            Some(_) => {
+                if let Some(found) = self.target.found.take_if(|at| *at <= request.asked) {
+                    let is_new = request.asked - found < MIN_TARGET_LIFE;
+                    if is_new {
+                        narrow(Duration::ZERO);
+                    }
+                    self.target.is_narrow |= is_new && !self.target.has_served_extra;
+                }
+            }
+        }
+        let start = part.range.start;
+        if let Some(cut) = self.cut.take_if(|cut| *cut <= start) {
+            // The response that was to be cut goes on instead.
+            self.parts.retain(|part| part.range.start < cut);
+        }
+        let is_void = |part: &Part| {
+            !part.is_open()
+                && part.received == part.range.start
+                && part.request.role != Role::Needed
+        };
+        while self.parts.back().is_some_and(is_void) {
+            self.parts.pop_back();
+        }
+    }
+
+    /// Asks again for a broken part that the receiver waits for. Returns `false` if the receiver should do that.
+    ///
+    /// # Errors
+    /// If the part has failed, and either cannot go on or is the only one.
+    pub(super) fn mend_first(&mut self) -> Result<bool, SourceFailure> {
+        if !self.parts.front().is_some_and(Part::is_broken) {
+            return Ok(true);
+        }
+        let is_only = self.parts.len() == 1;
+        let is_crowded = self.open_parts() > 1;
+        let first = self.parts.front_mut();
+        let Some(part) = first.filter(|it| it.is_broken() && it.waiting.is_empty()) else {
+            return Ok(true);
+        };
+        let request = &mut part.request;
+        if let Some(failure) = request.failure.take_if(|it| Pause::of(it).is_some()) {
+            return Err(failure);
+        }
+        // The server may have refused it because of the other parts.
+        let is_refused = !request.is_answered && request.role != Role::Needed;
+        let waited = request.heard.elapsed();
+        if is_refused
+            && (is_crowded && waited < DRAIN_TIME
+                || self.target.is_paused() && waited < Pause::SHORT)
+        {
+            return Ok(true);
+        }
+        let (failure, has_progressed) = (
+            part.request.failure.take(),
+            part.received > part.request.from,
+        );
+        if has_progressed && is_only {
+            return failure.map_or(Ok(false), Err);
+        }
+        if !has_progressed && part.request.role == Role::Needed {
+            let short = || transient("the source sends less than it was asked for");
+            return Err(failure.unwrap_or_else(short));
+        }
+        self.repeat(0, Role::Needed);
+        Ok(true)
+    }
+
+    /// Asks once for the rest of each silent part if the server answers others, and tells the receiver of a stall.
+    ///
+    /// # Errors
+    /// If the read has stalled, and the receiver takes no such reports.
+    pub(super) fn watch_silence(&mut self, sink: &Sink) -> Result<(), SourceFailure> {
+        let limit = SILENT_AFTER + self.share.advice().latency * SILENT_LATENCIES;
+        let (now, is_limited, mut index) = (Instant::now(), self.is_limited(), 0);
+        let waits = |part: &&Part| part.is_open() && !part.request.is_answered;
+        let unanswered = self.parts.iter().filter(waits).count();
+        while !is_limited && index < self.parts.len() {
+            let (has_others, part) = (self.parts.len() > 1, &mut self.parts[index]);
+            let request = &mut part.request;
+            if request.response.is_some() && now - request.heard >= limit {
+                let replaces = self.cut.is_some_and(|cut| cut <= part.range.start);
+                let answers_others = if request.is_answered {
+                    has_others
+                } else {
+                    replaces || index == 0 && self.delivered > self.range.start
+                };
+                let has_waited = unanswered > 1 || now - request.heard >= 2 * limit;
+                if replaces && !request.is_answered && has_waited {
+                    // The server lets further requests wait.
+                    request.response = None;
+                    self.handle_end(index);
+                } else if answers_others && !part.has_had_spare {
+                    part.spare = Some((self.ask)(part.missing(), Role::Extra));
+                    part.has_had_spare = true;
+                }
+            }
+            index += 1;
+        }
+        self.report_stall(sink)
+    }
+
+    fn report_stall(&mut self, sink: &Sink) -> Result<(), SourceFailure> {
+        let has_begun = |part: &&Part| part.is_open() && part.received > part.request.from;
+        let first = self.parts.front().filter(has_begun);
+        let heard = first.map(|part| part.request.heard.max(self.delivered_at));
+        let is_stalled = heard.is_some_and(|at| at.elapsed() >= sink.patience.stall);
+        if !is_stalled || self.is_ready() || self.is_limited() || self.reported_stall == heard {
+            return Ok(());
+        }
+        self.reported_stall = heard;
+        let failure = silent(&host_of(&self.request.what.url), sink.patience.stall);
+        match &sink.stalls {
+            Some(stalls) => drop(stalls.try_send(failure)),
+            None => return Err(failure),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,199 @@
+//! The rates that a server gives to different numbers of responses at once, and the number that follows from them.
+//!
+//! The rates are averages over time, so that bursts do not count. They are those of all reads together, because on a
+//! full link one read gains only what the others lose.
+
+#![expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "rates are estimates"
+)]
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// There is a level for each power of two.
+const LEVELS: usize = 12;
+/// A level counts once it was observed for so many seconds.
+const MIN_SECONDS: f64 = 0.25;
+/// It must also cover this many of the usual gaps between bursts, each of which counts for at most that time.
+const MIN_GAPS: f64 = 4.0;
+/// A level covers its last one or two periods of so many seconds.
+const PERIOD_SECONDS: f64 = 1.0;
+/// A level is wider than another if it has this many times as many responses.
+const WIDER: f64 = 1.45;
+/// A wider level pays if it raises the rate by this factor.
+const MIN_GAIN: f64 = 1.4;
+/// The factor by which the width grows. It is half as much once each response has lost half of its rate, or there are
+/// many.
+const GROWTH: f64 = 4.0;
+const MANY_RESPONSES: f64 = 24.0;
+/// Some requests always wait for their first byte, so there are this many for each response that pays.
+const HEADROOM: f64 = 1.25;
+/// A width that has not paid is tried again after this time.
+const RETRIAL_AFTER: Duration = Duration::from_secs(30);
+
+/// How many requests should be open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Width {
+    /// One for each read, until the rate is known.
+    Unmeasured,
+    /// Two for each read, to see whether that pays.
+    Trial,
+    /// One for each read.
+    One,
+    /// So many, and perhaps more soon.
+    Growing(usize),
+    /// So many, because more have not paid.
+    Settled(usize),
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Sample {
+    bytes: f64,
+    seconds: f64,
+    response_seconds: f64,
+    /// The sum of the gaps before bytes, each weighted with its length.
+    weighted_gaps: f64,
+}
+
+impl Sample {
+    pub(super) fn of_time(responses: u32, time: Duration) -> Self {
+        Self {
+            seconds: time.as_secs_f64(),
+            response_seconds: time.as_secs_f64() * f64::from(responses),
+            ..Self::default()
+        }
+    }
+
+    /// Bytes that have come after a `gap` in their response.
+    pub(super) fn of_bytes(bytes: usize, gap: Duration) -> Self {
+        Self {
+            bytes: bytes as f64,
+            weighted_gaps: gap.as_secs_f64() * gap.as_secs_f64().min(MIN_SECONDS),
+            ..Self::default()
+        }
+    }
+
+    fn counts(self) -> bool {
+        let usual_gap = (self.weighted_gaps / self.response_seconds).min(MIN_SECONDS);
+        self.bytes > 0.0 && self.seconds >= MIN_SECONDS.max(MIN_GAPS * usual_gap)
+    }
+
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            bytes: self.bytes + other.bytes,
+            seconds: self.seconds + other.seconds,
+            response_seconds: self.response_seconds + other.response_seconds,
+            weighted_gaps: self.weighted_gaps + other.weighted_gaps,
+        }
+    }
+
+    /// The bytes per second of one response, or zero for an empty sample.
+    pub(super) fn rate_of_each(self) -> u64 {
+        (self.bytes / self.response_seconds.max(1e-3)) as u64
+    }
+
+    fn rate(self) -> f64 {
+        self.bytes / self.seconds
+    }
+
+    fn responses(self) -> f64 {
+        self.response_seconds / self.seconds
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Level {
+    current: Sample,
+    previous: Sample,
+    seen: Option<Instant>,
+    /// The best recent periods, and their end.
+    peak: Option<(Sample, Instant)>,
+}
+
+impl Level {
+    fn recent(&self) -> Sample {
+        self.current.plus(self.previous)
+    }
+
+    /// The sample to compare wider levels with. A dip, as when the receiver pauses, must not make those look better.
+    fn as_baseline(&self) -> Sample {
+        let (recent, peak) = (self.recent(), self.peak.map(|(peak, _)| peak));
+        peak.filter(|it| it.rate() > recent.rate())
+            .unwrap_or(recent)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Levels([Level; LEVELS]);
+
+/// What the levels say. The rates are in bytes per second.
+pub(super) struct Finding {
+    pub(super) width: Width,
+    /// The rate of one response among the fewest.
+    pub(super) single_rate: u64,
+    pub(super) best_rate: u64,
+}
+
+impl Levels {
+    pub(super) fn add(&mut self, now: Instant, responses: u32, sample: Sample) {
+        let level = &mut self.0[(responses.max(1).ilog2() as usize).min(LEVELS - 1)];
+        level.seen = Some(now);
+        if level.current.seconds >= PERIOD_SECONDS {
+            let recent = level.recent();
+            let is_beaten = |(peak, at): (Sample, Instant)| {
+                peak.rate() <= recent.rate() || now - at >= RETRIAL_AFTER
+            };
+            if recent.counts() && level.peak.is_none_or(is_beaten) {
+                level.peak = Some((recent, now));
+            }
+            level.previous = std::mem::take(&mut level.current);
+        }
+        level.current = level.current.plus(sample);
+    }
+
+    /// Returns `None` until a level counts.
+    pub(super) fn finding(&self, now: Instant) -> Option<Finding> {
+        let mut levels = self.0.iter();
+        let fewest = levels
+            .by_ref()
+            .map(Level::as_baseline)
+            .find(|it| it.counts())?;
+        let known = levels
+            .filter_map(|level| Some((level.recent(), level.seen?)))
+            .filter(|(sample, _)| sample.counts());
+        let (mut best, mut pays, mut has_tried_more) = (fewest, false, false);
+        for (sample, seen) in known {
+            let (wider, gain) = (
+                sample.responses() / best.responses(),
+                sample.rate() / best.rate(),
+            );
+            if wider < WIDER {
+                continue;
+            }
+            if gain >= MIN_GAIN {
+                (best, pays, has_tried_more) = (sample, true, false);
+            } else if gain < f64::midpoint(1.0, wider) {
+                has_tried_more |= now - seen < RETRIAL_AFTER;
+            }
+        }
+        let times = |factor: f64| (best.responses() * factor).ceil() as usize;
+        let is_crowded =
+            best.rate_of_each() < fewest.rate_of_each() / 2 || best.responses() >= MANY_RESPONSES;
+        let width = match (pays, has_tried_more) {
+            (false, false) => Width::Trial,
+            (false, true) => Width::One,
+            (true, false) if is_crowded => Width::Growing(times(GROWTH / 2.0)),
+            (true, false) => Width::Growing(times(GROWTH)),
+            (true, true) => Width::Settled(times(HEADROOM)),
+        };
+        Some(Finding {
+            width,
+            single_rate: fewest.rate_of_each(),
+            best_rate: best.rate() as u64,
+        })
+    }
+}

@@ -1,0 +1,175 @@
+//! One range of a long read: its response, and the bytes that wait for their turn.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use dfnode_tracker::SourceFailure;
+use tokio::time::Instant;
+use url::Url;
+
+use crate::SourceRead;
+use crate::events::{HeadAt, SourceEvent};
+use crate::failure::transient;
+
+/// What a request is for, which decides how hard it tries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// A caller's own read, which may be divided.
+    Whole,
+    /// The part that a read waits for. It falls back to simpler requests, and its failure is that of the read.
+    Needed,
+    /// A further part. It is asked for once, at the known redirect target.
+    Extra,
+    /// A further part that is asked for at the URL itself, to get a new redirect target.
+    Redirected,
+}
+
+pub(super) enum Waiting {
+    Head(Box<HeadAt>, Vec<Url>),
+    /// Bytes and their offset.
+    Bytes(u64, Bytes),
+}
+
+/// What has happened to a part's request.
+pub(super) enum News {
+    Answered,
+    Ended,
+}
+
+/// The latest request for a part.
+pub(super) struct Request {
+    /// `None` once the response has ended.
+    pub(super) response: Option<SourceRead>,
+    pub(super) role: Role,
+    pub(super) from: u64,
+    pub(super) asked: Instant,
+    /// The start of its silence. The time in which nobody reads it does not count.
+    pub(super) heard: Instant,
+    pub(super) is_answered: bool,
+    pub(super) failure: Option<SourceFailure>,
+}
+
+impl Request {
+    pub(super) fn new(response: SourceRead, role: Role, from: u64) -> Self {
+        let now = Instant::now();
+        Self {
+            response: Some(response),
+            role,
+            from,
+            asked: now,
+            heard: now,
+            is_answered: false,
+            failure: None,
+        }
+    }
+}
+
+pub(super) struct Part {
+    pub(super) range: Range<u64>,
+    pub(super) received: u64,
+    /// Up to this offset it is read into memory. The rest is read only while it is being delivered.
+    pub(super) held_to: u64,
+    /// Whether its length was chosen without regard to the rate.
+    pub(super) is_long: bool,
+    pub(super) request: Request,
+    /// A second request for the rest of a silent response.
+    pub(super) spare: Option<SourceRead>,
+    pub(super) has_had_spare: bool,
+    pub(super) is_repeated: bool,
+    pub(super) waiting: VecDeque<Waiting>,
+}
+
+impl Part {
+    pub(super) const fn new(range: Range<u64>, held_to: u64, request: Request) -> Self {
+        Self {
+            received: range.start,
+            range,
+            held_to,
+            is_long: false,
+            request,
+            spare: None,
+            has_had_spare: false,
+            is_repeated: false,
+            waiting: VecDeque::new(),
+        }
+    }
+
+    pub(super) const fn missing(&self) -> Range<u64> {
+        self.received..self.range.end
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        self.request.response.is_some()
+    }
+
+    /// Whether its response has ended too early.
+    pub(super) const fn is_broken(&self) -> bool {
+        !self.is_open() && self.received < self.range.end
+    }
+
+    /// Ends the part at `end` instead.
+    pub(super) fn cut(&mut self, end: u64) {
+        (self.range.end, self.held_to, self.is_long) = (end, end, false);
+        self.spare = None;
+        if self.received >= end {
+            self.request.response = None;
+        }
+    }
+
+    /// Takes what has arrived, as far as there is room, up to the first news.
+    pub(super) fn receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Instant,
+        is_first: bool,
+    ) -> Option<News> {
+        while self.is_open() {
+            let has_room = self.received < self.held_to || is_first && self.waiting.is_empty();
+            if self.request.is_answered && !has_room {
+                self.request.heard = now;
+                break;
+            }
+            let event = self.next_event(cx)?;
+            (self.request.heard, self.spare) = (now, None);
+            match event {
+                SourceEvent::Head(head) => {
+                    let redirects = self.request.response.as_ref()?.redirects();
+                    let head = Waiting::Head(Box::new(head), redirects);
+                    self.waiting.push_back(head);
+                    self.request.is_answered = true;
+                    return Some(News::Answered);
+                }
+                SourceEvent::Bytes(bytes) => {
+                    let at = self.received;
+                    self.received += bytes.len() as u64;
+                    self.waiting.push_back(Waiting::Bytes(at, bytes));
+                    if self.received < self.range.end {
+                        continue;
+                    }
+                }
+                SourceEvent::End(Err(failure)) => self.request.failure = Some(failure),
+                SourceEvent::End(Ok(_)) | SourceEvent::Unchanged(_) => {}
+            }
+            self.request.response = None;
+            return Some(News::Ended);
+        }
+        None
+    }
+
+    /// The response's next event, or else the head of the spare, which then replaces it.
+    fn next_event(&mut self, cx: &mut Context<'_>) -> Option<SourceEvent> {
+        if let Poll::Ready(event) = self.request.response.as_mut()?.events.poll_recv(cx) {
+            let broken = || SourceEvent::End(Err(transient("the answer broke off")));
+            return Some(event.unwrap_or_else(broken));
+        }
+        let Poll::Ready(event) = self.spare.as_mut()?.events.poll_recv(cx) else {
+            return None;
+        };
+        let spare = self.spare.take();
+        let head = event.filter(|event| matches!(event, SourceEvent::Head(_)))?;
+        self.request.response = spare;
+        Some(head)
+    }
+}

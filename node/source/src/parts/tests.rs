@@ -1,0 +1,391 @@
+//! Reads from a model of a server, on a simulated clock.
+
+use std::future::pending;
+use std::sync::LazyLock;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use dfnode_tracker::{SourceFailure, SourceHead};
+use futures::future::join_all;
+use tokio::time::{sleep_until, timeout};
+
+use super::*;
+use crate::{HeadAt, Patience, SourceRequest};
+
+const MB: u64 = 1_000_000;
+const GB: u64 = 1000 * MB;
+const WEB: &str = "https://example.org/file";
+const STORE: &str = "s3://bucket/file";
+const REFUSED: SourceFailure = SourceFailure::Refused { status: 403 };
+/// The content repeats with this period.
+const PERIOD: u64 = 251;
+static CONTENT: LazyLock<Bytes> = LazyLock::new(|| Vec::from_iter(0..251).repeat(20_000).into());
+
+/// What the server knows when it judges a request.
+struct Asked {
+    role: Role,
+    number: u64,
+    open: u64,
+    seconds: u64,
+    /// The age of the redirect target that an extra part uses.
+    target_seconds: u64,
+}
+
+enum Fault {
+    Fails(SourceFailure),
+    NoHead,
+    FallsSilent,
+    Breaks,
+}
+
+#[derive(Clone, Copy)]
+struct Scene {
+    url: &'static str,
+    files: u64,
+    bytes: u64,
+    /// The bytes per second of one response, of the link, and of each receiver.
+    rate: u64,
+    link: u64,
+    receiver: Option<u64>,
+    memory: u64,
+    fault: fn(&Asked) -> Option<Fault>,
+}
+
+const PACED: Scene = Scene {
+    url: WEB,
+    files: 1,
+    bytes: 400 * MB,
+    rate: 2 * MB,
+    link: 25 * GB,
+    receiver: None,
+    memory: 2 * GB,
+    fault: |_| None,
+};
+
+#[derive(Debug, Default)]
+struct Counts {
+    open: AtomicU64,
+    requests: AtomicU64,
+    redirects: AtomicU64,
+    redirected_at: AtomicU64,
+    cuts: AtomicU64,
+    sent: AtomicU64,
+    delivered: AtomicU64,
+    most_held: AtomicU64,
+    first_millis: AtomicU64,
+}
+
+/// Counts a response as open, and as cut if it is dropped with bytes left.
+struct Open(Arc<Counts>, Range<u64>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.open.fetch_sub(1, Relaxed);
+        self.0.cuts.fetch_add((!self.1.is_empty()).into(), Relaxed);
+    }
+}
+
+fn time_for(bytes: u64, rate: u64) -> Duration {
+    Duration::from_nanos(bytes * 1_000_000_000 / rate)
+}
+
+fn sink(events: mpsc::Sender<SourceEvent>, flow: Option<Flow>) -> Sink {
+    Sink {
+        events,
+        stalls: None,
+        redirects: Arc::default(),
+        limits: Vec::new(),
+        patience: Patience::default(),
+        flow,
+    }
+}
+
+impl Scene {
+    async fn respond(self, asked: Asked, mut open: Open, sink: Sink) -> Result<(), ReadError> {
+        sleep(Duration::from_millis(30)).await;
+        let fault = match (self.fault)(&asked) {
+            Some(Fault::Fails(failure)) => return sink.emit(SourceEvent::End(Err(failure))).await,
+            Some(Fault::NoHead) => pending().await,
+            fault => fault,
+        };
+        let Open(counts, rest) = &mut open;
+        let head = HeadAt {
+            head: SourceHead::default(),
+            offset: rest.start,
+            is_chosen: false,
+        };
+        sink.emit(SourceEvent::Head(head)).await?;
+        let mut due = Instant::now();
+        while !rest.is_empty() {
+            let bytes = (self.rate.min(self.link / self.files) / 25).min(rest.end - rest.start);
+            let rate = self.rate.min(self.link / counts.open.load(Relaxed));
+            due = due.max(Instant::now() - Duration::from_millis(1)) + time_for(bytes, rate);
+            sleep_until(due).await;
+            let [at, length] =
+                [rest.start % PERIOD, bytes].map(|it| usize::try_from(it).unwrap_or(0));
+            rest.start += bytes;
+            let held = counts.sent.fetch_add(bytes, Relaxed) - counts.delivered.load(Relaxed);
+            counts.most_held.fetch_max(held, Relaxed);
+            sink.deliver(CONTENT.slice(at..at + length)).await?;
+            match fault {
+                Some(Fault::FallsSilent) => pending().await,
+                Some(_) => break,
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_file(self, gauges: &Gauges, counts: &Arc<Counts>) {
+        let request = ReadRequest::from(SourceRequest {
+            url: self.url.parse().unwrap(),
+            headers: Vec::new(),
+            extent: Extent::Probe,
+            from: 0,
+            plain: false,
+            cacert: None,
+            content: None,
+            limits: Vec::new(),
+        });
+        let (began, gauge) = (Instant::now(), gauges.of(&request.what.url));
+        let ask = |range, role| {
+            let seconds = began.elapsed().as_secs();
+            if role != Role::Extra {
+                counts.redirects.fetch_add(1, Relaxed);
+                counts.redirected_at.store(seconds, Relaxed);
+            }
+            let asked = Asked {
+                role,
+                number: counts.requests.fetch_add(1, Relaxed),
+                open: counts.open.fetch_add(1, Relaxed),
+                seconds,
+                target_seconds: seconds - counts.redirected_at.load(Relaxed),
+            };
+            let (sender, events) = mpsc::channel(1);
+            let sink = sink(sender, Some(Flow::new(Arc::clone(&gauge))));
+            let task = tokio::spawn(self.respond(asked, Open(Arc::clone(counts), range), sink));
+            SourceRead {
+                events,
+                redirects: Arc::default(),
+                task: task.abort_handle(),
+            }
+        };
+        let means = Means {
+            memory_bytes: self.memory,
+            connections: MAX_CONNECTIONS,
+        };
+        let plan = Plan::new(
+            &ask,
+            &request,
+            0..self.bytes,
+            Share::take(Arc::clone(&gauge), means),
+        );
+        let (sender, mut events) = mpsc::channel(1);
+        let receiving = async {
+            let mut at = 0;
+            while let Some(event) = events.recv().await {
+                let SourceEvent::Bytes(bytes) = event else {
+                    continue;
+                };
+                assert_eq!(u64::from(bytes[0]), at % PERIOD);
+                at += bytes.len() as u64;
+                counts.delivered.fetch_add(bytes.len() as u64, Relaxed);
+                if let Some(rate) = self.receiver {
+                    sleep(time_for(bytes.len() as u64, rate)).await;
+                }
+            }
+            assert_eq!(at, self.bytes, "{counts:?}");
+        };
+        tokio::join!(
+            async { drop(plan.run(&sink(sender, None)).await) },
+            receiving
+        );
+        let millis = began.elapsed().as_millis().try_into().unwrap();
+        let _ = counts
+            .first_millis
+            .compare_exchange(0, millis, Relaxed, Relaxed);
+    }
+
+    /// Returns the bytes per second of all files together.
+    #[expect(clippy::print_stdout, reason = "`--nocapture` shows the figures")]
+    async fn play(self) -> (u64, Arc<Counts>) {
+        let (gauges, counts, began) = (
+            Arc::<Gauges>::default(),
+            Arc::<Counts>::default(),
+            Instant::now(),
+        );
+        let reads = (0..self.files).map(|_| {
+            let (gauges, counts) = (Arc::clone(&gauges), Arc::clone(&counts));
+            tokio::spawn(async move { self.read_file(&gauges, &counts).await })
+        });
+        for read in timeout(Duration::from_mins(10), join_all(reads))
+            .await
+            .unwrap()
+        {
+            read.unwrap();
+        }
+        let (all, millis) = (self.files * self.bytes, began.elapsed().as_millis());
+        let rate = all * 1000 / u64::try_from(millis).unwrap();
+        println!(
+            "{} x {}: {} MB/s in {millis} ms, {counts:?}",
+            self.files,
+            self.url,
+            rate / MB
+        );
+        assert!(counts.sent.load(Relaxed) <= all + all / 40);
+        (rate, counts)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clouds_store_fills_a_fast_link() {
+    for (url, files, bytes, least) in [(WEB, 1, 25 * GB, 5 * GB), (STORE, 30, 1500 * MB, 10 * GB)] {
+        let scene = Scene {
+            url,
+            files,
+            bytes,
+            rate: 90 * MB,
+            memory: 8 * GB,
+            ..PACED
+        };
+        let (rate, counts) = scene.play().await;
+        assert!(rate >= least);
+        let first_millis = counts.first_millis.load(Relaxed);
+        assert!(
+            first_millis >= files * bytes * 750 / rate,
+            "reads share the width"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn parts_stay_within_the_memory() {
+    for files in [1, 4] {
+        let scene = Scene {
+            url: STORE,
+            files,
+            memory: 32 * MB,
+            receiver: Some(10 * MB),
+            ..PACED
+        };
+        let (rate, counts) = scene.play().await;
+        assert!(rate >= 2 * files * PACED.rate && counts.most_held.load(Relaxed) <= 33 * MB);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_disk_keeps_the_window_small() {
+    let scene = Scene {
+        bytes: 2 * GB,
+        rate: 5 * MB,
+        receiver: Some(30 * MB),
+        ..PACED
+    };
+    assert!(scene.play().await.1.most_held.load(Relaxed) <= 350 * MB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crawling_source_gets_no_parts() {
+    let scene = Scene {
+        bytes: 30 * MB,
+        rate: MB / 10,
+        ..PACED
+    };
+    assert!(scene.play().await.1.requests.load(Relaxed) <= 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_link_or_host_costs_no_cut() {
+    for url in [WEB, STORE] {
+        let usual = Scene {
+            url,
+            rate: 90 * MB,
+            bytes: 100 * MB,
+            ..PACED
+        };
+        for scene in [
+            Scene {
+                link: 12 * MB,
+                ..usual
+            },
+            Scene { link: MB, ..usual },
+            Scene {
+                link: 12 * MB,
+                files: 8,
+                ..usual
+            },
+            Scene {
+                receiver: Some(10 * MB),
+                ..usual
+            },
+        ] {
+            let (_, counts) = scene.play().await;
+            assert_eq!(counts.cuts.load(Relaxed), 0);
+            assert!(counts.requests.load(Relaxed) <= if url == WEB { 3 } else { 10 } * scene.files);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_response_outlasts_any_refusal() {
+    let faults: [fn(&Asked) -> Option<Fault>; 5] = [
+        |it| (it.seconds >= 3).then_some(Fault::Fails(REFUSED)),
+        |it| (it.number >= 12).then_some(Fault::Fails(REFUSED)),
+        |it| (it.role == Role::Extra).then_some(Fault::Fails(REFUSED)),
+        |it| (it.open >= 1).then_some(Fault::Fails(REFUSED)),
+        |it| (it.number >= 2).then_some(Fault::NoHead),
+    ];
+    for fault in faults {
+        let (rate, counts) = Scene { fault, ..PACED }.play().await;
+        assert!(rate >= PACED.rate * 99 / 100 && counts.redirects.load(Relaxed) <= 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_server_narrows_the_read() {
+    const BUSY: SourceFailure = SourceFailure::Busy {
+        status: 503,
+        retry_after_ms: 1000,
+    };
+    for url in [WEB, STORE] {
+        let fault = |it: &Asked| (it.open >= 10).then_some(Fault::Fails(BUSY));
+        let (rate, counts) = Scene {
+            url,
+            fault,
+            ..PACED
+        }
+        .play()
+        .await;
+        assert!(rate >= 3 * PACED.rate && counts.requests.load(Relaxed) <= 400);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_request_renews_an_expired_redirect() {
+    let fault = |it: &Asked| (it.target_seconds >= 4).then_some(Fault::Fails(REFUSED));
+    let (rate, counts) = Scene { fault, ..PACED }.play().await;
+    assert!(rate >= 12 * PACED.rate && counts.redirects.load(Relaxed) <= 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_bad_response_holds_up_little() {
+    let faults: [fn(&Asked) -> Option<Fault>; 3] = [
+        |it| (it.number == 20).then_some(Fault::FallsSilent),
+        |it| (it.number == 20).then_some(Fault::NoHead),
+        |it| (it.number % 20 == 19).then_some(Fault::Breaks),
+    ];
+    for url in [WEB, STORE] {
+        for fault in faults {
+            assert!(
+                Scene {
+                    url,
+                    fault,
+                    ..PACED
+                }
+                .play()
+                .await
+                .0 >= 8 * PACED.rate
+            );
+        }
+    }
+}
