@@ -4,7 +4,8 @@
 
 It listens on ports 9000 and 9001, takes objects by `PUT /upload/KEY`, and prints one line for each request. The bucket
 is `bucket`, and every repository has the same files. After `PUT /fail/STATUS` every request gets that status.
-Between `PUT /crawl/true` and `PUT /crawl/false`, each response has 20 kB a second.
+Between `PUT /crawl/true` and `PUT /crawl/false`, each response has 20 kB a second. `PUT /rate/BYTES` sets the usual
+rate. A store also redirects `/v2/app/blobs/DIGEST` to the object with that digest, as a registry does.
 
 On Hugging Face a repository whose name begins with `gated` lists for anybody and gives files but `README.md` only for
 the token; `private` answers only the token; `liar` lists true digests and sends zeros. One with `xet` in its name
@@ -61,6 +62,7 @@ uses: list[int] = []
 uploads = [0]
 failures: list[int] = []
 is_crawling = [False]
+rates = [RATE]
 # While this object is not empty, a filter sends it in the place of every other.
 FILTER = "filter"
 lock = threading.Lock()
@@ -96,10 +98,11 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header(name, value)
         time.sleep(DELAY)
         self.end_headers()
-        began, step = time.monotonic(), 1 << 19
+        began, rate = time.monotonic(), rates[-1]
+        step = min(1 << 19, int(rate / 16) or 1 << 19)
         for at in range(0, 0 if is_head else len(body), step):
-            if RATE:
-                time.sleep(max(0.0, began + min(at + step, len(body)) / RATE - time.monotonic()))
+            if rate:
+                time.sleep(max(0.0, began + min(at + step, len(body)) / rate - time.monotonic()))
             part = body[at : at + step]
             while is_crawling[0] and len(part) > 2000:
                 self.wfile.write(part[:2000])
@@ -140,6 +143,9 @@ class Handler(BaseHTTPRequestHandler):
             return self.reply(200)
         if self.place.startswith("/crawl/"):
             is_crawling[0] = self.place == "/crawl/true"
+            return self.reply(200)
+        if self.place.startswith("/rate/"):
+            rates.append(float(self.place.removeprefix("/rate/")))
             return self.reply(200)
         if failures:
             return self.reply(failures[-1])
@@ -204,6 +210,9 @@ class Handler(BaseHTTPRequestHandler):
             if uses[token] > TOKEN_USES:
                 time.sleep(TOKEN_SECONDS)
                 return self.reply(400, b"<Error><Code>ExpiredToken</Code></Error>")
+        if self.place.startswith("/v2/app/blobs/"):
+            key = {blob.sha256: key for key, blob in objects.items()}[self.place[-64:]]
+            return self.reply(307, b"", {"Location": f"/bucket/{key}?Signature=0"})
         if self.place.rstrip("/") != "/bucket":
             blob = objects[self.place.removeprefix("/bucket/")]
             return self.reply_file(blob.body, blob.md5, most=most)

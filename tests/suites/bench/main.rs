@@ -25,6 +25,7 @@ mod memory;
 mod model;
 mod network;
 mod no_room;
+mod paced;
 mod pair;
 mod proxy;
 mod pull;
@@ -87,6 +88,8 @@ enum Benchmark {
     Many(many::Plan),
     /// An object and a folder from MinIO, compared with s5cmd. Needs .ci/store-tools.
     Store(store::Plan),
+    /// A file, a layer and shards from a store that limits each connection. Needs aria2 and .ci/store-tools.
+    Paced(paced::Plan),
     /// All hosts download a model with `hf` or boto3: directly, and through the nodes. Needs .ci/store-tools.
     Model(model::Plan),
     /// The view of a large cluster: its time, also with stopped nodes, and what an open page costs.
@@ -115,6 +118,7 @@ fn main() {
         Benchmark::NoRoom(_) => registries::PROGRAMS.to_vec(),
         Benchmark::FlashCrowd(plan) => plan.programs(),
         Benchmark::Store(_) => vec!["python3"],
+        Benchmark::Paced(_) => vec!["python3", "curl", "aria2c"],
         Benchmark::Model(_) => vec!["python3", "nginx"],
         Benchmark::Folder(_) => vec!["python3", "nginx", "curl"],
         Benchmark::Files(_)
@@ -150,6 +154,7 @@ fn main() {
         Benchmark::Cache(plan) => cache::measure(&plan),
         Benchmark::Many(plan) => many::measure(&plan),
         Benchmark::Store(plan) => store::measure(&plan),
+        Benchmark::Paced(plan) => paced::measure(&plan),
         Benchmark::Model(plan) => model::measure(&plan),
         Benchmark::View(plan) => view::measure(&plan),
         Benchmark::Delta(plan) => delta::measure(&plan),
