@@ -29,6 +29,7 @@ mod tasks;
 mod views;
 mod windows;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,9 +40,9 @@ use dfnode_store::{StoreEvent, StoredTasks};
 use dfnode_tracker::LocalTracker;
 use dfnode_transport::discovery::{Discovery, Search};
 use dfnode_transport::{Arrival, Incoming};
-use futures::FutureExt as _;
 use tokio::select;
 use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
 use tokio::time::sleep_until;
 
 pub(crate) use self::activity::Activity;
@@ -153,24 +154,33 @@ impl Driver {
         }
         self.mesh.check_ready(now, &mut self.machines.tracker);
         self.drain(now);
-        let (leave, stop) = (self.context.leave.clone(), self.context.stop.clone());
+        let context = Arc::clone(&self.context);
+        let mut stop = pin!(context.stop.cancelled());
+        let mut leave = pin!(context.leave.cancelled());
+        let mut timer = pin!(sleep_until(Clock::instant(now)));
         loop {
             let deadline = self.deadline();
-            select! {
+            timer.as_mut().reset(Clock::instant(deadline));
+            let handled = select! {
                 biased;
-                () = stop.cancelled() => return self.callers.save(),
-                () = leave.cancelled() => break,
+                () = &mut stop => return self.callers.save(),
+                () = &mut leave => break,
                 input = self.next() => {
                     let Some(input) = input else { break };
-                    self.handle(Clock::now(), input);
-                    for _ in 1..BATCH {
-                        let Some(input) = self.next().now_or_never().flatten() else { break };
-                        self.handle(Clock::now(), input);
-                    }
+                    context.store.gather_writes(|| self.handle_batch(input))
                 }
-                () = sleep_until(Clock::instant(deadline)) => {}
+                () = &mut timer => 0,
+            };
+            let now = Clock::now();
+            if now >= deadline {
+                self.machines.tracker.note_lateness(now, now - deadline);
             }
-            self.handle_time(Clock::now());
+            self.handle_time(now);
+            self.exchange.start_uploads();
+            // The runtime has counted only the first input, and other tasks may wait for this thread.
+            for _ in 1..handled {
+                consume_budget().await;
+            }
         }
         let now = Clock::now();
         self.mesh.leave(now);
@@ -193,7 +203,32 @@ impl Driver {
         }
     }
 
+    /// Handles `first` and the inputs that already wait. Returns their number.
+    fn handle_batch(&mut self, first: Input) -> usize {
+        self.handle(Clock::now(), first);
+        for handled in 1..BATCH {
+            let Some(input) = self.waiting(handled) else {
+                return handled;
+            };
+            self.handle(Clock::now(), input);
+        }
+        BATCH
+    }
+
+    /// Takes an input without the cost of preparing to wait. After the commands, the channels come first in turn.
+    fn waiting(&mut self, turn: usize) -> Option<Input> {
+        if let Ok(command) = self.inputs.commands.try_recv() {
+            return Some(Input::Command(command));
+        }
+        (turn..turn + 3).find_map(|turn| match turn % 3 {
+            0 => self.inputs.incoming.try_recv().map(Input::Arrival),
+            1 => self.reports.try_recv().ok().map(Input::Report),
+            _ => self.inputs.stored.try_recv().ok().map(Input::Store),
+        })
+    }
+
     fn handle(&mut self, now: Now, input: Input) {
+        self.context.news.heartbeat.beat(now);
         match input {
             Input::Command(command) => self.handle_command(now, command),
             Input::Arrival(arrival) => self.handle_arrival(now, arrival),
@@ -287,6 +322,9 @@ impl Driver {
             ));
             self.drain(now);
         }
+        let heartbeat = &self.context.news.heartbeat;
+        heartbeat.beat(now);
+        heartbeat.set_stretch(self.machines.tracker.stretch(now));
         let is_busy = self.callers.is_busy() || self.exchange.sends().len() > 0;
         self.context.activity.set(now, is_busy);
     }

@@ -128,6 +128,7 @@ impl Session {
                     written = Some(ready.written.clone());
                 }
             }
+            let awaits_writes = self.awaits_writes();
             let is_closed = tokio::select! {
                 biased;
                 () = self.sender.gone() => return Exit::Ended,
@@ -138,7 +139,7 @@ impl Session {
                 changed = self.state.changed() => changed.is_err(),
                 changed = self.decision.changed() => changed.is_err(),
                 changed = self.admission.changed() => changed.is_err(),
-                () = changed(&mut written) => false,
+                () = changed(&mut written), if awaits_writes => false,
                 () = self.hub_check.changed() => false,
                 audited = self.audit.next(&self.sender) => {
                     match audited {
@@ -150,12 +151,23 @@ impl Session {
                     }
                     false
                 }
-                () = at(self.reported.next_progress) => false,
+                () = at(self.reported.next_progress) => {
+                    // A step that has nothing to report must not find the timer due again.
+                    self.reported.next_progress = None;
+                    false
+                }
             };
             if is_closed {
                 return Exit::Ended;
             }
         }
+    }
+
+    /// Whether a write may end the download before the next report is due. A whole file must first be complete.
+    fn awaits_writes(&self) -> bool {
+        self.reported.next_progress.is_none()
+            || self.request.range.is_some()
+            || self.state.borrow().completed.is_some()
     }
 
     /// Reports all changes since the last step.

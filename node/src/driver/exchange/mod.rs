@@ -16,7 +16,7 @@ use dfnode_transport::BlockHeader;
 use self::peers::Peers;
 pub(super) use self::received::Received;
 pub(super) use self::sends::SendKey;
-use self::sends::{Sends, Sent};
+use self::sends::{Ended, Sends};
 use super::mesh::Mesh;
 use super::tasks::Tasks;
 
@@ -35,8 +35,8 @@ pub(super) struct Paid {
 
 /// An event or result from a background task.
 pub(super) enum Report {
-    /// An upload ended.
-    Sent { key: SendKey, turn: u64, sent: Sent },
+    /// Uploads ended.
+    Sent(Vec<Ended>),
     /// The download limits have let bytes through.
     Paid(Paid),
     /// The disk has room for a block that waited.
@@ -86,10 +86,12 @@ impl Exchange {
         report: Report,
     ) {
         match report {
-            Report::Sent { key, turn, sent } => {
-                if let Some(counted) = self.sends.end(key, turn) {
-                    mesh.use_link(now, &key.to);
-                    self.handle_sent(now, tracker, tasks, key, sent, counted);
+            Report::Sent(ended) => {
+                for Ended { key, turn, sent } in ended {
+                    if let Some(counted) = self.sends.end(key, turn) {
+                        mesh.use_link(now, &key.to);
+                        self.handle_sent(now, tracker, tasks, key, sent, counted);
+                    }
                 }
             }
             Report::Paid(paid) => self.handle_paid(now, tracker, tasks, paid),

@@ -1,4 +1,5 @@
-//! Uploads blocks from the store to peers, each in a background task.
+//! Uploads blocks from the store to peers. The blocks of a run share one background task, so that they reach the lane
+//! together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -11,13 +12,18 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, LocalTracker, TaskId, VersionId, WHOLE_FILE};
 use dfnode_transport::{BlockHeader, Link, SendBlockError, Throttle};
+use futures::StreamExt as _;
+use futures::future::{AbortHandle, Abortable, BoxFuture, abortable};
+use futures::stream::FuturesUnordered;
 use rustix::io::Errno;
-use tokio::task::AbortHandle;
 use tracing::{debug, trace};
 
 use super::{Context, Exchange, Report};
 use crate::driver::tasks::Tasks;
 use crate::traces::Flow;
+
+/// No block joins a run of this length, because its task reads all blocks before the lane gets the first.
+const FULL_RUN_BYTES: u32 = 1024 * 1024;
 
 /// One block on its way to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +38,22 @@ pub(in crate::driver) struct SendKey {
 pub(in crate::driver) struct Sends {
     running: BTreeMap<SendKey, Running>,
     next: u64,
+    /// The uploads that have no task yet.
+    gathered: Option<Run>,
+}
+
+/// Uploads of one file to one peer.
+struct Run {
+    of: (PeerId, TaskId),
+    bytes: u32,
+    uploads: FuturesUnordered<Abortable<BoxFuture<'static, Ended>>>,
+}
+
+/// An upload that has ended.
+pub(in crate::driver) struct Ended {
+    pub(super) key: SendKey,
+    pub(super) turn: u64,
+    pub(super) sent: Sent,
 }
 
 struct Running {
@@ -109,7 +131,7 @@ impl Exchange {
         tracker.set_upload_limit(rate.and_then(|rate| NonZeroU64::new(rate.get())));
     }
 
-    /// Starts an upload, if there is a link to the receiver.
+    /// Prepares an upload, if there is a link to the receiver. It begins with [`Self::start_uploads`] at the latest.
     pub(in crate::driver) fn send_block(
         &mut self,
         now: Now,
@@ -136,7 +158,7 @@ impl Exchange {
             .map(|it| it.throttle(context.clone(), key.block));
         let turn = self.sends.next;
         self.sends.next += 1;
-        let abort = self.context.spawn(async move {
+        let sending: BoxFuture<'static, Ended> = Box::pin(async move {
             let _in_use = in_use;
             let throttle = throttle.as_ref();
             let sent = if let Some((delta, digest)) = delta
@@ -155,8 +177,23 @@ impl Exchange {
                 )
                 .await
             };
-            context.report(Report::Sent { key, turn, sent }).await;
+            Ended { key, turn, sent }
         });
+        let (sending, abort) = abortable(sending);
+        let of = (key.to, key.task);
+        let is_closed = |run: &Run| run.of != of || run.bytes >= FULL_RUN_BYTES;
+        if self.sends.gathered.as_ref().is_some_and(is_closed) {
+            self.start_uploads();
+        }
+        let run = self.sends.gathered.get_or_insert_with(|| Run {
+            of,
+            bytes: 0,
+            uploads: FuturesUnordered::new(),
+        });
+        run.bytes += tasks
+            .meta(key.task)
+            .map_or(FULL_RUN_BYTES, |meta| meta.layout.block_bytes());
+        run.uploads.push(sending);
         let running = Running {
             turn,
             abort,
@@ -165,6 +202,21 @@ impl Exchange {
         if let Some(older) = self.sends.running.insert(key, running) {
             older.abort.abort();
         }
+    }
+
+    /// Starts the uploads that were prepared.
+    pub(in crate::driver) fn start_uploads(&mut self) {
+        let Some(Run { uploads, .. }) = self.sends.gathered.take() else {
+            return;
+        };
+        let (context, count) = (self.context.clone(), uploads.len());
+        self.context.spawn(async move {
+            let uploads = uploads.filter_map(|ended| std::future::ready(ended.ok()));
+            let mut uploads = uploads.ready_chunks(count);
+            while let Some(ended) = uploads.next().await {
+                context.report(Report::Sent(ended)).await;
+            }
+        });
     }
 
     /// Cancels an upload and resets its stream.
