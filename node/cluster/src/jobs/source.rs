@@ -182,9 +182,7 @@ impl JobSource {
         // Unlike a vector, this frees each file's memory while the cache takes more.
         let files = LinkedList::from_iter(files).into_iter();
         let reads = files.map(|wanted| Box::pin(self.read(jobs, id, wanted, first.take())));
-        let reads = stream::iter(reads)
-            .buffer_unordered(at_once)
-            .try_collect();
+        let reads = stream::iter(reads).buffer_unordered(at_once).try_collect();
         let noting = of_listings(&jobs.notes, &mut subjects);
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
         noted.extend(of_read(&jobs.notes, &subjects).await);

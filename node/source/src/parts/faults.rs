@@ -5,7 +5,8 @@ use std::time::Duration;
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
-use super::part::{Part, Request, Role};
+use super::part::{Part, Request};
+use super::role::Role;
 use super::{DRAIN_TIME, Plan};
 use crate::body::Sink;
 use crate::failure::{silent, transient};

@@ -15,6 +15,7 @@ mod gauge;
 mod levels;
 mod part;
 mod requests;
+mod role;
 #[cfg(test)]
 mod tests;
 
@@ -37,8 +38,8 @@ use tokio::time::{Instant, sleep};
 use self::faults::Target;
 pub(crate) use self::gauge::{Flow, Gauge, Gauges};
 use self::gauge::{Means, Share};
-pub(crate) use self::part::Role;
 use self::part::{News, Part, Waiting};
+pub(crate) use self::role::Role;
 use super::body::{ReadError, Sink};
 use super::events::SourceEvent;
 use super::request::PROBE_BYTES;

@@ -9,22 +9,10 @@ use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 use url::Url;
 
+use super::role::Role;
 use crate::SourceRead;
 use crate::events::{HeadAt, SourceEvent};
 use crate::failure::transient;
-
-/// What a request is for, which decides how hard it tries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    /// A caller's own read, which may be divided.
-    Whole,
-    /// The part that a read waits for. It falls back to simpler requests, and its failure is that of the read.
-    Needed,
-    /// A further part. It is asked for once, at the known redirect target.
-    Extra,
-    /// A further part that is asked for at the URL itself, to get a new redirect target.
-    Redirected,
-}
 
 pub(super) enum Waiting {
     Head(Box<HeadAt>, Vec<Url>),

@@ -13,7 +13,8 @@ use dfnode_tracker::Extent;
 use super::Plan;
 use super::gauge::Advice;
 use super::levels::Width;
-use super::part::{Part, Request, Role};
+use super::part::{Part, Request};
+use super::role::Role;
 use crate::is_web;
 
 const MIB: u64 = 1024 * 1024;
