@@ -27,7 +27,7 @@ use super::sync_stream::{self, SyncAnswer, SyncError};
 use super::throttle::Throttle;
 
 /// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
-/// the session's silence timeout of 500 ms.
+/// the session's silence timeout of 500 ms. Both grow with a longer round trip.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(150);
 
 /// An admitted connection to a peer. Cheap to clone. Dropping it does not close the link.
@@ -225,10 +225,12 @@ impl Link {
     pub(super) async fn with_keepalives<T>(&self, sending: impl Future<Output = T>) -> T {
         let mut sending = pin!(sending);
         let mut received = self.datagrams_received();
+        let mut interval = KEEPALIVE_INTERVAL;
         loop {
-            if let Ok(sent) = timeout(KEEPALIVE_INTERVAL, &mut sending).await {
+            if let Ok(sent) = timeout(interval, &mut sending).await {
                 return sent;
             }
+            interval = KEEPALIVE_INTERVAL.max(self.rtt());
             let before = std::mem::replace(&mut received, self.datagrams_received());
             if received == before {
                 // If it fails, the link ends.

@@ -22,8 +22,8 @@ const ASK_PERIOD: Duration = Duration::from_secs(1);
 pub(super) const KEEP_ALIVE_BYTES: u64 = 64;
 /// A small file gets only its length divided by this, but at least a byte, because every host reads them.
 const KEEP_ALIVE_DIVISOR: u64 = 10_000;
-/// Engines and the SDKs of stores bear a minute of silence, so they get those bytes only after so many stall timeouts.
-const PATIENT_STALLS: u32 = 7;
+/// Engines and the SDKs of stores bear 30 s of silence, so they get those bytes only after so many stall timeouts.
+const PATIENT_STALLS: u32 = 4;
 /// A shorter range that is not signed may be a lazy pull's, whose reader must not wait behind others.
 const MIN_PART_BYTES: u64 = 2 * INITIAL_FAILOVER_BYTES;
 /// Maximum consecutive stalls of a range that waits behind others.
