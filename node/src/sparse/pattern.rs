@@ -8,6 +8,9 @@ use dfnode_tracker::Layout;
 const SHORT_BYTES: u64 = 256 * 1024;
 /// A longer range is always worth the further request that sharing costs.
 const MAX_SPARSE_BYTES: u64 = 12 * 1024 * 1024;
+/// A range that is not short is shared if it exceeds the file's length divided by this. A reader of the whole file
+/// passes two sparse ranges before its order shows, and each host pays for those.
+const WIDE_DIVISOR: u64 = 64;
 /// A run of this many requests is read in order. The footer of a table takes two.
 const MIN_REQUESTS: u32 = 3;
 /// The limit on the runs of one file. The one that grew longest ago is forgotten.
@@ -50,7 +53,8 @@ impl Pattern {
     /// Adds a request for a file of this `length`, and returns whether it is a sparse reader's. `range` must not be empty.
     pub(super) fn add(&mut self, range: &Range<u64>, length: Option<u64>) -> bool {
         let (bytes, run_start) = (range.end - range.start, self.join(range));
-        let is_most = length.is_some_and(|length| bytes > length / 2);
+        let likely_length = length.or_else(|| self.guess_length());
+        let is_most = likely_length.is_some_and(|length| bytes > length / 2);
         if is_most || self.runs.iter().any(|run| run.leads_to(range)) {
             return false;
         }
@@ -60,8 +64,16 @@ impl Pattern {
             self.has_skipped |= run_start > 0;
             return true;
         }
+        let limit = likely_length.map_or(0, |length| MAX_SPARSE_BYTES.min(length / WIDE_DIVISOR));
         // Parallel downloaders cut a file into equal parts.
-        self.has_skipped && bytes <= MAX_SPARSE_BYTES && !range.start.is_multiple_of(bytes)
+        self.has_skipped && bytes <= limit && !range.start.is_multiple_of(bytes)
+    }
+
+    /// The highest known offset of a reader that has skipped, usually to a footer. A suffix has no known offset.
+    fn guess_length(&self) -> Option<u64> {
+        let ends = self.runs.iter().map(|run| run.span.end);
+        let highest = ends.filter(|end| *end < u64::MAX).max();
+        highest.filter(|_| self.has_skipped)
     }
 
     /// Joins `range` with the runs that it nearly touches, and returns where they begin. A repeated request does not count.
@@ -134,6 +146,21 @@ mod tests {
         assert_eq!(sparse([(MB, MB)], Some(100 * MB)), 0);
         assert_eq!(sparse([(MB, MB)], Some(9000 * MB)), 1);
         assert_eq!(sparse([(0, 900)], Some(1000)), 0);
+    }
+
+    #[test]
+    fn a_small_table_that_is_read_whole_is_shared() {
+        for bytes in [200_000, 5 * MB] {
+            for footer in [bytes, u64::MAX - 65_536] {
+                assert_eq!(sparse([(footer, 65_536), (4, bytes)], None), 1);
+            }
+        }
+    }
+
+    #[test]
+    fn wide_row_groups_are_shared_from_the_first() {
+        let requests = [(60 * MB, 65_536), (4, 8 * MB), (4 + 16 * MB, 8 * MB)];
+        assert_eq!(sparse(requests, None), 1);
     }
 
     #[test]

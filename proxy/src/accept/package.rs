@@ -15,7 +15,7 @@ use hyper::{Request, Response};
 use crate::accept::blocks;
 use crate::bypass::Bypass;
 use crate::origin::Origin;
-use crate::serve::file::{has_login, serve_or_redirect};
+use crate::serve::file::{Ranges, has_login, serve_or_redirect};
 use crate::shared::ProxyContext;
 
 /// Serves the package, or has the request relayed, so that the client sees the first redirect itself.
@@ -24,7 +24,7 @@ pub(super) async fn serve(
     origin: &Origin,
     request: &Request<()>,
 ) -> Result<Response<Body>, Bypass> {
-    let answer = Box::pin(serve_or_redirect(shared, origin, request)).await?;
+    let answer = Box::pin(serve_or_redirect(shared, origin, request, Ranges::Shared)).await?;
     if !answer.status().is_redirection() {
         return Ok(answer);
     }
@@ -58,7 +58,7 @@ async fn follow(
         if turns_public || needs_cookie {
             return None;
         }
-        answer = Box::pin(serve_or_redirect(shared, &next, &request))
+        answer = Box::pin(serve_or_redirect(shared, &next, &request, Ranges::Shared))
             .await
             .ok()?;
     }

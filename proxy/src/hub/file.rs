@@ -247,6 +247,10 @@ impl Ranged<'_> {
     /// Responds from the hub to a sparse reader of a file in LFS. The hub judges that request, so `file` need not be
     /// fresh if the hub names the same commit again.
     async fn pass_if_sparse(&self, file: &File, is_fresh: bool) -> Option<Response<Body>> {
+        // A branch may have moved to other bytes of the same length.
+        if !is_hash(&file.revision) {
+            return None;
+        }
         let (shared, hooks) = (self.shared, self.shared.node.hooks());
         let length = file.length.filter(|_| file.kind() == DigestKind::Sha256)?;
         let asked = sparse::asked(shared, self.wanted, Some(length))?;

@@ -58,13 +58,21 @@ pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Reques
         && url_of(origin, request).is_some_and(|url| rules.iter().any(|rule| rule.matches(&url)))
 }
 
+/// What happens to the ranges of a sparse reader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ranges {
+    MayPass,
+    /// The cluster may have the file under the URL to which this one redirects.
+    Shared,
+}
+
 /// Serves a file request.
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: &Request<()>,
 ) -> Result<Response<Body>, Bypass> {
-    let answer = serve_or_redirect(shared, origin, request).await?;
+    let answer = serve_or_redirect(shared, origin, request, Ranges::MayPass).await?;
     if answer.status().is_redirection() {
         return Err(Bypass::Redirect);
     }
@@ -76,6 +84,7 @@ pub(crate) async fn serve_or_redirect(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: &Request<()>,
+    ranges: Ranges,
 ) -> Result<Response<Body>, Bypass> {
     let wanted = RequestedRange::of(request.headers()).ok_or(Bypass::Range)?;
     check_for_content(request.headers())?;
@@ -85,7 +94,9 @@ pub(crate) async fn serve_or_redirect(
     let url = url_of(origin, request).ok_or(Bypass::OtherTarget)?;
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
-    sparse::check(shared, wanted, || get.clone().into()).await?;
+    if ranges == Ranges::MayPass {
+        sparse::check(shared, wanted, || get.clone().into()).await?;
+    }
     let wanted = wanted.without_suffix(None).ok_or(Bypass::Range)?;
     let is_private = has_login(&get.url, request.headers());
     let FirstRequest {

@@ -37,7 +37,8 @@ pub(crate) fn asked(
     })
 }
 
-/// Has the request for a file of unknown length relayed if its range is sparse.
+/// Has the request for a file of unknown length relayed if its range is sparse. A range from the first byte is only noted,
+/// because it may be the whole file.
 pub(crate) async fn check(
     shared: &ProxyContext,
     wanted: RequestedRange,
@@ -45,6 +46,7 @@ pub(crate) async fn check(
 ) -> Result<(), Bypass> {
     if let Some(asked) = asked(shared, wanted, None)
         && shared.node.hooks().is_sparse(fetch(), asked).await
+        && !matches!(wanted, RequestedRange::From(0, _))
     {
         return Err(Bypass::Sparse);
     }

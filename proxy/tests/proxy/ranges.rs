@@ -136,6 +136,14 @@ async fn short_ranges_in_order_are_shared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_small_file_in_one_range_is_not_sparse() {
+    let site = Site::start(1, 50_000).await;
+    site.read(0, RULE, 0..50_000).await;
+    let page = site.world.host(0).node().metrics().render();
+    assert!(!page.contains("proxy_bypasses_total{reason=\"sparse\"} 1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_hub_judges_each_sparse_range() {
     let site = Site::start(1, 1_000_000).await;
     for commit in 1..3 {

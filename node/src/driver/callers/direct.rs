@@ -11,9 +11,7 @@ use dfnode_store::{Returns, SpaceWatch};
 use dfnode_tracker::source_retries::{
     INITIAL_BACKOFF, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
 };
-use dfnode_tracker::{
-    Digest, Extent, MAX_SMALL_FILE_BYTES, Meta, SourceFailure, SourceHead, TaskId,
-};
+use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
 use tokio::time::{Instant, sleep};
 
 use super::job::DownloadJob;
@@ -31,6 +29,8 @@ pub(super) const RETRIES: RetryPolicy = RetryPolicy::new(
 .lasting(MIN_RETRY_TIME, NO_BYTE_TIMEOUT);
 /// A file that changes more often during one download is assumed to differ in every response.
 const MAX_RESTARTS: u32 = 3;
+/// A source's first response brings this much. A range in it needs no second request, which a URL may not allow.
+const FIRST_RESPONSE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A download returns to the cache only while it has delivered at most 1/N of what remains. The caller has to wait
 /// while the delivered bytes are fetched again.
@@ -38,7 +38,8 @@ pub(super) const MAX_GIVEN_PART: u64 = 4;
 
 /// Serves one caller from the source until the download ends or the caller leaves.
 ///
-/// If `space` finds free space in the cache first, returns the caller's record of failed returns to the cache.
+/// If `space` finds free space in the cache first, returns the caller's record of failed returns to the cache. A
+/// sparse range returns there too if the source is down or cannot skip to it.
 pub(super) async fn run(
     context: &Context,
     task: TaskId,
@@ -46,10 +47,14 @@ pub(super) async fn run(
     mut space: Option<SpaceWatch>,
 ) -> Option<Returns> {
     let (to, sender) = (job.recipient(context, task), &job.sender);
-    match to.attend(serve(context, to, space.as_mut())).await {
+    match to
+        .attend(serve(context, to, job.is_sparse, space.as_mut()))
+        .await
+    {
         // The caller may have left.
         Ok(summary) => drop(sender.send(GetEvent::Done(summary))),
         Err(Stop::Failed(error)) => sender.fail(error),
+        Err(Stop::NeedsCluster) => return Some(Returns::default()),
         Err(Stop::CacheHasRoom) => {
             sender.send(GetEvent::Restarted).ok()?;
             return space.map(|space| space.returns());
@@ -63,6 +68,8 @@ enum Stop {
     Failed(GetError),
     /// The cache has free space again.
     CacheHasRoom,
+    /// A sparse range must be shared after all. The caller has received nothing yet.
+    NeedsCluster,
 }
 
 impl From<GetError> for Stop {
@@ -81,6 +88,7 @@ struct Direct<'a> {
     named: Instant,
     /// Whether only plain GETs are sent, because the source's responses were inconsistent.
     is_plain: bool,
+    is_sparse: bool,
     /// The digest of the first attempt, if it differed from the one that the source announced.
     doubted: Option<Digest>,
     space: Option<&'a mut SpaceWatch>,
@@ -99,6 +107,7 @@ pub(super) fn limits_of(to: Recipient<'_>) -> Vec<Limiter> {
 async fn serve(
     context: &Context,
     to: Recipient<'_>,
+    is_sparse: bool,
     space: Option<&mut SpaceWatch>,
 ) -> Result<GetSummary, Stop> {
     let Recipient { request, task, .. } = to;
@@ -113,6 +122,7 @@ async fn serve(
         stream: None,
         named: Instant::now(),
         is_plain: false,
+        is_sparse,
         doubted: None,
         space,
     };
@@ -131,6 +141,17 @@ async fn serve(
         }
         direct.start_over()?;
     }
+}
+
+/// Whether the source seems to be down. A busy one first gets the pauses that it asks for.
+const fn is_outage(step: Result<&ReadStep, &SourceFailure>) -> bool {
+    matches!(
+        step,
+        Ok(ReadStep::Retrying {
+            failure: SourceFailure::Transient { .. },
+            ..
+        }) | Err(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })
+    )
 }
 
 impl Direct<'_> {
@@ -159,10 +180,10 @@ impl Direct<'_> {
         !self.is_plain && !self.to.context.source.has_plain_get_failed(&request)
     }
 
-    /// The last byte of the caller's range, if that lies so far into the file that it gets a request of its own.
+    /// The last byte of the caller's range, if that gets a request of its own.
     fn end_of_far_range(&self) -> Option<u64> {
         let (first, last) = part_of(self.to.request)?;
-        (first >= MAX_SMALL_FILE_BYTES).then(|| last.unwrap_or(u64::MAX))
+        (self.is_sparse || first >= FIRST_RESPONSE_BYTES).then(|| last.unwrap_or(u64::MAX))
     }
 
     fn new_read(&self) -> ResumableRead {
@@ -182,7 +203,12 @@ impl Direct<'_> {
         let mut read = self.new_read();
         let wait = self.to.sender.wait_reason();
         loop {
-            match read.next().await {
+            let step = read.next().await;
+            // A registration searches for holders that the coordinator does not know.
+            if self.is_sparse && self.stream.is_none() && is_outage(step.as_ref()) {
+                return Err(Stop::NeedsCluster);
+            }
+            match step {
                 Ok(ReadStep::Head(HeadAt { head, .. })) if self.stream.is_none() => {
                     self.begin(&head, &mut read).await?;
                 }
@@ -246,15 +272,18 @@ impl Direct<'_> {
         }
     }
 
-    async fn begin(&mut self, head: &SourceHead, read: &mut ResumableRead) -> Result<(), GetError> {
+    async fn begin(&mut self, head: &SourceHead, read: &mut ResumableRead) -> Result<(), Stop> {
         let too_large = || GetError::SourceFailed {
             what: "the file is larger than this node can handle".to_owned(),
         };
         let meta = Meta::of(head, ambient::random_bytes()).ok_or_else(too_large)?;
+        let can_skip = meta.ranges && !meta.single && meta.layout.length().is_some();
+        if self.is_sparse && !can_skip {
+            return Err(Stop::NeedsCluster);
+        }
         self.named = Instant::now();
         let sink = self.to.sink().await?;
         let stream = self.to.start(meta.clone(), self.to.request.range, sink)?;
-        let can_skip = meta.ranges && !meta.single && meta.layout.length().is_some();
         if can_skip && self.end_of_far_range().is_some() && !stream.wanted().is_empty() {
             // The same read would pause after a response that brought so little.
             *read = self.new_read();

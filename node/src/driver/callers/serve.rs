@@ -98,7 +98,8 @@ impl Serving {
                         .watch(Some(task), self.returns)
                 });
                 self.returns = Box::pin(direct::run(context, task, job, space)).await?;
-                self.has_waited = true;
+                self.has_waited |= !job.is_sparse;
+                job.is_sparse = false;
                 Some(Stage::Route(None))
             }
             Stage::Failed(error) => {
