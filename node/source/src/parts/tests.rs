@@ -124,8 +124,8 @@ impl Scene {
             let [at, length] =
                 [rest.start % PERIOD, bytes].map(|it| usize::try_from(it).unwrap_or(0));
             rest.start += bytes;
-            let held = counts.sent.fetch_add(bytes, Relaxed) - counts.delivered.load(Relaxed);
-            counts.most_held.fetch_max(held, Relaxed);
+            let waiting = counts.sent.fetch_add(bytes, Relaxed) - counts.delivered.load(Relaxed);
+            counts.most_held.fetch_max(waiting, Relaxed);
             sink.deliver(CONTENT.slice(at..at + length)).await?;
             match fault {
                 Some(Fault::FallsSilent) => pending().await,

@@ -128,7 +128,6 @@ impl Session {
                     written = Some(ready.written.clone());
                 }
             }
-            let awaits_writes = self.awaits_writes();
             let is_closed = tokio::select! {
                 biased;
                 () = self.sender.gone() => return Exit::Ended,
@@ -139,7 +138,7 @@ impl Session {
                 changed = self.state.changed() => changed.is_err(),
                 changed = self.decision.changed() => changed.is_err(),
                 changed = self.admission.changed() => changed.is_err(),
-                () = changed(&mut written), if awaits_writes => false,
+                () = changed(&mut written) => false,
                 () = self.hub_check.changed() => false,
                 audited = self.audit.next(&self.sender) => {
                     match audited {
@@ -161,13 +160,6 @@ impl Session {
                 return Exit::Ended;
             }
         }
-    }
-
-    /// Whether a write may end the download before the next report is due. A whole file must first be complete.
-    fn awaits_writes(&self) -> bool {
-        self.reported.next_progress.is_none()
-            || self.request.range.is_some()
-            || self.state.borrow().completed.is_some()
     }
 
     /// Reports all changes since the last step.
