@@ -19,7 +19,8 @@ const STORE: &str = "s3://bucket/file";
 const REFUSED: SourceFailure = SourceFailure::Refused { status: 403 };
 /// The content repeats with this period.
 const PERIOD: u64 = 251;
-static CONTENT: LazyLock<Bytes> = LazyLock::new(|| Vec::from_iter(0..251).repeat(20_000).into());
+static CONTENT: LazyLock<Bytes> =
+    LazyLock::new(|| (0..251).collect::<Vec<u8>>().repeat(20_000).into());
 
 /// What the server knows when it judges a request.
 struct Asked {

@@ -128,7 +128,10 @@ fn a_rank_without_room_refers_its_holders() {
     hold(&mut cluster, ranks[4], 0);
     // Keep the other downloads running, and emulate a cluster that is too large for a search.
     cluster.dead.insert(ranks[2]);
-    cluster.loses = |message| matches!(message, Message::Registered(answer) if answer.outcome == Outcome::Report);
+    cluster.loses = |message| {
+        matches!(message, Message::Registered(answer) if answer.outcome == Outcome::Report)
+            || matches!(message, Message::CoordinatorProbe(probe) if probe.task != task())
+    };
     want(&mut cluster, ranks[3], false);
     cluster.pass(Duration::from_secs(2));
     assert!(!cluster.nodes[ranks[0]].coordinators.has_table(&task()));
