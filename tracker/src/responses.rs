@@ -40,6 +40,8 @@ const SILENT_RESPONSES: u32 = 6;
 /// A peer that answers no ping for as many response times is gone, whatever else it sends. These are the limits.
 const MIN_WAIT: Duration = Duration::from_secs(10);
 const MAX_WAIT: Duration = Duration::from_secs(30);
+/// A queue that fills at once may hold up a host check for this long, before any answer has shown the overload.
+const FULL_QUEUE_TIME: Duration = Duration::from_secs(1);
 /// No overload explains a longer silence of a peer whose host refuses the connection.
 const MAX_REFUSED_SILENCE: Duration = Duration::from_secs(1);
 /// A request and its answer wait about this often for a processor of this host.
@@ -64,7 +66,7 @@ pub(crate) enum Standing {
     CaughtUp,
     /// It may only be slow.
     Behind,
-    /// It sends nothing, but its host is up. Another peer may be tried, but not the source.
+    /// It sends nothing, but its host may be up. Another peer may be tried, but not the source.
     Paused,
     Gone,
 }
@@ -72,6 +74,8 @@ pub(crate) enum Standing {
 /// The result of a host check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Host {
+    /// The driver has reported nothing. It may make no checks.
+    Unknown,
     Up,
     Silent,
     Refuses,
@@ -146,7 +150,7 @@ impl Peer {
         let silence = Silence {
             length: (now - since.max(self.heard)).min(PAUSED_AFTER.saturating_sub(CHECK_TIME)),
             checked: None,
-            host: Host::Silent,
+            host: Host::Unknown,
         };
         (
             self.pings.get_or_insert(pings),
@@ -196,9 +200,12 @@ impl Responses {
         own.unwrap_or_default().max(self.delay(now))
     }
 
-    /// After this time, an answer of `peer` is overdue.
+    /// After this time, an answer of `peer` is overdue. One that alone was slow may since have died, so it gets little more.
     pub(crate) fn answer_time(&self, now: Now, peer: &PeerId) -> Duration {
-        (self.response_time(now, peer) * 2).clamp(ANSWER_TIME, MAX_PING_PERIOD)
+        let expected = self
+            .response_time(now, peer)
+            .min(self.delay(now) + MAX_DISTANCE);
+        (expected * 2).clamp(ANSWER_TIME, MAX_PING_PERIOD)
     }
 
     /// When a task that keeps waiting should ask for the standing again.
@@ -239,19 +246,18 @@ impl Responses {
             silence.checked = Some(silence.length);
             self.to_check.insert(peer);
         }
-        let gone_after = silence
-            .checked
-            .map_or(MAX_WAIT, |checked| match silence.host {
-                Host::Up => patience.max(meaningless * 2),
-                Host::Silent => (checked + CHECK_TIME).max(meaningless),
-                Host::Refuses => (checked + CHECK_TIME)
-                    .max(meaningless)
-                    .min(MAX_REFUSED_SILENCE),
-            });
+        let checked = silence.checked.unwrap_or(MAX_WAIT);
+        let unreached = (checked + CHECK_TIME).max(meaningless);
+        let (paused_after, gone_after) = match silence.host {
+            Host::Unknown => (PAUSED_AFTER.max(meaningless), unreached),
+            Host::Up => (PAUSED_AFTER.max(meaningless), patience.max(meaningless * 2)),
+            Host::Silent => (unreached, unreached.max(checked + FULL_QUEUE_TIME)),
+            Host::Refuses => (MAX_REFUSED_SILENCE, unreached.min(MAX_REFUSED_SILENCE)),
+        };
         let is_deaf = pings.watched >= (meaningless * 2).clamp(MIN_WAIT, MAX_WAIT);
         if silence.length >= gone_after || is_deaf {
             Standing::Gone
-        } else if silence.length >= PAUSED_AFTER.max(meaningless) {
+        } else if silence.length >= paused_after {
             Standing::Paused
         } else {
             Standing::Behind

@@ -64,7 +64,7 @@ impl World<'_> {
             let result = if is_accepted {
                 Input::HostUp
             } else {
-                Input::HostDown
+                Input::HostRefuses
             };
             self.input(check.from, result(self.hosts[check.to].peer));
         }

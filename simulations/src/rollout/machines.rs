@@ -27,6 +27,7 @@ pub(super) enum Input {
     SourceBlock(ReadKey, BlockIndex),
     HostUp(PeerId),
     HostDown(PeerId),
+    HostRefuses(PeerId),
     MemberDown(usize),
 }
 
@@ -68,6 +69,7 @@ impl World<'_> {
             }
             Input::SourceBlock(read, block) => self.handle_source_block(read, block),
             Input::HostUp(peer) => self.hosts[host].tracker.handle_host_up(&peer),
+            Input::HostRefuses(peer) => self.hosts[host].tracker.handle_host_refusal(&peer),
             Input::HostDown(peer) => self.hosts[host].tracker.handle_host_down(&peer),
             Input::MemberDown(other) => self.handle_member_down(host, other),
         }

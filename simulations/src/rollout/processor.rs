@@ -190,6 +190,7 @@ impl World<'_> {
             | Input::SourceBytes(..)
             | Input::HostUp(_)
             | Input::HostDown(_)
+            | Input::HostRefuses(_)
             | Input::MemberDown(_) => cost::INPUT,
         }
     }

@@ -15,7 +15,7 @@ fn gone(responses: &mut Responses, since: u64, from: u64, is_host_up: bool) -> O
     (from..60_000).step_by(50).find(|now| {
         let standing = look(responses, *now, since);
         if let Some(peer) = responses.poll_check() {
-            responses.note_host(&peer, if is_host_up { Host::Up } else { Host::Silent });
+            responses.note_host(&peer, if is_host_up { Host::Up } else { Host::Refuses });
         }
         standing == Standing::Gone
     })
@@ -116,5 +116,23 @@ fn a_starved_host_waits_longer_except_for_a_killed_peer() {
             *now >= 10_000 && look(&mut responses, *now, 10_000) == Standing::Gone
         })
     });
-    assert_eq!(ends, [Some(13_600), Some(11_200)]);
+    assert_eq!(ends, [Some(13_600), Some(11_000)]);
+}
+
+#[test]
+fn a_full_queue_is_not_taken_for_a_death() {
+    let mut responses = Responses::default();
+    let standings = [100, 350, 600, 850, 1100].map(|now| {
+        responses.note_host(&PEER, Host::Silent);
+        look(&mut responses, now, 0)
+    });
+    assert_eq!(standings[1..4], [Standing::Paused; 3]);
+    assert_eq!(standings[4], Standing::Gone);
+}
+
+#[test]
+fn a_peer_that_was_slow_is_soon_checked() {
+    let mut responses = Responses::default();
+    responses.note_answer(at(5000), PEER, at(1000));
+    assert_eq!(gone(&mut responses, 5000, 5000, false), Some(6000));
 }
