@@ -8,6 +8,7 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dfnode_node::get::GetError;
+use dfnode_store::whole_digest;
 use dfnode_tracker::Digest;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA384, SHA512};
 use tokio_util::sync::CancellationToken;
@@ -146,7 +147,7 @@ impl Checksum {
         self.to_string().parse().ok()
     }
 
-    /// Checks the first `length` bytes of `file`, for a kind that nodes do not compute. Blocks until done or stopped.
+    /// Checks the first `length` bytes of `file`. Blocks until done or stopped.
     pub(crate) fn verify(
         &self,
         file: &File,
@@ -172,7 +173,11 @@ impl Checksum {
                 got.to_string()
             }
             Algorithm::Sha256 | Algorithm::Blake3 | Algorithm::Md5 => {
-                return Err(anyhow::anyhow!("only a node checks {}", self.algorithm).into());
+                let kind = self.for_node().map(|it| whole_digest::Algorithm::of(&it));
+                let mut hasher = whole_digest::Hasher::new(kind.as_slice());
+                read(file, length, stop, |bytes| hasher.update(bytes))?;
+                let got: String = hasher.finish().iter().map(ToString::to_string).collect();
+                got.rsplit(':').next().unwrap_or_default().to_owned()
             }
         };
         if got == self.value {
@@ -190,13 +195,14 @@ fn crc_readings(text: &str) -> impl Iterator<Item = u32> {
         .filter_map(|radix| u32::from_str_radix(text, radix).ok())
 }
 
-fn read(
+/// Passes the first `length` bytes of `file` to `take`. Blocks until done or stopped.
+pub(crate) fn read(
     file: &File,
     length: u64,
     stop: &CancellationToken,
     mut take: impl FnMut(&[u8]),
 ) -> Result<(), Failure> {
-    let mut buffer = vec![0; CHUNK_BYTES];
+    let mut buffer = vec![0; usize::try_from(length.min(CHUNK_BYTES as u64))?];
     for at in (0..length).step_by(CHUNK_BYTES) {
         if stop.is_cancelled() {
             return Err(interrupted());

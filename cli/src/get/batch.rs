@@ -2,27 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use dfnode_content::destination::Destination;
-use dfnode_content::{Selection, moved, stamp};
+use dfnode_content::Selection;
+use dfnode_content::hub_cache::Snapshot;
 use dfnode_node::ambient::Clock;
-use dfnode_node::get::SourcePolicy;
 use dfnode_source::share::Address;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
 
-use super::keep::Keep;
-use super::opener::is_hub_branch;
-use super::output::{hold, is_stdout};
-use super::plan::{self, Item, Plan};
+use super::item::fetch;
+use super::output::is_stdout;
+use super::plan::{self, Plan};
 use super::progress::Progress;
 use super::report::Report;
-use super::session::{Session, unwritable};
 use super::shared::{Shared, options};
 use super::{dry_run, listed, name, request, unlisted};
 use crate::args::{GetArgs, GetOptions};
@@ -40,8 +36,6 @@ const SLOW_FAILURE: Duration = Duration::from_secs(5);
 const MAX_NAMED: usize = 20;
 /// The limit on the length of a file of URLs.
 const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
-/// The `max-age` of a file whose version a listing has just named.
-const ANY_AGE: Duration = Duration::from_hours(365 * 24);
 
 /// What `dfget` does differently.
 #[derive(Debug, Default)]
@@ -207,9 +201,7 @@ async fn run(
             .iter()
             .filter_map(|(_, snapshot)| snapshot.as_ref())
         {
-            snapshot
-                .publish()
-                .context("cannot write to the hub's cache")?;
+            tally.notes.extend(publish(snapshot)?);
         }
     }
     tally
@@ -222,6 +214,24 @@ async fn run(
     }
     print::warnings(unlisted.flatten());
     tally.outcome(count)
+}
+
+/// Names a complete snapshot. Returns a note if it must stay without a name, which misleads no program.
+fn publish(snapshot: &Snapshot) -> Result<Option<String>, Failure> {
+    use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+    match snapshot.publish() {
+        Err(error)
+            if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem)
+                && snapshot.lacks_ref() =>
+        {
+            Ok(Some(format!(
+                "cannot name the revision in the hub's cache: {error}; offline programs must ask for its commit"
+            )))
+        }
+        published => Ok(published
+            .map(|()| None)
+            .context("cannot write to the hub's cache")?),
+    }
 }
 
 fn print_plan(
@@ -276,7 +286,13 @@ impl Tally {
         let (mut left, mut failed_in_a_row) = (plan.items.iter().collect::<BTreeMap<_, _>>(), 0);
         loop {
             for (path, item) in waiting.by_ref().take(at_once - running.len()) {
-                running.push(fetch(shared, (plan, manner), path, item, progress.part()));
+                running.push(fetch(
+                    shared,
+                    (plan, manner.keeps_files),
+                    path,
+                    item,
+                    progress.part(),
+                ));
             }
             let Some((path, report, outcome)) = running.next().await else {
                 break;
@@ -374,115 +390,6 @@ fn by_reason(missing: &[(PathBuf, Failure)]) -> String {
         let _ = write!(text, "\n  and {more} more, which --json lists");
     }
     text
-}
-
-/// Downloads one file, unless it is there already.
-async fn fetch<'a>(
-    shared: &Shared,
-    (plan, manner): (&Plan, &Manner),
-    path: &'a Path,
-    item: &Item,
-    progress: Progress,
-) -> (&'a Path, Report, Result<Exit, Failure>) {
-    let ((base, snapshot), entry) = (&plan.bases[item.base], &item.entry);
-    let mut request = moved(base, entry.url.clone());
-    let listed = entry.version();
-    // A store names no version when it refuses the range of an empty object.
-    let is_empty = entry.length == Some(0);
-    let is_validated =
-        listed.is_some() && !item.is_pinned && !is_empty && request.source == SourcePolicy::Auto;
-    if is_validated {
-        request.max_age = Some(ANY_AGE);
-    }
-    // A branch may move after it has been listed.
-    let digest = entry
-        .tag
-        .as_ref()
-        .filter(|_| item.is_pinned && is_hub_branch(&entry.url));
-    request.digest = digest.and_then(|digest| format!("sha256:{digest}").parse().ok());
-    let name = plan::lasting_name(&request, item.is_pinned);
-    let mut is_wrong = if item.is_pinned {
-        listed::is_wrong(path, entry).await
-    } else {
-        // The user does not trust the source's validators.
-        request.source == SourcePolicy::Only
-    };
-    let (mut edited, mut restored) = (Vec::new(), None);
-    if let Some((snapshot, first)) = snapshot.as_ref().zip(item.links.first()) {
-        let link = snapshot.folder().join(first);
-        is_wrong = is_wrong || Box::pin(listed::is_overwritten(path, &link, entry)).await;
-        restored = is_wrong
-            .then(|| format!("{first:?} differed from the hub's file, which has replaced it"));
-        edited = Box::pin(listed::edited(snapshot.folder(), &item.links, entry)).await;
-        is_wrong |= !edited.is_empty();
-    }
-    let keep = Keep {
-        is_wrong,
-        entry: (!item.is_pinned && listed::binds_length(entry)).then(|| entry.clone()),
-        path: path.to_owned(),
-        name,
-        is_probing: !is_validated && !is_wrong && !item.is_pinned && path.is_file(),
-        expected: listed.filter(|_| is_validated),
-        pinned: listed.filter(|_| item.is_pinned),
-    };
-    let mut session = Session::new(shared, plan.bound(item, request), path, progress);
-    session.keep = snapshot.is_none().then_some(keep);
-    let is_there = if snapshot.is_some() || is_empty {
-        fs::metadata(path).is_ok_and(|found| found.is_file() && Some(found.len()) == entry.length)
-    } else {
-        listed.is_some_and(|version| stamp::has(path, name, version))
-    };
-    let outcome = async {
-        let destination = Destination {
-            path: path.to_owned(),
-            chosen: item.chosen,
-            listed: item.listed,
-        };
-        let held = hold(&destination).map_err(unwritable)?;
-        if manner.keeps_files && path.is_file() {
-            return Err(anyhow!("it exists; use --overwrite to replace it").into());
-        } else if is_there && !is_wrong {
-            session.report.set_unchanged(entry.length);
-        } else {
-            if let Some(folder) = path.parent().filter(|_| held.is_none()) {
-                fs::create_dir_all(folder)
-                    .with_context(|| format!("cannot create {}", folder.display()))?;
-            }
-            // If the source is down and the file is known to be empty, create it without waiting for the source.
-            let is_made = plan.unconfirmed.contains(&item.base)
-                && listed::make_empty(&destination, entry, plan.is_bound(item));
-            if !is_made && let Err(failure) = session.run_at(path, held).boxed().await {
-                listed::make_if_empty(&destination, entry, failure)?;
-            }
-        }
-        if let Some((snapshot, digest)) = snapshot.as_ref().zip(entry.tag.as_deref()) {
-            session.report.add_note(restored);
-            for link in &edited {
-                let kept = snapshot.set_aside(link);
-                let kept = kept.with_context(|| format!("cannot move the edited {link:?}"))?;
-                session.report.add_note(Some(format!(
-                    "{link:?} was edited; the hub's file has replaced it, and the edited one is in {}",
-                    kept.display()
-                )));
-            }
-            let linked = item
-                .links
-                .iter()
-                .try_for_each(|link| snapshot.link(link, digest));
-            linked.context("cannot write to the hub's cache")?;
-        }
-        Ok(Exit::Ok)
-    };
-    let outcome = outcome.await;
-    if is_validated {
-        // The listing has just named this version.
-        session.report.confirmed_seconds_ago = None;
-    }
-    session.report.unconfirmed |= plan.unconfirmed.contains(&item.base);
-    if outcome.is_err() || session.report.is_unchanged() {
-        session.progress.drop_part(entry.length);
-    }
-    (path, session.end(&outcome).0, outcome)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub(super) async fn one_file(
     let progress = Progress::new(quiet || json, url, &path);
     let mut session = Session::new(&shared, request, &path, progress);
     (session.sums, session.checksum) = (sums, args.checksum().cloned());
-    let outcome = interruptible(&shared.stop, session.run(destination)).await;
+    let outcome = interruptible(&shared.stop, session.run_alone(destination)).await;
     let outcome = Box::pin(super::share::or_block(args, url, outcome)).await;
     let outcome = ignore_broken_pipe(outcome, is_stdout(&path));
     // This removes any partial file, before the slow steps.

@@ -1,6 +1,5 @@
 //! Tells the hub's cache which files a commit has, so that a part of a snapshot does not look complete.
 
-use anyhow::Context as _;
 use dfnode_content::hub_cache::Snapshot;
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::Entry;
@@ -8,32 +7,35 @@ use dfnode_source::Pause;
 
 use super::listing;
 use super::shared::Shared;
-use crate::exit::Failure;
 use crate::print;
 
 /// The limit on the pages that are read only for this list. One file of a huge data set must not use up the hub's quota.
 const MAX_PAGES: usize = 3;
 
-/// Writes the list. Unless `all` files are known, it asks for the commit's `top` folder.
+/// Writes the list. Unless `all` files are known, it asks for the commit's `top` folder. A complete cache need not be
+/// writable, so a failure matters only if the download `is_part` of the commit.
 pub(super) async fn write(
     shared: &Shared,
     snapshot: &Snapshot,
     top: &Fetch,
     mut all: Option<Vec<Entry>>,
-) -> Result<(), Failure> {
+    is_part: bool,
+) {
     if all.is_none() {
         all = list(shared, top).await;
     }
-    if let Some(all) = all.filter(|all| all.iter().all(|it| it.length.is_some())) {
-        snapshot
-            .write_tree(&all)
-            .context("cannot write to the hub's cache")?;
-    } else if !shared.is_quiet {
-        print::warnings([
-            "the whole repository could not be listed, so offline programs may take this part for all of it",
-        ]);
+    let why = match all.filter(|all| all.iter().all(|it| it.length.is_some())) {
+        Some(all) => match snapshot.write_tree(&all) {
+            Err(error) if is_part => format!("the list of all files cannot be saved: {error}"),
+            Ok(()) | Err(_) => return,
+        },
+        None => "the whole repository could not be listed".to_owned(),
+    };
+    if !shared.is_quiet {
+        print::warnings([format!(
+            "{why}, so offline programs may take this part for all of it"
+        )]);
     }
-    Ok(())
 }
 
 async fn list(shared: &Shared, top: &Fetch) -> Option<Vec<Entry>> {

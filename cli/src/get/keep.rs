@@ -1,21 +1,30 @@
-//! Decides whether a file of a folder or list must be written.
+//! Decides whether a file must be written, once the node has named its version.
 //!
 //! With `--source-only` every file is written again, except those whose digest a hub lists.
 
-use std::path::PathBuf;
+use std::fs;
 
-use dfnode_content::stamp;
+use dfnode_content::destination::Destination;
+use dfnode_content::stamp::{Mark, Stamp};
 use dfnode_source::Entry;
 use dfnode_tracker::{TaskId, VersionId};
 
+use super::right::may_keep;
 use super::session::Attempt;
 
-/// How a file of a folder or list is recognized, so that it is written only if it has changed.
+/// How a file is recognized, so that it is written only if it has changed.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Keep {
-    pub(super) path: PathBuf,
+    pub(super) destination: Destination,
     /// Tells its URL from others.
     pub(super) name: TaskId,
+    /// Whether it has a stamp. A single file keeps its true time instead, which programs such as make rely on.
+    pub(super) is_stamped: bool,
+    /// What the command before this one has written, if this one has waited for it.
+    pub(super) handed: Option<Mark>,
+    /// Whether only the node can tell the version.
+    pub(super) needs_probe: bool,
     /// Whether one byte is asked for, to learn the version and whether the source confirms it.
     pub(super) is_probing: bool,
     /// The version that the listing names. The request accepts any cached version, so a version that differs from this
@@ -23,29 +32,77 @@ pub(super) struct Keep {
     pub(super) expected: Option<VersionId>,
     /// The name of the content, if the URL can have no other.
     pub(super) pinned: Option<VersionId>,
-    /// Whether the file at `path` is wrong, whatever its stamp says.
+    /// Whether the file is wrong, whatever its stamp says.
     pub(super) is_wrong: bool,
     /// The entry of the listing, if this process must compare its length.
     pub(super) entry: Option<Entry>,
+    /// What the file holds in the end.
+    pub(super) stamp: Option<Stamp>,
 }
 
 impl Keep {
-    /// What to stamp the output with, given the version that the node has `found`. `None` if it is unchanged.
-    pub(super) fn version_to_write(
-        &mut self,
-        found: VersionId,
-    ) -> Result<Option<VersionId>, Attempt> {
+    /// For a file of which no listing says anything.
+    pub(super) const fn new(destination: Destination, name: TaskId, is_wrong: bool) -> Self {
+        Self {
+            destination,
+            name,
+            is_stamped: false,
+            handed: None,
+            needs_probe: true,
+            is_probing: false,
+            expected: None,
+            pinned: None,
+            is_wrong,
+            entry: None,
+            stamp: None,
+        }
+    }
+
+    /// Prepares the download, now that it is this command's turn.
+    pub(super) fn begin(&mut self, handed: Option<Mark>) {
+        self.handed = handed;
+        self.is_probing = self.needs_probe
+            && !self.is_wrong
+            && (self.is_stamped || handed.is_some())
+            && fs::metadata(&self.destination.path)
+                // A store refuses the range of an empty object.
+                .is_ok_and(|it| it.is_file() && (self.is_stamped || it.len() > 0));
+    }
+
+    /// Whether the file holds the version that the node has `found`.
+    pub(super) fn holds(&mut self, found: VersionId) -> Result<bool, Attempt> {
+        let path = &self.destination.path;
         if self.expected.take_if(|it| *it != found).is_some() {
-            self.is_probing = self.path.is_file();
+            self.is_probing = path.is_file();
             return Err(Attempt::Outdated);
         }
-        let version = self.pinned.unwrap_or(found);
-        if !self.is_wrong && stamp::has(&self.path, self.name, version) {
-            Ok(None)
+        let stamp = Stamp {
+            url: self.name,
+            version: self.pinned.unwrap_or(found),
+        };
+        self.stamp = Some(stamp);
+        let is_handed = || self.handed.is_some() && self.handed == self.mark();
+        if !self.is_wrong
+            && (self.is_stamped && stamp.is_on(path) || is_handed())
+            && may_keep(&self.destination)
+        {
+            Ok(true)
         } else if std::mem::take(&mut self.is_probing) {
             Err(Attempt::Differs)
         } else {
-            Ok(Some(version))
+            Ok(false)
         }
+    }
+
+    pub(super) fn stamp_to_put(&self) -> Option<Stamp> {
+        self.stamp.filter(|_| self.is_stamped)
+    }
+
+    /// The mark of the file, if it holds the node's version.
+    pub(super) fn mark(&self) -> Option<Mark> {
+        Some(
+            self.stamp?
+                .mark(&fs::metadata(&self.destination.path).ok()?),
+        )
     }
 }

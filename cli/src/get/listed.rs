@@ -5,94 +5,29 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
-use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::notes::is_of_nothing;
 use dfnode_content::destination::Destination;
 use dfnode_node::get::{Fetch, GetError, GetSummary};
 use dfnode_node::ops::Meaning;
-use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES, is_hash};
+use dfnode_source::hubs::is_hash;
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Entry, check_scheme};
 
 use super::listing;
+use super::right::Wanted;
 use super::shared::Shared;
 use crate::exit::{Exit, Failure};
 
 /// The limit on the pages that are searched for one file. A later file is taken to have changed.
 const MAX_PAGES: usize = 16;
-const SHA1_DIGITS: usize = 40;
-/// How much of a blob is hashed at a time. A signal takes effect between two steps.
-const STEP_BYTES: u64 = 1 << 20;
-
-/// Whether `path` holds something else than the hub's file `entry`. Older releases saved files in git unchecked.
-pub(super) async fn is_wrong(path: &Path, entry: &Entry) -> bool {
-    let found = fs::metadata(path).ok().filter(fs::Metadata::is_file);
-    let Some((found, length)) = found.zip(entry.length) else {
-        return false;
-    };
-    let is_hashed = found.len() == length && length <= MAX_GIT_BYTES;
-    let Some(digest) = entry
-        .tag
-        .clone()
-        .filter(|it| is_hashed && it.len() == SHA1_DIGITS)
-    else {
-        return found.len() != length;
-    };
-    let path = path.to_owned();
-    let check = move || {
-        let mut hasher = FileHasher::new(DigestKind::Git, &digest, length);
-        hasher.update(&fs::read(path).unwrap_or_default());
-        hasher.check(&digest).is_err()
-    };
-    spawn_blocking(check).await.unwrap_or(true)
-}
-
-/// Whether a program has written other bytes into `blob`, the LFS file `entry` in a hub's cache. A blob that still has the
-/// time of its `link` in the snapshot is not read.
-pub(super) async fn is_overwritten(blob: &Path, link: &Path, entry: &Entry) -> bool {
-    let found = fs::metadata(blob).ok().filter(fs::Metadata::is_file);
-    let digest = entry.tag.as_deref().filter(|it| it.len() > SHA1_DIGITS);
-    let Some((found, digest)) = found.zip(digest) else {
-        return false;
-    };
-    let time = |it: &fs::Metadata| (it.mtime(), it.mtime_nsec());
-    // A write within the same tick of the clock leaves the time as it is, so the link must be from a later tick.
-    if fs::symlink_metadata(link).is_ok_and(|it| {
-        it.is_symlink() && time(&it) == time(&found) && (it.ctime(), it.ctime_nsec()) > time(&found)
-    }) {
-        return false;
-    }
-    lacks_digest(blob, &found, digest).await
-}
-
-/// Those `links` of `entry` in a snapshot's `folder` that an editor has replaced by a file with other content.
-pub(super) async fn edited(folder: PathBuf, links: &[String], entry: &Entry) -> Vec<String> {
-    let mut found = Vec::new();
-    for link in links {
-        let path = folder.join(link);
-        if !path.is_symlink() && differs(&path, entry).await {
-            found.push(link.clone());
-        }
-    }
-    found
-}
 
 /// Whether `path` is a file with other content than the hub's file `entry`.
 pub(super) async fn differs(path: &Path, entry: &Entry) -> bool {
-    let Some(found) = fs::metadata(path).ok().filter(fs::Metadata::is_file) else {
-        return false;
-    };
-    match &entry.tag {
-        Some(digest) if entry.length.is_none_or(|it| it == found.len()) => {
-            lacks_digest(path, &found, digest).await
-        }
-        Some(_) | None => true,
-    }
+    path.is_file() && !Wanted::of_hub(entry).has_digest(path).await
 }
 
 /// The refusal to replace `path`, which may be of the later version that `meaning` passes over.
@@ -107,32 +42,6 @@ pub(super) fn not_overwritten(path: &Path, meaning: &Meaning) -> Failure {
         Meaning::shown(&meaning.version)
     );
     Failure::new(Exit::SourceFailed, what)
-}
-
-async fn lacks_digest(blob: &Path, found: &fs::Metadata, digest: &str) -> bool {
-    let Ok(mut file) = fs::File::open(blob) else {
-        return true;
-    };
-    // A short file may be one in git, if the repository uses SHA-256.
-    let kind = if found.len() <= MAX_GIT_BYTES || digest.len() == SHA1_DIGITS {
-        DigestKind::Git
-    } else {
-        DigestKind::Sha256
-    };
-    let mut hasher = FileHasher::new(kind, digest, found.len());
-    for _ in 0..found.len().div_ceil(STEP_BYTES) {
-        let step = move || {
-            let mut bytes = Vec::new();
-            (&file).take(STEP_BYTES).read_to_end(&mut bytes).ok()?;
-            hasher.update(&bytes);
-            Some((file, hasher))
-        };
-        let Ok(Some(next)) = spawn_blocking(step).await else {
-            return true;
-        };
-        (file, hasher) = next;
-    }
-    hasher.check(digest).is_err()
 }
 
 /// Creates a file that neither peers nor the source could give, if its digest shows that it is empty. It replaces nothing.
@@ -249,31 +158,6 @@ pub(super) async fn check_change(
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn a_write_through_a_snapshots_link_shows() {
-        let folder = tempfile::tempdir().unwrap();
-        let [blob, link] = ["blob", "link"].map(|name| folder.path().join(name));
-        let mut entry = Entry::new("w", "hf://team/model/w".parse().unwrap());
-        entry.tag =
-            Some("ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad".to_owned());
-        fs::write(&blob, "abc").unwrap();
-        assert!(!is_overwritten(&blob, &link, &entry).await);
-        std::os::unix::fs::symlink(&blob, &link).unwrap();
-        fs::write(&link, "xyz").unwrap();
-        assert!(is_overwritten(&blob, &link, &entry).await);
-        // The link is the newer one after `cp -p`, or if the library has made it for a new commit.
-        let file = fs::File::open(&blob).unwrap();
-        file.set_modified(std::time::UNIX_EPOCH).unwrap();
-        assert!(is_overwritten(&blob, &link, &entry).await);
-        fs::rename(&blob, &link).unwrap();
-        let names = ["blob", "link"].map(str::to_owned);
-        fs::write(&blob, "abc").unwrap();
-        assert_eq!(
-            edited(folder.path().to_owned(), &names, &entry).await,
-            ["link"]
-        );
-    }
-
     #[test]
     fn an_inexact_listing_needs_the_digest_of_nothing() {
         let folder = tempfile::tempdir().unwrap();
@@ -286,7 +170,7 @@ mod tests {
         // The id of git's empty blob.
         let nothing = Some("e69de29bb2d1d6434b8b29ae775ad8c2e48c5391");
         assert!(!make(Some(0), None));
-        assert!(!make(Some(0), Some(&"a".repeat(SHA1_DIGITS))));
+        assert!(!make(Some(0), Some(&"a".repeat(40))));
         assert!(!make(Some(1), nothing));
         assert!(!make(None, nothing));
         assert!(!destination.path.exists());

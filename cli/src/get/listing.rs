@@ -12,14 +12,12 @@ use tokio::time::sleep;
 use url::Url;
 
 use super::opener::unreadable;
-use super::pause;
+use super::progress::pause_message;
+use super::retry::Retries;
 use super::shared::Shared;
 use crate::exit::Failure;
 use crate::print;
 use crate::value_parsers::helper_of;
-
-/// How many attempts in a row may end without progress, although something was corrected for each.
-pub(super) const MAX_CORRECTIONS: u32 = 3;
 
 /// A command's access to one folder.
 pub(super) struct Listing<'a> {
@@ -166,12 +164,12 @@ pub(super) async fn page_after(
     shared: &Shared,
     request: Fetch,
     cursor: Option<String>,
-    mut pauses: u32,
+    pauses: u32,
 ) -> Result<Page, Failure> {
     if let Some(helper) = helper_of(&request.url) {
         return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
     }
-    let mut corrections = 0;
+    let mut retries = Retries::after_pauses(pauses);
     loop {
         let opened = shared.opener.open(request.clone()).await?;
         let mut errand = ListFolder {
@@ -185,16 +183,12 @@ pub(super) async fn page_after(
             Ok(page) => return Ok(page),
             Err(error) => Failure::from(error),
         };
-        if let Some(pause) = pause::next(&request.url, &failure, &mut pauses) {
+        let verdict = retries.after_failure(shared, (&request.url, &opened), failure, false);
+        if let Some(pause) = verdict.await? {
             if !shared.is_quiet {
-                print::note(pause::message(pause));
+                print::note(pause_message(pause));
             }
             sleep(pause.length).await;
-            continue;
-        }
-        corrections += 1;
-        if corrections > MAX_CORRECTIONS || !opened.may_retry(&failure, false).await? {
-            return Err(shared.explain(&opened, failure).await);
         }
     }
 }

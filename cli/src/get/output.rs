@@ -7,9 +7,10 @@ mod basics;
 mod copy;
 mod draft;
 mod hidden;
+mod lock;
 mod pipe_reader;
 mod stream;
-mod symlinks;
+pub(super) mod symlinks;
 mod writeback;
 
 use std::fs::{self, File};
@@ -24,8 +25,10 @@ use dfnode_content::share::Unpacker;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
 use tokio_util::sync::CancellationToken;
 
-use basics::{QUICK_BYTES, folder_of};
+use basics::QUICK_BYTES;
+pub(super) use basics::folder_of;
 use draft::Draft;
+pub(super) use lock::{Lock, Turn, Waiter};
 pub(super) use pipe_reader::PipeReader;
 use stream::{Stream, StreamError};
 
@@ -151,9 +154,14 @@ impl Output {
         &self.path
     }
 
+    /// Whether it is a regular file.
+    pub(super) const fn is_file(&self) -> bool {
+        matches!(self.sink, Sink::File(_))
+    }
+
     /// Whether it is a file that can only be overwritten in place, and so not from a pipe.
     pub(super) fn is_overwritten(&self) -> bool {
-        matches!(self.sink, Sink::File(_))
+        self.is_file()
             && rustix::fs::access(folder_of(&self.path), rustix::fs::Access::WRITE_OK).is_err()
     }
 
@@ -312,12 +320,20 @@ pub(super) fn names_a_folder(path: &Path) -> bool {
 
 /// Whether `failure` means that the output's reader closed the pipe.
 pub(super) fn is_broken_pipe(failure: &Failure) -> bool {
+    kind_of(failure) == Some(io::ErrorKind::BrokenPipe)
+}
+
+/// Whether `failure` may mean that another writer, which could not see our lock, has removed the draft.
+pub(super) fn is_draft_lost(failure: &Failure) -> bool {
+    use io::ErrorKind::{NotFound, StaleNetworkFileHandle};
+    matches!(kind_of(failure), Some(NotFound | StaleNetworkFileHandle))
+}
+
+fn kind_of(failure: &Failure) -> Option<io::ErrorKind> {
     let mut causes = failure.error.chain();
-    causes.any(|cause| {
-        matches!(
-            cause.downcast_ref(),
-            Some(OutputError::Write { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe
-        )
+    causes.find_map(|cause| match cause.downcast_ref()? {
+        OutputError::Write { source, .. } => Some(source.kind()),
+        OutputError::Changed => None,
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use anyhow::anyhow;
 use dfnode_content::destination::Destination;
@@ -15,6 +16,7 @@ use dfnode_tracker::{Selector, TaskId};
 use url::Url;
 
 use super::listing::Listing;
+use super::right::Places;
 use super::shared::Shared;
 use super::{hub_tree, listed, name, request};
 use crate::args::{GetArgs, GetOptions};
@@ -51,6 +53,8 @@ pub(super) struct Plan {
     pub(super) listed_folders: Vec<(PathBuf, Url)>,
     /// The folder that messages name to the user.
     pub(super) folder: PathBuf,
+    /// Where the items really lie. It is filled when a link in the output is met.
+    pub(super) places: OnceLock<Places>,
 }
 
 /// Whether `url` is downloaded as a folder.
@@ -326,7 +330,8 @@ impl Plan {
             .list(shared, &folder, [&everything, &selection], Path::new(""))
             .await?;
         let is_whole = place.path.is_empty() && self.missing.len() == missed;
-        let all = is_whole.then(|| contents.files.iter().map(|it| it.entry.clone()).collect());
+        let all: Option<Vec<_>> =
+            is_whole.then(|| contents.files.iter().map(|it| it.entry.clone()).collect());
         contents
             .files
             .retain(|it| selection.takes(&it.entry.path, &it.entry.url));
@@ -345,7 +350,8 @@ impl Plan {
                 .at(&commit, "")
                 .url_like(&located)
                 .map_err(Failure::usage)?;
-            Box::pin(hub_tree::write(shared, &snapshot, &folder, all)).await?;
+            let is_part = all.as_ref().map(Vec::len) != Some(contents.files.len());
+            Box::pin(hub_tree::write(shared, &snapshot, &folder, all, is_part)).await;
         }
         for File { path, entry, .. } in contents.files {
             let path = format!("{}{path}", place.path);

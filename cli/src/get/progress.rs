@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use url::Url;
 
-use super::{name, output, pause};
+use super::{name, output};
 use crate::print;
 use figures::Figures;
 use stall::{Awaited, Stall};
@@ -198,7 +198,7 @@ impl Progress {
         self.with(|display| {
             let until = Clock::now() + pause.length;
             if until.saturating_since(display.paused_until) > Pause::SHORT {
-                display.print(&format!("{}: {}", display.name, pause::message(pause)));
+                display.print(&format!("{}: {}", display.name, pause_message(pause)));
                 display.paused_until = until;
             }
         });
@@ -290,4 +290,8 @@ impl Display {
             None => print::note(line),
         }
     }
+}
+
+pub(super) fn pause_message(pause: Pause) -> String {
+    format!("the source {pause}; waiting for its rate limit, then trying again")
 }

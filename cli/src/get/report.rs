@@ -205,6 +205,10 @@ impl Report {
 
     /// Formats the summary line.
     pub(super) fn line(&self) -> String {
+        if self.unchanged {
+            let checked = self.digest.as_ref().map_or("", |_| "; digest verified");
+            return format!("{}: unchanged{checked}{}", self.output, self.age());
+        }
         format!("{}: {}", self.output, self.figures())
     }
 

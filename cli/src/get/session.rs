@@ -2,6 +2,7 @@
 
 mod checks;
 mod small_files;
+mod turn;
 
 use std::fs::File;
 use std::io;
@@ -10,35 +11,28 @@ use std::time::Duration;
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::destination::{Destination, HeldPath};
-use dfnode_content::stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
-use dfnode_node::control::{ClientError, FrameError};
+use dfnode_node::control::ClientError;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{Fetch, GetError, GetEvent, GetProgress, GetSummary};
+use dfnode_source::Pause;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::keep::Keep;
-use super::listing::MAX_CORRECTIONS;
 use super::node::{ActiveDownload, DownloadError};
 use super::opener::Opened;
-use super::output::{Output, OutputError, hold};
+use super::output::{Lock, Output, OutputError, hold, is_draft_lost};
 use super::progress::Progress;
 use super::report::Report;
+use super::retry::Retries;
 use super::shared::Shared;
 use super::sums_place::SumsPlace;
-use super::{pause, request};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::interrupted;
-
-/// How many nodes may be lost in a row without progress.
-const MAX_LOST: u32 = 8;
-
-/// The delay before trying another node.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long after the timeout this process ends the download if the node has not.
 const GRACE: Duration = Duration::from_secs(5);
@@ -54,6 +48,8 @@ pub(super) struct Session<'a> {
     pub(super) checksum: Option<Checksum>,
     pub(super) keep: Option<Keep>,
     output: Option<Output>,
+    /// It comes after `output`, so that a draft is removed before the next writer begins.
+    lock: Option<Lock>,
     pub(super) report: Report,
     pub(super) progress: Progress,
     stop: CancellationToken,
@@ -91,6 +87,7 @@ impl<'a> Session<'a> {
             checksum: None,
             keep: None,
             output: None,
+            lock: None,
             progress,
             stop: shared.stop.child_token(),
             started: Clock::now(),
@@ -108,21 +105,22 @@ impl<'a> Session<'a> {
     /// Downloads to `destination`, resuming on another node if one is lost.
     pub(super) async fn run(&mut self, destination: &Destination) -> Result<Exit, Failure> {
         let held = hold(destination).map_err(unwritable)?;
-        self.run_at(&destination.path, held).await
+        self.run_into(self.open_output(&destination.path, held)?)
+            .await
     }
 
-    /// Like [`Self::run`], with what [`hold`] has returned for `path`.
-    pub(super) async fn run_at(
-        &mut self,
+    /// Opens the output, with what [`hold`] has returned for `path`.
+    pub(super) fn open_output(
+        &self,
         path: &Path,
         held: Option<HeldPath>,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<Output, Failure> {
         let (range, stop) = (self.request.range, self.stop.clone());
         let output = match held {
             Some(held) => Output::of_held(held, range, stop),
             None => Output::open(path, range, stop),
         };
-        self.run_into(output.map_err(unwritable)?).await
+        output.map_err(unwritable)
     }
 
     /// Like [`Self::run`], for any output.
@@ -144,12 +142,7 @@ impl<'a> Session<'a> {
     }
 
     async fn attempts(&mut self) -> Result<Exit, Failure> {
-        if let Some(sums) = self.sums.take() {
-            let checksum = self.find_digest(sums).await?;
-            request::expect(&mut self.request, &checksum);
-            self.checksum = Some(checksum);
-        }
-        let (mut lost, mut corrections, mut pauses) = (0, 0, 0);
+        let mut retries = Retries::default();
         loop {
             let (mut request, before) = (self.remaining_request()?, self.reached);
             if self.keep.as_ref().is_some_and(|keep| keep.is_probing) {
@@ -157,16 +150,17 @@ impl<'a> Session<'a> {
             }
             let opened = self.open(request).await?;
             let download = self.unless_stopped_begin(&opened.request).await?;
-            match self.follow(download, &mut lost).await {
+            match self.follow(download, &mut retries).await {
                 Ok(()) => return Ok(Exit::Ok),
                 Err(Attempt::Differs) => {}
                 Err(Attempt::Outdated) => self.request.max_age = Some(Duration::ZERO),
                 Err(Attempt::Failed(failure))
-                    if corrections < MAX_CORRECTIONS && opened.has_moved(&failure) =>
+                    if opened.has_moved(&failure) && retries.may_correct() =>
                 {
-                    corrections += 1;
                     self.request.max_age = Some(Duration::ZERO);
                 }
+                Err(Attempt::Failed(failure))
+                    if self.lock.is_some() && is_draft_lost(&failure) && retries.may_correct() => {}
                 Err(Attempt::Failed(failure)) if self.may_be_outdated(&failure) => {
                     if let Some(output) = &mut self.output {
                         output.restart();
@@ -174,43 +168,30 @@ impl<'a> Session<'a> {
                     self.request.max_age = Some(Duration::ZERO);
                 }
                 Err(Attempt::Failed(failure)) => {
-                    let has_progressed = self.reached > before;
-                    pauses = if has_progressed { 0 } else { pauses };
-                    if self
-                        .waits_out(&opened.request.url, &failure, &mut pauses)
-                        .await?
-                    {
-                        continue;
-                    }
-                    corrections = if has_progressed { 0 } else { corrections + 1 };
-                    let asked = opened.may_retry(&failure, has_progressed);
-                    let may_retry = self.stop.run_until_cancelled(asked).await;
-                    if corrections > MAX_CORRECTIONS || !may_retry.unwrap_or(Ok(false))? {
-                        return Err(self.shared.explain(&opened, failure).await);
-                    }
+                    let (asked, has_progressed) =
+                        ((&opened.request.url, &opened), self.reached > before);
+                    let verdict =
+                        retries.after_failure(self.shared, asked, failure, has_progressed);
+                    self.wait_out(verdict.await?).await?;
                 }
                 Err(Attempt::Lost(error)) => {
-                    lost += 1;
-                    if lost > MAX_LOST || is_permanent(&error) {
-                        return Err(Failure::new(Exit::Other, error));
-                    }
-                    self.progress
-                        .note(&format!("{error}: continuing with another node"));
-                    sleep(RETRY_DELAY).await;
+                    let note = format!("{error}: continuing with another node");
+                    retries.after_loss(error).await?;
+                    self.progress.note(&note);
                 }
             }
         }
     }
 
-    /// Waits if `failure` asks for a pause. Returns whether it has.
-    async fn waits_out(&self, url: &Url, failure: &Failure, n: &mut u32) -> Result<bool, Failure> {
-        let Some(pause) = pause::next(url, failure, n) else {
-            return Ok(false);
+    /// Waits for as long as the source has asked.
+    async fn wait_out(&self, pause: Option<Pause>) -> Result<(), Failure> {
+        let Some(pause) = pause else {
+            return Ok(());
         };
         self.progress.show_pause(pause);
         let left = self.remaining_request()?.timeout.unwrap_or(Duration::MAX);
         let waiting = self.stop.run_until_cancelled(sleep(pause.length.min(left)));
-        waiting.await.map(|()| true).ok_or_else(interrupted)
+        waiting.await.ok_or_else(interrupted)
     }
 
     /// Shows problems with the cluster early. Without a progress display, they are printed at the end.
@@ -254,9 +235,9 @@ impl<'a> Session<'a> {
     async fn follow(
         &mut self,
         mut download: ActiveDownload,
-        lost: &mut u32,
+        retries: &mut Retries,
     ) -> Result<(), Attempt> {
-        let (mut file, mut version) = (None, None);
+        let mut file = None;
         loop {
             let event = tokio::select! {
                 biased;
@@ -280,12 +261,6 @@ impl<'a> Session<'a> {
                     (self.report.has_parent, self.report.from_parent) = download.parent();
                     self.report.confirmed_seconds_ago = download.confirmed_seconds_ago();
                     self.report.add_note(doubt);
-                    if let (Some(keep), Some(version), Some(written)) =
-                        (&self.keep, version, &self.output)
-                    {
-                        // Without the stamp, the next download writes the file again.
-                        let _ = stamp::set(written.path(), keep.name, version);
-                    }
                     if let Some(output) = output {
                         download.hand_over(&output).await;
                     }
@@ -298,18 +273,17 @@ impl<'a> Session<'a> {
                     return Ok(());
                 }
                 Ok(GetEvent::Progress(progress)) => {
-                    *lost = 0;
+                    retries.node_works();
                     let (_, from_parent) = download.parent();
                     self.progress.show_parent(from_parent.unwrap_or(0));
                     self.advance(progress).await?;
                 }
                 Ok(GetEvent::Started(started)) => {
                     tracing::debug!(id = started.id, task = %started.task, "download started");
-                    if let Some(keep) = &mut self.keep {
-                        version = keep.version_to_write(started.version)?;
-                        if version.is_none() {
-                            return self.leave_unchanged(download, started.length).await;
-                        }
+                    if let Some(keep) = &mut self.keep
+                        && keep.holds(started.version)?
+                    {
+                        return self.leave_unchanged(download, started.length).await;
                     }
                     if let (Some(length), None) = (started.length, self.request.range) {
                         self.progress.show_length(length);
@@ -318,6 +292,9 @@ impl<'a> Session<'a> {
                     self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
                     self.write(0, move |output| output.start(&started)).await?;
+                    if let Some(draft) = self.output.as_mut().and_then(Output::draft) {
+                        draft.set_stamp(self.keep.as_ref().and_then(Keep::stamp_to_put));
+                    }
                     // This process computes its own checksum from the cache file.
                     let may_offer = download.wants_draft() && file.is_none();
                     let output = self.output.as_mut().filter(|_| may_offer);
@@ -363,7 +340,9 @@ impl<'a> Session<'a> {
                 Some(Err(error)) => return Err(error.into()),
             }
         }
-        self.report.set_unchanged(length);
+        if let Some(path) = self.keep.as_ref().map(|it| it.destination.path.clone()) {
+            self.found_right(&path, length).await;
+        }
         Ok(())
     }
 
@@ -416,16 +395,6 @@ impl<'a> Session<'a> {
         self.output = Some(output);
         outcome.map_err(|error| Attempt::Failed(unwritable(error)))
     }
-}
-
-/// Whether retrying on another node is pointless.
-const fn is_permanent(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::Frame(FrameError::Version { .. })
-            | ClientError::Refused(_)
-            | ClientError::TooLong
-    )
 }
 
 /// Waits for the next event, and tells the user why if that takes long.

@@ -1,6 +1,7 @@
 //! The node, the credentials and the options that all downloads of one command use.
 
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,8 @@ pub(super) struct Shared {
     pub(super) opener: Opener,
     pub(super) stop: CancellationToken,
     pub(super) is_quiet: bool,
+    /// Whether the user knows that this command waits for another.
+    pub(super) has_told_of_writer: AtomicBool,
 }
 
 impl Shared {
@@ -43,6 +46,7 @@ impl Shared {
             opener: Opener::new(login, node.config.clone(), cacert),
             stop: CancellationToken::new(),
             is_quiet: options.quiet == Some(true),
+            has_told_of_writer: AtomicBool::new(false),
         })
     }
 

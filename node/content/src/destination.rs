@@ -13,6 +13,8 @@ use std::sync::LazyLock;
 
 use rustix::fs::{Mode, OFlags, open};
 
+use crate::replaced;
+
 /// Where this process finds its open files.
 const OWN_FILES: &str = "/proc/self/fd";
 
@@ -23,7 +25,7 @@ pub struct Destination {
     pub path: PathBuf,
     /// How many of its last parts dfnode has chosen. Only a link of the user or of root is followed there.
     pub chosen: usize,
-    /// How many of those come from a listing. No link is followed there.
+    /// How many of those come from a listing. No link is followed there, and one in the output's own place is replaced.
     pub listed: usize,
 }
 
@@ -54,6 +56,11 @@ impl Destination {
             return Ok(None);
         }
         let held = self.hold_to_replace()?;
+        let found = fs::symlink_metadata(&held.path).ok();
+        let link = found.filter(|it| self.listed > 0 && it.is_symlink());
+        if link.is_some_and(|link| replaced::is_of_a_writer(&held.path, &link)) {
+            return Ok(Some(held));
+        }
         let is_users = held.leads_on(self.listed > 0)?;
         Ok((!is_users).then_some(held))
     }

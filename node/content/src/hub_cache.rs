@@ -1,21 +1,28 @@
 //! The cache layout of Hugging Face's libraries: `blobs/DIGEST`, links to those in `snapshots/COMMIT/`, `refs/`, and
 //! the list of all files of a commit in `trees/COMMIT.json`.
 //!
+//! Where the file system has no links, the files lie in the snapshot itself.
+//!
 //! A program that saves into a snapshot overwrites the blobs. To restore them, `get --hub-cache` reads each large blob
-//! unless its link has the same time of modification, which only dfnode gives it.
+//! unless it has its [stamp](crate::stamp), or its link has the same time of modification, which only dfnode gives it.
 
-use std::fs;
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient;
 use dfnode_source::Entry;
 use dfnode_source::hubs::{Place, id_of_pointer, is_hash};
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, open, utimensat};
 use serde_json::{Map, Value, json};
 
+use crate::abilities::Abilities;
 use crate::destination::Destination;
+use crate::replaced;
+
+/// The mode that the library gives its locks, so that a team can share them.
+const LOCK_MODE: u32 = 0o664;
 
 /// A commit of a repository in that cache.
 #[derive(Debug)]
@@ -44,24 +51,82 @@ impl Snapshot {
 
     /// Where the file with this digest lies. `None` if `digest` is none.
     pub fn blob(&self, digest: &str) -> Option<Destination> {
-        is_hash(digest).then(|| self.destination(self.repository.join("blobs").join(digest)))
+        is_hash(digest).then(|| self.output(self.repository.join("blobs").join(digest)))
     }
 
-    /// Gives a blob that has been checked its `path` in the repository.
+    /// Where programs find the file at `path` of the repository.
+    pub fn file(&self, path: &str) -> Destination {
+        self.output(self.folder().join(path))
+    }
+
+    /// Whether `path` is the usual link to the blob `digest`.
+    pub fn has_link(&self, path: &str, digest: &str) -> bool {
+        is_link_to(&self.folder().join(path), &target_of(path, digest))
+    }
+
+    /// Whether the link at `path` shows that its blob has not been written since [`Self::link`].
+    pub fn vouches(&self, path: &str) -> bool {
+        let link = self.folder().join(path);
+        let (Ok(link), Ok(blob)) = (fs::symlink_metadata(&link), fs::metadata(&link)) else {
+            return false;
+        };
+        let time = (blob.mtime(), blob.mtime_nsec());
+        // A write within the same tick of the clock leaves the time as it is, so the link must be from a later tick.
+        link.is_symlink()
+            && (link.mtime(), link.mtime_nsec()) == time
+            && (link.ctime(), link.ctime_nsec()) > time
+    }
+
+    /// Gives a blob that has been checked its `path` in the repository. A right link only gets the blob's time.
     ///
     /// # Errors
     /// If the link cannot be made.
     pub fn link(&self, path: &str, digest: &str) -> io::Result<()> {
-        let target = format!(
-            "{}blobs/{digest}",
-            "../".repeat(2 + path.matches('/').count())
-        );
-        replace(&self.destination(self.folder().join(path)), |link| {
-            symlink(&target, link)?;
-            // Without the time, the next download only reads the blob again.
-            let _ = copy_time_of_target(link);
-            Ok(())
-        })
+        let (held, target) = (self.file(path).hold_to_replace()?, target_of(path, digest));
+        let link = held.path();
+        if symlink(&target, link).is_err() && !is_link_to(link, &target) {
+            replace(link, |link| symlink(&target, link))?;
+        }
+        // Without the time, the next download only reads the blob again.
+        let _ = copy_time_of_target(link);
+        Ok(())
+    }
+
+    /// Moves a `blob` that has been checked to its `path`, for a file system without links.
+    ///
+    /// # Errors
+    /// If it cannot be moved.
+    pub fn move_in(&self, blob: &Destination, path: &str) -> io::Result<()> {
+        let (from, to) = (blob.hold_to_replace()?, self.file(path).hold_to_replace()?);
+        fs::rename(from.path(), to.path())
+    }
+
+    /// Opens the file that the library locks while it writes the blob `digest`.
+    ///
+    /// # Errors
+    /// If it cannot be opened, or another user has planted it in a folder such as `/tmp`.
+    pub fn open_lock(&self, digest: &str) -> io::Result<File> {
+        let mut path = self.repository.with_file_name(".locks");
+        path.extend(self.repository.file_name());
+        path.push(format!("{digest}.lock"));
+        let destination = Destination::new(path, 3);
+        let held = destination.hold_to_replace()?;
+        for folder in destination.path.ancestors().skip(1).take(2) {
+            replaced::check(folder, &fs::symlink_metadata(folder)?)?;
+        }
+        let open = |flags| {
+            let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            open(held.path(), flags, Mode::from_raw_mode(LOCK_MODE)).map(File::from)
+        };
+        if let Ok(file) = open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL) {
+            // Some file systems have fixed permissions.
+            let _ = file.set_permissions(Permissions::from_mode(LOCK_MODE));
+            return Ok(file);
+        }
+        // Only NFS needs the right to write.
+        let file = open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?;
+        replaced::check(held.path(), &file.metadata()?)?;
+        Ok(file)
     }
 
     /// Moves the file at `path` into a new folder, which it returns. That lies outside the snapshot, so that no program
@@ -106,9 +171,7 @@ impl Snapshot {
             return Ok(());
         };
         let text = format!(r#"{{"format_version":1,"files":{}}}"#, Value::Object(files));
-        replace(&self.destination(self.tree()), |file| {
-            fs::File::create_new(file)?.write_all(text.as_bytes())
-        })
+        self.write(self.tree(), &text)
     }
 
     fn tree(&self) -> PathBuf {
@@ -121,18 +184,43 @@ impl Snapshot {
         (path.is_file() && fs::read_to_string(&path).ok()?.trim() != self.commit).then_some(path)
     }
 
+    /// Whether the revision points nowhere, and no link on the way could make it point elsewhere.
+    pub fn lacks_ref(&self) -> bool {
+        let name = self.destination(self.repository.join("refs").join(&self.revision));
+        let mut way = name.path.ancestors().take(name.chosen);
+        !name.path.exists() && !way.any(Path::is_symlink)
+    }
+
     /// Points the revision to this commit. Offline, programs then load it, so it must have all selected files.
     ///
     /// # Errors
     /// If the file cannot be written.
     pub fn publish(&self) -> io::Result<()> {
-        if self.revision == self.commit {
+        let path = self.repository.join("refs").join(&self.revision);
+        let is_right = fs::symlink_metadata(&path).is_ok_and(|found| {
+            path.is_file()
+                && replaced::check(&path, &found).is_ok()
+                && fs::read(&path).is_ok_and(|it| it == self.commit.as_bytes())
+        });
+        if self.revision == self.commit || is_right {
             return Ok(());
         }
-        let name = self.repository.join("refs").join(&self.revision);
-        replace(&self.destination(name), |file| {
-            fs::File::create_new(file)?.write_all(self.commit.as_bytes())
+        self.write(path, &self.commit)
+    }
+
+    fn write(&self, path: PathBuf, text: &str) -> io::Result<()> {
+        let held = self.destination(path).hold_to_replace()?;
+        replace(held.path(), |file| {
+            File::create_new(file)?.write_all(text.as_bytes())
         })
+    }
+
+    /// The hub has listed the last part of `path`.
+    fn output(&self, path: PathBuf) -> Destination {
+        Destination {
+            listed: 1,
+            ..self.destination(path)
+        }
     }
 
     /// The user has named only the cache's root.
@@ -160,13 +248,25 @@ fn copy_time_of_target(link: &Path) -> io::Result<()> {
     Ok(utimensat(CWD, link, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-/// Replaces `destination` atomically with what `make` creates.
-fn replace(
-    destination: &Destination,
-    make: impl FnOnce(&Path) -> io::Result<()>,
-) -> io::Result<()> {
-    let held = destination.hold_to_replace()?;
-    let path = held.path();
+fn target_of(path: &str, digest: &str) -> String {
+    let up = "../".repeat(2 + path.matches('/').count());
+    format!("{up}blobs/{digest}")
+}
+
+fn is_link_to(link: &Path, target: &str) -> bool {
+    fs::read_link(link).is_ok_and(|it| it == Path::new(target))
+        && fs::symlink_metadata(link).is_ok_and(|it| replaced::check(link, &it).is_ok())
+}
+
+/// Replaces the held `path` with what `make` creates, atomically if the file system can.
+fn replace(path: &Path, make: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    if !Abilities::of(path.parent().unwrap_or(path)).renames {
+        let again = || fs::remove_file(path).and_then(|()| make(path));
+        return match make(path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => again(),
+            made => made,
+        };
+    }
     let draft = path.with_file_name(format!(".dfnode-{:016x}", ambient::seed()));
     let done = make(&draft).and_then(|()| fs::rename(&draft, path));
     done.inspect_err(|_| drop(fs::remove_file(&draft)))

@@ -12,6 +12,7 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
+pub mod abilities;
 pub mod catalogue;
 pub mod destination;
 pub mod helper;

@@ -27,11 +27,10 @@ pub(crate) const OWNER_BITS: u32 = 0o700;
 ///
 /// Also if the folder that contains `path` cannot be examined.
 pub fn check(path: &Path, found: &Metadata) -> io::Result<()> {
-    let folder = fs::metadata(Path::new(".").join(path.parent().unwrap_or(path)))?;
-    let is_common = folder.mode() & STICKY != 0 && folder.mode() & WRITE_BY_OTHERS != 0;
+    let folder = folder_around(path)?;
     let me = rustix::process::geteuid().as_raw();
     let is_foreign = found.uid() != me && found.uid() != folder.uid();
-    if !(is_common && is_foreign) {
+    if !(is_common(&folder) && is_foreign) {
         return Ok(());
     }
     let owner = found.uid();
@@ -47,6 +46,24 @@ pub fn check(path: &Path, found: &Metadata) -> io::Result<()> {
     };
     let what = format!("{problem}; remove it or choose another name");
     Err(io::Error::new(io::ErrorKind::PermissionDenied, what))
+}
+
+/// Whether other users can put their own files into `folder`, but cannot replace ours.
+pub fn is_common(folder: &Metadata) -> bool {
+    folder.mode() & STICKY != 0 && folder.mode() & WRITE_BY_OTHERS != 0
+}
+
+/// Whether the owner of `found` could replace this user's file at `path` anyway, as in a team's folder.
+pub fn is_of_a_writer(path: &Path, found: &Metadata) -> bool {
+    let me = rustix::process::geteuid().as_raw();
+    folder_around(path).is_ok_and(|folder| {
+        [0, me, folder.uid()].contains(&found.uid())
+            || folder.mode() & WRITE_BY_OTHERS != 0 && !is_common(&folder)
+    })
+}
+
+fn folder_around(path: &Path) -> io::Result<Metadata> {
+    fs::metadata(Path::new(".").join(path.parent().unwrap_or(path)))
 }
 
 /// Copies the permissions and, if allowed, the owner of what lies at `path` to `new`, if both are files or both folders.

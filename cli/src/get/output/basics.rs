@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) const QUICK_BYTES: u64 = 1024 * 1024;
 
 /// Returns the folder that contains `path`.
-pub(super) fn folder_of(path: &Path) -> &Path {
+pub(in crate::get) fn folder_of(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),

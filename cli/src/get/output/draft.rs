@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use dfnode_content::abilities::{Abilities, create_nameless, give_name};
+use dfnode_content::stamp::Stamp;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{CacheFile, Started};
 use dfnode_store::outside::fill_holes;
@@ -53,6 +55,10 @@ pub(in crate::get) struct Draft {
     placed: Option<Vec<Range<u64>>>,
     /// Set for a large draft that will replace a file.
     writeback: Option<Writeback>,
+    abilities: Abilities,
+    /// Whether there was no file when the draft began.
+    is_first: bool,
+    stamp: Option<Stamp>,
 }
 
 /// Where a draft is stored.
@@ -60,6 +66,8 @@ pub(in crate::get) struct Draft {
 enum DraftLocation {
     Nameless,
     Beside(HiddenName),
+    /// A new file under the output's own name, because the file system cannot give it a name later.
+    Final(HiddenName),
     /// The existing output file, which cannot be replaced and is overwritten in place.
     Old,
 }
@@ -68,10 +76,19 @@ impl Draft {
     /// Creates a draft for `part` of the content.
     ///
     /// An existing file is replaced atomically if possible. It is overwritten in place, as curl does, if the folder is
-    /// not writable, the disk cannot hold both files, or the permissions cannot be preserved.
+    /// not writable, the disk cannot hold both files, the permissions cannot be preserved, or nothing can be renamed.
     pub(super) fn new(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
-        Self::beside(path, started, part).or_else(|error| {
-            let over = Self::over(path, started, part);
+        let can = Abilities::of(folder_of(path));
+        match fs::symlink_metadata(path) {
+            Ok(old) if !can.renames && old.is_symlink() => fs::remove_file(path)?,
+            // The node can repeat only what it has cached, so a pipe's bytes wait in a nameless file if there is one.
+            Ok(_) if !(can.renames || can.nameless_files && started.file.is_pipe()) => {
+                return Self::over(path, started, part, can);
+            }
+            Ok(_) | Err(_) => {}
+        }
+        Self::beside(path, started, part, can).or_else(|error| {
+            let over = Self::over(path, started, part, can);
             // Prefer reporting a full disk, which the user can fix.
             over.map_err(|instead| {
                 if is_full(instead.kind()) {
@@ -83,45 +100,59 @@ impl Draft {
         })
     }
 
-    fn beside(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
-        let (file, location) = match hidden::create_nameless(path) {
-            Ok(file) => (file, DraftLocation::Nameless),
-            Err(_) => {
-                hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))?
-            }
+    fn beside(
+        path: &Path,
+        started: &Started,
+        part: (u64, u64),
+        can: Abilities,
+    ) -> io::Result<Self> {
+        let is_first = fs::symlink_metadata(path).is_err();
+        let (file, location) = if can.nameless_files {
+            (create_nameless(folder_of(path))?, DraftLocation::Nameless)
+        } else if can.renames {
+            hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))?
+        } else {
+            hidden::create_at(path).map(|(file, name)| (file, DraftLocation::Final(name)))?
         };
-        replaced::copy_permissions(&file, path)?;
-        let mut made = Self::begin(path, file, location, started, part);
+        if !matches!(location, DraftLocation::Final(_)) {
+            replaced::copy_permissions(&file, path)?;
+        }
+        let mut made = Self::begin(path, (file, location), started, part, can);
+        made.is_first = is_first;
         made.is_deferred = part == ALL && made.reflink(0);
         if !made.is_deferred {
             made.reserve()?;
-            if made.expected_bytes() >= WORTH_WRITEBACK_BYTES && fs::symlink_metadata(path).is_ok()
-            {
+            if made.expected_bytes() >= WORTH_WRITEBACK_BYTES && !is_first {
                 made.writeback = Writeback::start(&made.file).ok();
             }
         }
         Ok(made)
     }
 
-    fn over(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
+    fn over(path: &Path, started: &Started, part: (u64, u64), can: Abilities) -> io::Result<Self> {
         let old = open_old(path)?;
-        if started.file.is_pipe() {
+        let is_pipe = started.file.is_pipe();
+        if is_pipe && can.renames {
             let what = "it can only be overwritten once the download is complete, and there is no space to cache that: \
                  free some space, or choose another name";
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
-        let mut made = Self::begin(path, old, DraftLocation::Old, started, part);
+        let mut made = Self::begin(path, (old, DraftLocation::Old), started, part, can);
         made.reserve()?;
-        made.is_deferred = true;
+        made.is_deferred = !is_pipe;
+        if is_pipe {
+            // On such a file system, no program can keep the old file until the new one is complete.
+            made.file.set_len(0)?;
+        }
         Ok(made)
     }
 
     fn begin(
         path: &Path,
-        file: File,
-        location: DraftLocation,
+        (file, location): (File, DraftLocation),
         started: &Started,
         part: (u64, u64),
+        abilities: Abilities,
     ) -> Self {
         Self {
             path: path.to_owned(),
@@ -135,7 +166,15 @@ impl Draft {
             whole: started.length,
             placed: Some(Vec::new()),
             writeback: None,
+            abilities,
+            is_first: false,
+            stamp: None,
         }
+    }
+
+    /// Has the file stamped before it gets its name.
+    pub(in crate::get) const fn set_stamp(&mut self, stamp: Option<Stamp>) {
+        self.stamp = stamp;
     }
 
     /// Returns the file if the node may write it. Copying then pauses until [`Self::set_placed`].
@@ -207,24 +246,44 @@ impl Draft {
         use io::ErrorKind::{PermissionDenied, ResourceBusy};
         self.fill(length, stop)?;
         self.writeback.take().map_or(Ok(()), Writeback::finish)?;
-        let replaces = fs::symlink_metadata(&self.path).is_ok();
+        let old = fs::symlink_metadata(&self.path).ok();
+        let replaces = old.is_some() && !matches!(self.location, DraftLocation::Final(_));
+        if let Some((old, stamp)) = old.zip(self.stamp)
+            && (replaces && self.is_first && !is_placed)
+            && (old.is_file() && stamp.is_on(&self.path))
+            && replaced::check(&self.path, &old).is_ok()
+        {
+            // Another command has written the same file meanwhile.
+            return Ok(());
+        }
         if replaces {
             // Otherwise a power failure could replace a complete old file with a truncated one.
             self.file.sync_data()?;
         } else if is_placed {
             fill_holes(&self.file)?;
         }
+        if !self.abilities.nameless_files {
+            // A network file system may report a failed write only when a descriptor is closed.
+            nix::unistd::close(self.file.try_clone()?)?;
+        }
+        let (stamp, has_fine_times) = (self.stamp, self.abilities.fine_times);
+        // Without the stamp, the next download reads or writes the file again.
+        let put_stamp = |file: &File| drop(stamp.map(|it| it.put(file, has_fine_times)));
+        put_stamp(&self.file);
         let name = match self.location {
             DraftLocation::Old => return Ok(()),
-            DraftLocation::Beside(name) => Ok(name),
-            DraftLocation::Nameless
-                if !replaces && hidden::link(&self.file, &self.path).is_ok() =>
-            {
+            DraftLocation::Final(name) => {
+                name.keep();
                 return Ok(());
             }
-            // Hard links may be forbidden.
-            DraftLocation::Nameless => hidden::name(&self.file, &self.path)
-                .or_else(|_| named_copy(&self.file, &self.path, length, stop)),
+            DraftLocation::Beside(name) => Ok(name),
+            DraftLocation::Nameless if !replaces && give_name(&self.file, &self.path).is_ok() => {
+                return Ok(());
+            }
+            DraftLocation::Nameless if self.abilities.renames => {
+                hidden::name(&self.file, &self.path)
+            }
+            DraftLocation::Nameless => Err(PermissionDenied.into()),
         };
         match name.and_then(|name| name.rename(&self.path)) {
             Ok(()) if replaces => sync_folder(folder_of(&self.path)),
@@ -237,7 +296,7 @@ impl Draft {
                 old.set_len(0)?;
                 reserve(&old, length)?;
                 copy(&self.file, &old, 0..length, 0, stop)?;
-                old.sync_data()
+                old.sync_data().inspect(|()| put_stamp(&old))
             }
             Err(error) => Err(error),
         }
@@ -313,22 +372,6 @@ fn open_old(path: &Path) -> io::Result<File> {
     let old = File::from(open(path, flags, Mode::empty())?);
     replaced::check(path, &old.metadata()?)?;
     Ok(old)
-}
-
-/// A copy of a whole file, under a hidden name beside `path`.
-fn named_copy(
-    whole: &File,
-    path: &Path,
-    length: u64,
-    stop: &CancellationToken,
-) -> io::Result<HiddenName> {
-    let (file, name) = hidden::create(path)?;
-    replaced::copy_permissions(&file, path)?;
-    copy(whole, &file, 0..length, 0, stop)?;
-    if fs::symlink_metadata(path).is_ok() {
-        file.sync_data()?;
-    }
-    Ok(name)
 }
 
 /// Makes a rename durable.

@@ -21,7 +21,7 @@ fn a_failed_kernel_copy_falls_back() {
 }
 
 #[test]
-fn an_unlinkable_temporary_file_is_copied() {
+fn a_draft_needs_no_nameless_file() {
     expect_success(again(OUTPUTS, "linkat:error=EPERM", None));
 }
 

@@ -1,84 +1,95 @@
 //! Temporary files that stay hidden until they are complete.
+//!
+//! No two drafts have the same name, so writers that cannot see each other's locks never mix their bytes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
+use dfnode_content::abilities::give_name;
+use dfnode_content::replaced;
+use dfnode_node::ambient;
 
 use super::basics::folder_of;
 
-/// Where this process finds its open files.
-const OWN_FILES: &str = "/proc/self/fd";
+/// How a draft's name ends, after its random digits.
+const ENDING: &str = ".dfnode-part";
+const DIGITS: usize = 16;
+/// How much of the output's name a hidden name repeats. The whole must fit in the 143 bytes of eCryptfs.
+const MAX_STEM_BYTES: usize = 100;
 
-/// How many temporary names to try.
-const NAMES: u32 = 100;
-/// How much of the output's name a temporary name repeats. The whole must fit in 255 bytes.
-const MAX_STEM_BYTES: usize = 128;
-
-/// A temporary name in the output's folder. Dropping it removes the file.
+/// The name of an incomplete file. Dropping it removes the file.
 #[derive(Debug)]
-pub(super) struct HiddenName(PathBuf);
+pub(super) struct HiddenName(Option<PathBuf>);
 
 impl HiddenName {
     /// Atomically renames the file to `path`.
     pub(super) fn rename(self, path: &Path) -> io::Result<()> {
-        fs::rename(&self.0, path)
+        self.0.iter().try_for_each(|it| fs::rename(it, path))?;
+        self.keep();
+        Ok(())
+    }
+
+    /// Leaves the file where it is.
+    pub(super) fn keep(mut self) {
+        self.0 = None;
     }
 }
 
 impl Drop for HiddenName {
     fn drop(&mut self) {
-        // This fails if the file was renamed. Other errors cannot be handled here.
-        let _ = fs::remove_file(&self.0);
+        // An error cannot be handled here.
+        let _ = self.0.as_ref().map(fs::remove_file);
     }
 }
 
-/// Creates an `O_TMPFILE` file in the folder of `path`. It disappears if the process is killed.
-pub(super) fn create_nameless(path: &Path) -> io::Result<File> {
-    static HAS_OWN_FILES: LazyLock<bool> = LazyLock::new(|| Path::new(OWN_FILES).exists());
-    if !*HAS_OWN_FILES {
-        // Linking the file later requires `/proc`.
-        return Err(io::ErrorKind::Unsupported.into());
-    }
-    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-    Ok(open(folder_of(path), flags, Mode::from_raw_mode(0o666))?.into())
-}
-
-/// Links an `O_TMPFILE` file as `path`, unless that exists.
-pub(super) fn link(file: &File, path: &Path) -> io::Result<()> {
-    let own = format!("{OWN_FILES}/{}", file.as_raw_fd());
-    Ok(linkat(CWD, &own, CWD, path, AtFlags::SYMLINK_FOLLOW)?)
-}
-
-/// Links an `O_TMPFILE` file under a hidden name.
+/// Links a nameless file under a hidden name beside `path`.
 pub(super) fn name(file: &File, path: &Path) -> io::Result<HiddenName> {
-    beside(path, |hidden| link(file, hidden)).map(|((), hidden)| hidden)
+    let hidden = beside(path);
+    give_name(file, &hidden).map(|()| HiddenName(Some(hidden)))
 }
 
-/// Creates a hidden file in the folder of `path`.
+/// Creates a hidden file in the folder of `path`, so that the final rename is atomic.
 pub(super) fn create(path: &Path) -> io::Result<(File, HiddenName)> {
-    beside(path, |hidden| {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).open(hidden)
-    })
+    create_at(&beside(path))
 }
 
-/// Calls `make` with an unused hidden name in the folder of `path`, so that the final rename is atomic.
-fn beside<T>(path: &Path, make: impl Fn(&Path) -> io::Result<T>) -> io::Result<(T, HiddenName)> {
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let name = name.to_string_lossy();
-    let name = &name[..name.floor_char_boundary(MAX_STEM_BYTES)];
-    let mut last = io::ErrorKind::AlreadyExists.into();
-    for number in 0..NAMES {
-        let hidden = folder_of(path).join(format!(".{name}.{}-{number}.part", std::process::id()));
-        match make(&hidden) {
-            Ok(new) => return Ok((new, HiddenName(hidden))),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => last = error,
-            Err(error) => return Err(error),
+/// Creates an incomplete file at `path` itself.
+pub(super) fn create_at(path: &Path) -> io::Result<(File, HiddenName)> {
+    let mut options = OpenOptions::new();
+    let file = options.read(true).write(true).create_new(true).open(path)?;
+    Ok((file, HiddenName(Some(path.to_owned()))))
+}
+
+/// Removes the drafts that killed writers of `path` have left. The caller has its lock.
+pub(super) fn remove_drafts(path: &Path) {
+    let stem = stem_of(path);
+    let is_draft = |name: &str| {
+        let digits = name.strip_prefix(&stem)?.strip_suffix(ENDING)?;
+        (digits.len() == DIGITS).then_some(())
+    };
+    for entry in fs::read_dir(folder_of(path))
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        if entry.file_name().to_str().and_then(is_draft).is_some()
+            && let (draft, Ok(found)) = (entry.path(), entry.metadata())
+            && replaced::is_of_a_writer(&draft, &found)
+        {
+            // A draft that stays costs only space.
+            let _ = fs::remove_file(draft);
         }
     }
-    Err(last)
+}
+
+/// How the hidden names beside `path` begin.
+pub(super) fn stem_of(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    format!(".{}.", &name[..name.floor_char_boundary(MAX_STEM_BYTES)])
+}
+
+fn beside(path: &Path) -> PathBuf {
+    let (stem, random) = (stem_of(path), ambient::seed());
+    folder_of(path).join(format!("{stem}{random:0DIGITS$x}{ENDING}"))
 }

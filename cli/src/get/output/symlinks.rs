@@ -11,10 +11,10 @@ use super::basics::folder_of;
 use super::replaced;
 
 /// The kernel's limit on symlinks in one path.
-const MAX_LINKS: u32 = 40;
+pub(in crate::get) const MAX_LINKS: u32 = 40;
 
 /// Fails if `path` leads through a planted symlink, be it to a file or to a folder.
-pub(super) fn check(path: &Path) -> io::Result<()> {
+pub(in crate::get) fn check(path: &Path) -> io::Result<()> {
     let (mut paths, mut links) = (vec![path.to_owned()], 0);
     while let Some(path) = paths.pop() {
         // A trailing slash would hide a link.
@@ -38,7 +38,7 @@ pub(super) fn check(path: &Path) -> io::Result<()> {
 /// Follows symlinks at `path` and returns the final target, which need not exist.
 ///
 /// Each link is checked again, as it may have appeared since [`check`].
-pub(super) fn resolve(path: &Path) -> io::Result<PathBuf> {
+pub(in crate::get) fn resolve(path: &Path) -> io::Result<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
         let Some(target) = target_of(&path)? else {

@@ -113,17 +113,11 @@ fn a_download_whose_process_is_killed_leaves_nothing() {
     output.advance(&progress(0..5, 5)).unwrap();
     // A killed process runs no destructors.
     std::mem::forget(output);
-    if supports_tmpfile(&folder) {
-        assert_eq!(names(&folder), [""; 0]);
-    } else {
-        skip_unless_ci("needs a file system with O_TMPFILE");
+    if !dfnode_content::abilities::Abilities::of(folder.path()).nameless_files {
+        assert_eq!(names(&folder).len(), 1);
+        hidden::remove_drafts(&path);
     }
-}
-
-fn supports_tmpfile(folder: &TempDir) -> bool {
-    use rustix::fs::{Mode, OFlags, open};
-    let flags = OFlags::TMPFILE | OFlags::WRONLY;
-    open(folder.path(), flags, Mode::from_raw_mode(0o600)).is_ok()
+    assert_eq!(names(&folder), [""; 0]);
 }
 
 #[test]

@@ -8,16 +8,15 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::get::{Fetch, GetEvent, SourcePolicy};
-use tokio::time::sleep;
 use url::Url;
 
-use super::{MAX_LOST, RETRY_DELAY, Session, interrupted, is_permanent, next_event};
+use super::{Session, interrupted, next_event};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
-use crate::get::listing::MAX_CORRECTIONS;
 use crate::get::name::unescape;
 use crate::get::node::DownloadError;
 use crate::get::output::PipeReader;
+use crate::get::retry::Retries;
 use crate::get::sums::{MAX_SUMS_BYTES, find};
 use crate::get::sums_place::{self, SumsPlace};
 
@@ -82,8 +81,7 @@ impl Session<'_> {
         request.range = Some((0, Some(limit)));
         let mut opened = self.open(request.clone()).await?;
         let mut download = self.unless_stopped_begin(&opened.request).await?;
-        let (mut file, mut lost, mut corrections, mut pauses) = (None, 0, 0, 0);
-        let mut piped = None;
+        let (mut file, mut piped, mut retries) = (None, None, Retries::default());
         let stop = self.stop.clone();
         let bytes = loop {
             let event = tokio::select! {
@@ -111,24 +109,16 @@ impl Session<'_> {
                 }
                 Ok(GetEvent::Done(summary)) => break summary.bytes,
                 Err(DownloadError::Failed(error)) => {
-                    let failure = Failure::from(error);
-                    if !self.waits_out(&request.url, &failure, &mut pauses).await? {
-                        corrections += 1;
-                        if corrections > MAX_CORRECTIONS
-                            || !opened.may_retry(&failure, false).await?
-                        {
-                            return Err(self.shared.explain(&opened, failure).await);
-                        }
-                    }
+                    let asked = (&request.url, &opened);
+                    let verdict = retries.after_failure(self.shared, asked, error.into(), false);
+                    self.wait_out(verdict.await?).await?;
                     opened = self.open(request.clone()).await?;
                     download = self.unless_stopped_begin(&opened.request).await?;
                 }
-                Err(DownloadError::Lost(error)) if lost < MAX_LOST && !is_permanent(&error) => {
-                    lost += 1;
-                    sleep(RETRY_DELAY).await;
+                Err(DownloadError::Lost(error)) => {
+                    retries.after_loss(error).await?;
                     download = self.unless_stopped_begin(&opened.request).await?;
                 }
-                Err(DownloadError::Lost(error)) => return Err(Failure::new(Exit::Other, error)),
             }
         };
         if let Some((_, text)) = piped {

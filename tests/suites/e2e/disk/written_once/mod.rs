@@ -166,7 +166,12 @@ fn a_damaged_draft_is_replaced() {
     on_one_disk(|scene| {
         let mut first = begin(scene, "first");
         let open = fs::read_dir(format!("/proc/{}/fd", first.pid().as_raw_nonzero())).unwrap();
-        let is_draft = |it: &_| fs::read_link(it).is_ok_and(|to| to.starts_with(scene.path("")));
+        let is_draft = |it: &std::path::PathBuf| {
+            let is_inside = |to: &std::path::Path| {
+                to.starts_with(scene.path("")) && to.extension() != Some("dfnode-lock".as_ref())
+            };
+            it.is_file() && fs::read_link(it).is_ok_and(|to| is_inside(&to))
+        };
         let draft = open.map(|file| file.unwrap().path()).find(is_draft);
         let draft = File::options().write(true).open(draft.unwrap()).unwrap();
         draft.write_all_at(&vec![0; 1 << 20], 15 << 20).unwrap();

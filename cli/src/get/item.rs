@@ -1,0 +1,189 @@
+//! Makes one file of a folder or list right.
+
+mod snapshot;
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use dfnode_content::destination::Destination;
+use dfnode_content::moved;
+use dfnode_content::stamp::Stamp;
+use dfnode_node::get::{Fetch, SourcePolicy};
+use dfnode_tracker::TaskId;
+
+use super::keep::Keep;
+use super::listed;
+use super::opener::is_hub_branch;
+use super::output::hold;
+use super::plan::{Item, Plan, lasting_name};
+use super::progress::Progress;
+use super::report::Report;
+use super::right::{Places, Wanted, has_links};
+use super::session::{Session, unwritable};
+use super::shared::Shared;
+use crate::exit::{Exit, Failure};
+
+/// The `max-age` of a file whose version a listing has just named.
+const ANY_AGE: Duration = Duration::from_hours(365 * 24);
+
+/// An item, with what follows from its listing.
+struct Listed<'a> {
+    plan: &'a Plan,
+    item: &'a Item,
+    /// Tells its URL from others.
+    name: TaskId,
+    /// Whether the listing has named the version, so that the source need not be asked again.
+    is_validated: bool,
+    /// Whether the user distrusts the source's validators.
+    is_always_written: bool,
+}
+
+/// Downloads one file, unless it is there already. If the user `keeps_files`, an existing one is a failure.
+pub(super) async fn fetch<'a>(
+    shared: &Shared,
+    (plan, keeps_files): (&Plan, bool),
+    path: &'a Path,
+    item: &Item,
+    progress: Progress,
+) -> (&'a Path, Report, Result<Exit, Failure>) {
+    let (listed, request) = Listed::new(plan, item);
+    let mut session = Session::new(shared, plan.bound(item, request), path, progress);
+    let destination = destination_of(path, item);
+    let outcome = if keeps_files && path.is_file() {
+        Err(anyhow!("it exists; use --overwrite to replace it").into())
+    } else if let Some(snapshot) = &plan.bases[item.base].1 {
+        let making = snapshot::make_right(&listed, &mut session, snapshot, &destination);
+        Box::pin(making).await
+    } else {
+        listed.make_right(&mut session, &destination).await
+    };
+    if listed.is_validated {
+        // The listing has just named this version.
+        session.report.confirmed_seconds_ago = None;
+    }
+    session.report.unconfirmed |= plan.unconfirmed.contains(&item.base);
+    if outcome.is_err() || session.report.is_unchanged() {
+        session.progress.drop_part(item.entry.length);
+    }
+    let outcome = outcome.map(|()| Exit::Ok);
+    (path, session.end(&outcome).0, outcome)
+}
+
+fn destination_of(path: &Path, item: &Item) -> Destination {
+    Destination {
+        path: path.to_owned(),
+        chosen: item.chosen,
+        listed: item.listed,
+    }
+}
+
+impl<'a> Listed<'a> {
+    /// Also returns the request for the file.
+    fn new(plan: &'a Plan, item: &'a Item) -> (Self, Fetch) {
+        let entry = &item.entry;
+        let mut request = moved(&plan.bases[item.base].0, entry.url.clone());
+        // A store names no version when it refuses the range of an empty object.
+        let is_validated = entry.tag.is_some()
+            && !item.is_pinned
+            && entry.length != Some(0)
+            && request.source == SourcePolicy::Auto;
+        if is_validated {
+            request.max_age = Some(ANY_AGE);
+        }
+        // A branch may move after it has been listed.
+        let digest = entry
+            .tag
+            .as_ref()
+            .filter(|_| item.is_pinned && is_hub_branch(&entry.url));
+        request.digest = digest.and_then(|digest| format!("sha256:{digest}").parse().ok());
+        let listed = Self {
+            plan,
+            item,
+            name: lasting_name(&request, item.is_pinned),
+            is_validated,
+            is_always_written: !item.is_pinned && request.source == SourcePolicy::Only,
+        };
+        (listed, request)
+    }
+
+    /// What `destination` must hold, or `None` if it is written whatever it holds.
+    fn wanted(&self, destination: &Destination) -> Option<Wanted> {
+        let (entry, url) = (&self.item.entry, self.name);
+        let will_change = || self.places().will_change(&destination.path, entry);
+        if self.is_always_written || has_links(destination) && will_change() {
+            return None;
+        }
+        let wanted = if self.item.is_pinned {
+            Wanted::of_hub(entry)
+        } else {
+            Wanted::of_object(entry)
+        };
+        Some(wanted.with_stamp(entry.version().map(|version| Stamp { url, version })))
+    }
+
+    fn places(&self) -> &Places {
+        let plan = self.plan;
+        plan.places.get_or_init(|| {
+            Places::new(plan.items.iter().flat_map(|(path, item)| {
+                let snapshot = plan.bases[item.base].1.as_ref();
+                let links = item.links.iter();
+                let links = links.filter_map(move |it| Some(snapshot?.folder().join(it)));
+                links.chain([path.clone()]).map(move |it| (it, &item.entry))
+            }))
+        })
+    }
+
+    async fn make_right(
+        &self,
+        session: &mut Session<'_>,
+        destination: &Destination,
+    ) -> Result<(), Failure> {
+        let mut wanted = self.wanted(destination);
+        if let Some(wanted) = &mut wanted
+            && session.finds(wanted, destination).await?
+        {
+            return Ok(());
+        }
+        Box::pin(self.write(session, destination, wanted)).await
+    }
+
+    /// Downloads a file that was not found as `wanted`.
+    async fn write(
+        &self,
+        session: &mut Session<'_>,
+        destination: &Destination,
+        wanted: Option<Wanted>,
+    ) -> Result<(), Failure> {
+        let (plan, item, path) = (self.plan, self.item, &destination.path);
+        let (entry, version) = (&item.entry, item.entry.version());
+        let held = hold(destination).map_err(unwritable)?;
+        if let Some(folder) = path.parent().filter(|_| held.is_none()) {
+            fs::create_dir_all(folder)
+                .with_context(|| format!("cannot create {}", folder.display()))?;
+        }
+        // If the source is down and the file is known to be empty, create it without waiting for the source.
+        if plan.unconfirmed.contains(&item.base)
+            && listed::make_empty(destination, entry, plan.is_bound(item))
+        {
+            return Ok(());
+        }
+        // A hub's digest has had the last word.
+        let is_wrong = wanted.is_none() || item.is_pinned && version.is_some();
+        session.keep = Some(Keep {
+            is_stamped: true,
+            needs_probe: !self.is_validated && !item.is_pinned,
+            entry: (!item.is_pinned && listed::binds_length(entry)).then(|| entry.clone()),
+            expected: version.filter(|_| self.is_validated),
+            pinned: version.filter(|_| item.is_pinned),
+            ..Keep::new(destination.clone(), self.name, is_wrong)
+        });
+        let (output, mut wanted) = (session.open_output(path, held)?, wanted.unwrap_or_default());
+        let running = session.run_in_turn(output, (&mut wanted, destination), entry.length);
+        match running.await {
+            Ok(_) => Ok(()),
+            Err(failure) => listed::make_if_empty(destination, entry, failure),
+        }
+    }
+}

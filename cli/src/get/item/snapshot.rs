@@ -1,0 +1,169 @@
+//! Makes one blob of a hub's cache right, and the snapshot's files that have its content.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+
+use anyhow::Context as _;
+use dfnode_content::abilities::Abilities;
+use dfnode_content::destination::Destination;
+use dfnode_content::hub_cache::Snapshot;
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+
+use super::Listed;
+use crate::exit::Failure;
+use crate::get::output::{Turn, folder_of, hold, symlinks};
+use crate::get::right::{Wanted, may_keep};
+use crate::get::session::{Session, unwritable};
+
+/// A blob and its files.
+struct Blob<'a> {
+    listed: &'a Listed<'a>,
+    snapshot: &'a Snapshot,
+    destination: &'a Destination,
+    digest: &'a str,
+    wanted: Wanted,
+    is_right: bool,
+    /// The paths in the snapshot that do not give the content.
+    lacking: Vec<&'a str>,
+}
+
+pub(super) async fn make_right(
+    listed: &Listed<'_>,
+    session: &mut Session<'_>,
+    snapshot: &Snapshot,
+    destination: &Destination,
+) -> Result<(), Failure> {
+    let mut blob = Blob {
+        listed,
+        snapshot,
+        destination,
+        digest: listed.item.entry.tag.as_deref().unwrap_or_default(),
+        wanted: listed.wanted(destination).unwrap_or_default(),
+        is_right: false,
+        lacking: Vec::new(),
+    };
+    session.unless_stopped(blob.look()).await?;
+    let mut lock = None;
+    if !blob.lacking.is_empty() {
+        lock = session.wait_for(|| blob.ask_for_lock()).await?;
+        session.unless_stopped(blob.look()).await?;
+    }
+    if !blob.lacking.is_empty() {
+        return blob.mend(session).await;
+    }
+    drop(lock);
+    match listed.item.links.first() {
+        Some(path) if !blob.is_right => session.leave(&snapshot.file(path)).await,
+        Some(_) | None => session.leave(destination).await,
+    }
+    Ok(())
+}
+
+impl Blob<'_> {
+    async fn look(&mut self) {
+        let (listed, snapshot, digest) = (self.listed, self.snapshot, self.digest);
+        let paths = listed.item.links.iter().map(String::as_str);
+        let (linked, others): (Vec<_>, Vec<_>) = paths.partition(|it| self.is_linked(it));
+        let is_vouched = linked.iter().any(|it| snapshot.vouches(it));
+        self.is_right = self.is_right || self.wanted.is_at(self.destination, is_vouched).await;
+        if self.is_right
+            && !(is_vouched || self.wanted.is_always_read())
+            && !self.wanted.has_stamp(&self.destination.path)
+        {
+            // This saves the next command from reading the blob, if the link is ours to change.
+            let _ = linked.first().map(|it| snapshot.link(it, digest));
+        }
+        self.lacking = if self.is_right { Vec::new() } else { linked };
+        for path in others {
+            let file = snapshot.file(path);
+            let mut wanted = listed.wanted(&file).unwrap_or_default();
+            if !wanted.is_at(&file, false).await {
+                self.lacking.push(path);
+            }
+        }
+    }
+
+    /// Whether `path` is the usual link, and really leads to the blob's place.
+    fn is_linked(&self, path: &str) -> bool {
+        let file = self.snapshot.file(path);
+        let inode = |it: &Destination| fs::metadata(&it.path).ok().map(|it| (it.dev(), it.ino()));
+        self.snapshot.has_link(path, self.digest)
+            && symlinks::check(&file.path).is_ok()
+            && may_keep(&Destination::new(
+                folder_of(&file.path).to_owned(),
+                file.chosen - 1,
+            ))
+            && inode(&file) == inode(self.destination)
+    }
+
+    /// Asks for the library's lock. It only saves work, so a cache that gives none is written without it.
+    fn ask_for_lock(&self) -> Turn<File> {
+        let Ok(file) = self.snapshot.open_lock(self.digest) else {
+            return Turn::Ours(None);
+        };
+        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Err(Errno::WOULDBLOCK) => Turn::Theirs,
+            // Some versions of the library remove the file when they release it.
+            Ok(()) if file.metadata().is_ok_and(|it| it.nlink() == 0) && self.has_other(&file) => {
+                Turn::Theirs
+            }
+            Ok(()) | Err(_) => Turn::Ours(Some(file)),
+        }
+    }
+
+    /// Whether the lock's name leads to another file. Some file systems count no links at all.
+    fn has_other(&self, file: &File) -> bool {
+        let other = self.snapshot.open_lock(self.digest);
+        let inodes = (other.and_then(|it| it.metadata()), file.metadata());
+        matches!(inodes, (Ok(other), Ok(own)) if other.ino() != own.ino())
+    }
+
+    async fn mend(self, session: &mut Session<'_>) -> Result<(), Failure> {
+        let (listed, snapshot) = (self.listed, self.snapshot);
+        let restored = |destination: &Destination, path: &str| {
+            let note = format!("{path:?} differed from the hub's file, which has replaced it");
+            destination.path.is_file().then_some(note)
+        };
+        let held = hold(self.destination).map_err(unwritable)?;
+        let blobs = folder_of(held.as_ref().map_or(&self.destination.path, |it| it.path()));
+        if !Abilities::of(blobs).links {
+            let mut notes = Vec::new();
+            for path in self.lacking {
+                let file = snapshot.file(path);
+                notes.push(restored(&file, path));
+                if !(self.is_right && snapshot.move_in(self.destination, path).is_ok()) {
+                    Box::pin(listed.write(session, &file, listed.wanted(&file))).await?;
+                }
+            }
+            for note in notes {
+                session.report.add_note(note);
+            }
+            return Ok(());
+        }
+        let is_edited = |path: &str| {
+            fs::symlink_metadata(snapshot.folder().join(path)).is_ok_and(|it| it.is_file())
+        };
+        if !self.is_right {
+            let note = restored(self.destination, self.lacking[0]);
+            Box::pin(listed.write(session, self.destination, Some(self.wanted))).await?;
+            let is_replaced = !session.report.is_unchanged();
+            session.report.add_note(note.filter(|_| is_replaced));
+        } else if !self.lacking.iter().any(|it| is_edited(it)) {
+            session.leave(self.destination).await;
+        }
+        for path in self.lacking {
+            if is_edited(path) {
+                let kept = snapshot.set_aside(path);
+                let kept = kept.with_context(|| format!("cannot move the edited {path:?}"))?;
+                session.report.add_note(Some(format!(
+                    "{path:?} was edited; the hub's file has replaced it, and the edited one is in {}",
+                    kept.display()
+                )));
+            }
+            let linked = snapshot.link(path, self.digest);
+            linked.context("cannot write to the hub's cache")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,322 @@
+//! Lets one command at a time write an output.
+//!
+//! The writer creates a hidden file beside the output, holds `flock` on it, and removes it at the end. Some file systems
+//! have no locks, and others do not show them to other hosts. So the file also names the writer's kernel, and the writer
+//! touches it every second. A lock only saves space and work: no byte depends on it.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use dfnode_content::abilities::Abilities;
+use dfnode_content::replaced;
+use dfnode_content::stamp::Mark;
+use dfnode_gossip::Now;
+use dfnode_node::ambient::{self, Clock};
+use rustix::fs::{
+    AtFlags, FlockOperation, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, flock, fstat, futimens,
+    open, openat, statat, unlinkat,
+};
+use rustix::io::Errno;
+use tokio::task::AbortHandle;
+
+use super::basics::folder_of;
+use super::hidden;
+
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// A writer that no lock shows is dead if it has not touched its file while we watched for this long.
+const SILENCE: Duration = Duration::from_secs(5);
+/// The same without watching. It allows for clocks that differ.
+const OLD_AGE: Duration = Duration::from_mins(5);
+/// The file holds the writer's kernel, and then the mark of the finished output.
+const MARK_OFFSET: u64 = 32;
+
+/// Names this kernel, whose locks all its processes see.
+static KERNEL: LazyLock<[u8; 32]> = LazyLock::new(|| {
+    let id = fs::read("/proc/sys/kernel/random/boot_id");
+    id.map_or_else(|_| ambient::random_bytes(), |id| blake3::hash(&id).into())
+});
+
+/// The right to write an output. Dropping it lets the next command go on.
+#[derive(Debug)]
+pub(in crate::get) struct Lock {
+    folder: File,
+    name: String,
+    file: Arc<File>,
+    heartbeat: AbortHandle,
+}
+
+/// The outcome of asking for a lock.
+#[derive(Debug)]
+pub(in crate::get) enum Turn<T> {
+    /// This command may write. Without a lock, the folder allows none.
+    Ours(Option<T>),
+    Theirs,
+}
+
+/// A command that wants to write an output.
+#[derive(Debug)]
+pub(in crate::get) struct Waiter {
+    output: PathBuf,
+    name: String,
+    /// The other writer's file, which stays readable after its removal.
+    watched: Option<File>,
+    /// Its identity and time, and since when they have been so.
+    last_seen: Option<((u64, i64, i64), Now)>,
+    /// What the last writer has said of its finished output.
+    pub(in crate::get) mark: Option<Mark>,
+}
+
+impl Waiter {
+    pub(in crate::get) fn new(output: &Path) -> Self {
+        let mut name = hidden::stem_of(output);
+        // In a folder such as `/tmp`, each user waits only for their own commands.
+        if fs::metadata(folder_of(output)).is_ok_and(|it| replaced::is_common(&it)) {
+            name = format!("{name}{}.", rustix::process::geteuid().as_raw());
+        }
+        Self {
+            output: output.to_owned(),
+            name: format!("{name}dfnode-lock"),
+            watched: None,
+            last_seen: None,
+            mark: None,
+        }
+    }
+
+    /// Whether a writer, alive or not, has its file there.
+    pub(in crate::get) fn sees_a_writer(&self) -> bool {
+        fs::symlink_metadata(self.path()).is_ok()
+    }
+
+    /// Asks once. It takes over from a dead writer, and removes that writer's drafts.
+    pub(in crate::get) fn ask(&mut self) -> Turn<Lock> {
+        let earlier = self.watched.take();
+        let turn = self.try_take().unwrap_or(Turn::Ours(None));
+        let mut mark = Mark::default();
+        if earlier.is_some_and(|it| it.read_exact_at(&mut mark, MARK_OFFSET).is_ok()) {
+            self.mark = Some(mark);
+        }
+        turn
+    }
+
+    fn path(&self) -> PathBuf {
+        folder_of(&self.output).join(&self.name)
+    }
+
+    fn try_take(&mut self) -> Option<Turn<Lock>> {
+        let can = Abilities::of(folder_of(&self.output));
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let folder = open(folder_of(&self.output), flags, Mode::empty()).ok();
+        let folder = File::from(folder.filter(|_| can.removes)?);
+        let create = |folder: &File, name: &str| {
+            let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            openat(folder, name, flags, Mode::RUSR | Mode::WUSR).map(File::from)
+        };
+        let mut created = create(&folder, &self.name);
+        if matches!(created, Err(Errno::EXIST)) && self.remove_if_dead(can)? {
+            created = create(&folder, &self.name);
+        }
+        match created {
+            Ok(file) => Some(Turn::Ours(Some(Lock::new(folder, &self.name, file)))),
+            Err(Errno::EXIST) => Some(Turn::Theirs),
+            Err(_) => None,
+        }
+    }
+
+    /// Returns whether the other writer's file is gone, or `None` if that file is no reason to wait.
+    fn remove_if_dead(&mut self, can: Abilities) -> Option<bool> {
+        let path = self.path();
+        let open = |flags| {
+            let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            open(&path, flags, Mode::empty()).map(File::from)
+        };
+        // NFS locks only a file that is open for writing. Opening also refreshes the cached time.
+        self.watched = open(OFlags::RDWR).ok();
+        let Ok(found) = fs::symlink_metadata(&path) else {
+            return Some(true);
+        };
+        if !found.is_file() || !replaced::is_of_a_writer(&path, &found) {
+            return None;
+        }
+        let is_silent = self.is_silent(&found);
+        let Some(file) = self.watched.as_ref().filter(|_| can.locks) else {
+            return if is_silent {
+                self.remove()
+            } else {
+                Some(false)
+            };
+        };
+        if flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+            return Some(false);
+        }
+        let mut kernel = [0; 32];
+        // Some mounted buckets cannot read a file that is open for writing.
+        let read = open(OFlags::RDONLY).map(|it| it.read_exact_at(&mut kernel, 0));
+        let is_dead = is_silent || matches!(read, Ok(Ok(()))) && kernel == *KERNEL;
+        // The writer may have finished meanwhile, and another may have begun.
+        let inodes = [file.metadata(), fs::symlink_metadata(&path)].map(|it| Some(it.ok()?.ino()));
+        let outcome = if is_dead && inodes == [Some(found.ino()); 2] {
+            self.remove()
+        } else {
+            Some(false)
+        };
+        let _ = flock(file, FlockOperation::Unlock);
+        outcome
+    }
+
+    fn is_silent(&mut self, found: &Metadata) -> bool {
+        let (sign, now) = (
+            (found.ino(), found.mtime(), found.mtime_nsec()),
+            Clock::now(),
+        );
+        self.last_seen.take_if(|(seen, _)| *seen != sign);
+        let (_, since) = *self.last_seen.get_or_insert((sign, now));
+        let touched = u64::try_from(found.mtime()).unwrap_or(0);
+        let age = Duration::from_secs((ambient::unix_millis() / 1000).saturating_sub(touched));
+        now.saturating_since(since) >= SILENCE || age >= OLD_AGE
+    }
+
+    /// The drafts go first, so that none stays if this process is killed too.
+    fn remove(&self) -> Option<bool> {
+        hidden::remove_drafts(&self.output);
+        match fs::remove_file(self.path()) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => None,
+            Ok(()) | Err(_) => Some(true),
+        }
+    }
+}
+
+impl Lock {
+    /// Each step may fail on some file system. The file's existence is then all that others see.
+    fn new(folder: File, name: &str, file: File) -> Self {
+        // Others hold the lock only for a moment, to see whether it is free.
+        let _ = flock(&file, FlockOperation::LockExclusive);
+        let _ = file.write_all_at(&*KERNEL, 0);
+        if let (Ok(folder), Ok(own)) = (folder.metadata(), file.metadata())
+            && let Some(mode) = mode_for_team(&folder, &own)
+        {
+            let _ = file.set_permissions(Permissions::from_mode(mode));
+        }
+        let file = Arc::new(file);
+        Self {
+            folder,
+            name: name.to_owned(),
+            heartbeat: tokio::spawn(beat(Arc::clone(&file))).abort_handle(),
+            file,
+        }
+    }
+
+    /// Tells the waiting commands what the output holds.
+    pub(in crate::get) fn leave(&self, mark: &Mark) {
+        // Without it they write the output again.
+        let _ = self.file.write_all_at(mark, MARK_OFFSET);
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.heartbeat.abort();
+        // Another writer may have taken this one for dead.
+        let found = statat(&self.folder, &self.name, AtFlags::SYMLINK_NOFOLLOW);
+        if matches!((found, fstat(&*self.file)), (Ok(found), Ok(own)) if found.st_ino == own.st_ino)
+        {
+            let _ = unlinkat(&self.folder, &self.name, AtFlags::empty());
+        }
+        let _ = flock(&*self.file, FlockOperation::Unlock);
+    }
+}
+
+/// Whoever can open the file can keep its lock for ever, so only those may who could replace the output.
+fn mode_for_team(folder: &Metadata, file: &Metadata) -> Option<u32> {
+    if replaced::is_common(folder) {
+        None
+    } else if folder.mode() & 0o002 != 0 {
+        Some(0o666)
+    } else {
+        (folder.mode() & 0o020 != 0 && folder.gid() == file.gid()).then_some(0o660)
+    }
+}
+
+async fn beat(file: Arc<File>) {
+    let now = Timespec {
+        tv_sec: 0,
+        tv_nsec: UTIME_NOW,
+    };
+    let times = Timestamps {
+        last_access: now,
+        last_modification: now,
+    };
+    loop {
+        tokio::time::sleep(HEARTBEAT).await;
+        let _ = futimens(&*file, &times);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{chown, symlink};
+
+    use super::*;
+
+    fn take(waiter: &mut Waiter) -> Lock {
+        match waiter.ask() {
+            Turn::Ours(Some(lock)) => lock,
+            other @ (Turn::Ours(None) | Turn::Theirs) => panic!("{other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn the_next_writer_learns_what_was_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let [mut first, mut second] = [(); 2].map(|()| Waiter::new(&folder.path().join("out")));
+        let lock = take(&mut first);
+        assert!(matches!(second.ask(), Turn::Theirs));
+        lock.leave(&[7; 32]);
+        drop(lock);
+        drop(take(&mut second));
+        assert_eq!(second.mark, Some([7; 32]));
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn only_a_dead_writers_drafts_are_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let [out, other] = ["out", "out.1"].map(|name| folder.path().join(name));
+        let count = || fs::read_dir(folder.path()).unwrap().count();
+        let _others = hidden::create(&other).unwrap();
+        for kernel in [*KERNEL, [1; 32]] {
+            let mut waiter = Waiter::new(&out);
+            hidden::create(&out).unwrap().1.keep();
+            fs::write(waiter.path(), kernel).unwrap();
+            if kernel != *KERNEL {
+                assert!(matches!(waiter.ask(), Turn::Theirs) && count() == 3);
+                let file = File::open(waiter.path()).unwrap();
+                file.set_modified(std::time::UNIX_EPOCH).unwrap();
+            }
+            drop(take(&mut waiter));
+            assert_eq!(count(), 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_planted_lock_blocks_nobody() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::set_permissions(folder.path(), Permissions::from_mode(0o1777)).unwrap();
+        let (mut waiter, target) = (
+            Waiter::new(&folder.path().join("out")),
+            folder.path().join("target"),
+        );
+        symlink(&target, waiter.path()).unwrap();
+        assert!(matches!(waiter.ask(), Turn::Ours(None)) && !target.exists());
+        if !rustix::process::geteuid().is_root() {
+            return dfnode_testkit::skip::skip_unless_ci("needs root");
+        }
+        fs::remove_file(waiter.path()).unwrap();
+        let planted = File::create(waiter.path()).unwrap();
+        planted.lock().unwrap();
+        chown(waiter.path(), Some(4321), None).unwrap();
+        assert!(matches!(waiter.ask(), Turn::Ours(None)));
+    }
+}

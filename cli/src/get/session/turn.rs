@@ -1,0 +1,195 @@
+//! Looks at what is there, waits for any other writer, looks again, and only then downloads.
+
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dfnode_content::abilities::Abilities;
+use dfnode_content::destination::Destination;
+use dfnode_node::ambient::Clock;
+use dfnode_node::get::{GetError, SourcePolicy};
+use dfnode_source::Pause;
+use dfnode_source::hubs::Place;
+use tokio::time::{sleep, timeout};
+
+use super::{GRACE, Session, unwritable};
+use crate::exit::{Exit, Failure};
+use crate::get::keep::Keep;
+use crate::get::name::unescape;
+use crate::get::output::{Output, Turn, Waiter, folder_of, hold};
+use crate::get::plan::lasting_name;
+use crate::get::right::Wanted;
+use crate::get::{listing, request};
+use crate::interrupt::interrupted;
+
+/// The first and the longest pause before asking for a lock again.
+const LOCK_PERIODS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(200)];
+/// After this long the user is told why the command waits.
+const LONG_WAIT: Duration = Duration::from_secs(1);
+/// Up to this length, a lock costs more than a second nameless draft.
+const MAX_UNLOCKED_BYTES: u64 = 64 * 1024;
+/// From this length on, a hub's single file is worth a request for its digest.
+const WORTH_LISTING_BYTES: u64 = 1024 * 1024;
+/// How long that request may take. The download does not depend on it.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Session<'_> {
+    /// Like [`Self::run`], for the one file of a command, which may be there already or have other writers.
+    pub(in crate::get) async fn run_alone(
+        &mut self,
+        destination: &Destination,
+    ) -> Result<Exit, Failure> {
+        let held = hold(destination).map_err(unwritable)?;
+        let output = self.open_output(&destination.path, held)?;
+        if let Some(sums) = self.sums.take() {
+            let limit = self.request.timeout.map_or(Duration::MAX, |it| it + GRACE);
+            let found = timeout(limit, Box::pin(self.find_digest(sums))).await;
+            let checksum = found.map_err(|_| GetError::Timeout)??;
+            request::expect(&mut self.request, &checksum);
+            self.checksum = Some(checksum);
+        }
+        if !output.is_file() {
+            return Box::pin(self.run_into(output)).await;
+        }
+        let mut wanted = Wanted::default();
+        if self.request.range.is_none() && self.request.source != SourcePolicy::Only {
+            wanted = match self.checksum.clone() {
+                Some(checksum) => Wanted::of_checksum(checksum),
+                None => self.ask_hub(&destination.path).await.unwrap_or_default(),
+            };
+            let name = lasting_name(&self.request, false);
+            // Only the digest can tell that a file has it.
+            self.keep = Some(Keep::new(
+                destination.clone(),
+                name,
+                self.checksum.is_some(),
+            ));
+        }
+        if self.finds(&mut wanted, destination).await? {
+            return Ok(Exit::Ok);
+        }
+        self.run_in_turn(output, (&mut wanted, destination), None)
+            .await
+    }
+
+    /// What the hub lists for a large single file that may be there already.
+    async fn ask_hub(&self, path: &Path) -> Option<Wanted> {
+        let url = &self.request.url;
+        if self.request.source != SourcePolicy::Auto
+            || Place::of(url).is_none()
+            || fs::metadata(path).ok()?.len() < WORTH_LISTING_BYTES
+        {
+            return None;
+        }
+        let ((above, name), mut folder) = (url.path().rsplit_once('/')?, self.request.clone());
+        folder.url.set_path(&format!("{above}/"));
+        let listing = listing::page_after(self.shared, folder, None, Pause::MAX_IN_A_ROW);
+        let limited = timeout(LISTING_TIMEOUT, Box::pin(listing));
+        let page = self.stop.run_until_cancelled(limited).await?.ok()?.ok()?;
+        let name = unescape(name);
+        let entry = page.entries.iter().find(|it| it.path == name)?;
+        (!page.is_unconfirmed()).then(|| Wanted::of_hub(entry))
+    }
+
+    /// Returns whether `destination` is right, and then reports it so.
+    pub(in crate::get) async fn finds(
+        &mut self,
+        wanted: &mut Wanted,
+        destination: &Destination,
+    ) -> Result<bool, Failure> {
+        if !self
+            .unless_stopped(wanted.is_at(destination, false))
+            .await?
+        {
+            return Ok(false);
+        }
+        self.leave(destination).await;
+        Ok(true)
+    }
+
+    /// Leaves a right file as it is, and removes what a killed writer has left beside it.
+    pub(in crate::get) async fn leave(&mut self, destination: &Destination) {
+        let path = &destination.path;
+        if self.lock.is_none()
+            && Waiter::new(path).sees_a_writer()
+            && let Ok(held) = hold(destination)
+        {
+            Waiter::new(held.as_ref().map_or(path, |it| it.path())).ask();
+        }
+        let length = fs::metadata(path).ok().map(|it| it.len());
+        self.found_right(path, length).await;
+        if let Some(checksum) = &self.checksum {
+            self.report.verified(checksum.to_string());
+        }
+    }
+
+    /// Every output that is left as it is passes here.
+    #[expect(clippy::unused_async, reason = "a node may be told")]
+    pub(super) async fn found_right(&mut self, _path: &Path, length: Option<u64>) {
+        self.report.set_unchanged(length);
+    }
+
+    /// Downloads as the only writer of `output`, unless an earlier one has made it right. `length` is the listed one.
+    pub(in crate::get) async fn run_in_turn(
+        &mut self,
+        output: Output,
+        (wanted, destination): (&mut Wanted, &Destination),
+        length: Option<u64>,
+    ) -> Result<Exit, Failure> {
+        let mut handed = None;
+        if length.is_none_or(|it| it > MAX_UNLOCKED_BYTES)
+            || !Abilities::of(folder_of(output.path())).nameless_files
+        {
+            let mut waiter = Waiter::new(output.path());
+            self.lock = self.wait_for(|| waiter.ask()).await?;
+            handed = waiter.mark;
+        }
+        let mut outcome = Ok(Exit::Ok);
+        if !self.finds(wanted, destination).await? {
+            if let Some(keep) = &mut self.keep {
+                keep.begin(handed);
+            }
+            outcome = Box::pin(self.run_into(output)).await;
+        }
+        // An unfinished draft goes before the lock.
+        self.output = None;
+        if let Some(lock) = self.lock.take().filter(|_| outcome.is_ok())
+            && let Some(mark) = self.keep.as_ref().and_then(Keep::mark)
+        {
+            lock.leave(&mark);
+        }
+        outcome
+    }
+
+    /// Asks for a lock until no other command has it.
+    pub(in crate::get) async fn wait_for<T>(
+        &self,
+        mut ask: impl FnMut() -> Turn<T>,
+    ) -> Result<Option<T>, Failure> {
+        let ([mut period, longest], began) = (LOCK_PERIODS, Clock::now());
+        loop {
+            if let Turn::Ours(lock) = ask() {
+                return Ok(lock);
+            }
+            self.remaining_request()?;
+            if Clock::now().saturating_since(began) >= LONG_WAIT
+                && !self.shared.has_told_of_writer.swap(true, Ordering::Relaxed)
+            {
+                let output = self.report.output.replace(char::is_control, "?");
+                self.progress
+                    .note(&format!("waiting for another program that writes {output}"));
+            }
+            self.unless_stopped(sleep(period)).await?;
+            period = longest.min(period * 2);
+        }
+    }
+
+    pub(in crate::get) async fn unless_stopped<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        let done = self.stop.run_until_cancelled(work).await;
+        done.ok_or_else(interrupted)
+    }
+}
