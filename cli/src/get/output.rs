@@ -22,6 +22,7 @@ use std::sync::Arc;
 use dfnode_content::destination::{Destination, HeldPath, real};
 use dfnode_content::replaced;
 use dfnode_content::share::Unpacker;
+use dfnode_content::stamp::Stamp;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
 use tokio_util::sync::CancellationToken;
 
@@ -62,6 +63,8 @@ pub(super) struct Output {
     /// The requested byte range, with an exclusive end.
     part: (u64, u64),
     sink: Sink,
+    /// The stamp for a regular file. Set it before [`Self::start`].
+    pub(super) stamp: Option<Stamp>,
     /// Keeps `path` valid. It comes after `sink`, whose draft uses that path when it is dropped.
     _held: Option<HeldPath>,
 }
@@ -121,6 +124,7 @@ impl Output {
             stop,
             part: (first, end),
             sink,
+            stamp: None,
             _held: None,
         };
         output.check_folder()?;
@@ -145,6 +149,7 @@ impl Output {
             stop,
             part: part_of(range),
             sink: Sink::File(None),
+            stamp: None,
             _held: Some(held),
         })
     }
@@ -172,6 +177,7 @@ impl Output {
             stop: CancellationToken::new(),
             part: (0, u64::MAX),
             sink: Sink::Pack(Box::new(unpacker), None),
+            stamp: None,
             _held: None,
         }
     }
@@ -179,9 +185,8 @@ impl Output {
     /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
         let outcome = match &mut self.sink {
-            Sink::File(draft) => {
-                Draft::new(&self.path, started, self.part).map(|made| *draft = Some(made))
-            }
+            Sink::File(draft) => Draft::new(&self.path, started, self.part, self.stamp)
+                .map(|made| *draft = Some(made)),
             Sink::Stream(stream) => {
                 if !stream.start(started) {
                     return Err(OutputError::Changed);
@@ -327,6 +332,11 @@ pub(super) fn is_broken_pipe(failure: &Failure) -> bool {
 pub(super) fn is_draft_lost(failure: &Failure) -> bool {
     use io::ErrorKind::{NotFound, StaleNetworkFileHandle};
     matches!(kind_of(failure), Some(NotFound | StaleNetworkFileHandle))
+}
+
+/// Whether `failure` means that the output's disk is full.
+pub(super) fn lacks_space(failure: &Failure) -> bool {
+    kind_of(failure).is_some_and(dfnode_node::disk::is_full)
 }
 
 fn kind_of(failure: &Failure) -> Option<io::ErrorKind> {

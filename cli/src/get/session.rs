@@ -291,10 +291,12 @@ impl<'a> Session<'a> {
                     file = self.own_checksum().is_some().then(|| started.file.clone());
                     self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
-                    self.write(0, move |output| output.start(&started)).await?;
-                    if let Some(draft) = self.output.as_mut().and_then(Output::draft) {
-                        draft.set_stamp(self.keep.as_ref().and_then(Keep::stamp_to_put));
-                    }
+                    let stamp = self.keep.as_ref().and_then(Keep::stamp_to_put);
+                    let start = move |output: &mut Output| {
+                        output.stamp = stamp;
+                        output.start(&started)
+                    };
+                    self.write(0, start).await?;
                     // This process computes its own checksum from the cache file.
                     let may_offer = download.wants_draft() && file.is_none();
                     let output = self.output.as_mut().filter(|_| may_offer);

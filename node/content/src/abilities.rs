@@ -27,7 +27,7 @@ pub struct Abilities {
     pub removes: bool,
     /// It has [nameless files](create_nameless), and can name them.
     pub nameless_files: bool,
-    /// It accepts `flock`. Other hosts may still not see the lock.
+    /// It honours `flock`. Other hosts may still not see the lock.
     pub locks: bool,
     /// It keeps the nanoseconds of a file's time.
     pub fine_times: bool,
@@ -61,7 +61,9 @@ impl Abilities {
         let [first, second] =
             [(); 2].map(|()| folder.join(format!(".dfnode-{:016x}", ambient::seed())));
         let file = File::create_new(&first)?;
-        let locks = flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok();
+        let lock = |file: &File| flock(file, FlockOperation::NonBlockingLockExclusive).is_ok();
+        // Some file systems grant every lock.
+        let locks = lock(&file) && !File::open(&first).is_ok_and(|again| lock(&again));
         let time = UNIX_EPOCH + ODD_TIME;
         let is_set = file.set_modified(time).is_ok();
         drop(file);

@@ -187,8 +187,8 @@ impl Snapshot {
     /// Whether the revision points nowhere, and no link on the way could make it point elsewhere.
     pub fn lacks_ref(&self) -> bool {
         let name = self.destination(self.repository.join("refs").join(&self.revision));
-        let mut way = name.path.ancestors().take(name.chosen);
-        !name.path.exists() && !way.any(Path::is_symlink)
+        let mut parts = name.path.ancestors().take(name.chosen);
+        !name.path.exists() && !parts.any(Path::is_symlink)
     }
 
     /// Points the revision to this commit. Offline, programs then load it, so it must have all selected files.
@@ -264,7 +264,7 @@ fn replace(path: &Path, make: impl Fn(&Path) -> io::Result<()>) -> io::Result<()
         let again = || fs::remove_file(path).and_then(|()| make(path));
         return match make(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => again(),
-            made => made,
+            outcome => outcome,
         };
     }
     let draft = path.with_file_name(format!(".dfnode-{:016x}", ambient::seed()));

@@ -22,7 +22,7 @@ use super::pipe_reader::{PipeReader, ended_early};
 use super::replaced;
 use super::writeback::Writeback;
 
-/// Preallocation does not pay off below this size.
+/// Preallocation does not pay off for a new file below this size.
 const WORTH_RESERVING_BYTES: u64 = 1024 * 1024;
 
 /// A smaller file is synced quickly enough at its end.
@@ -58,6 +58,7 @@ pub(in crate::get) struct Draft {
     abilities: Abilities,
     /// Whether there was no file when the draft began.
     is_first: bool,
+    /// It is put on the file before that gets its name.
     stamp: Option<Stamp>,
 }
 
@@ -77,84 +78,18 @@ impl Draft {
     ///
     /// An existing file is replaced atomically if possible. It is overwritten in place, as curl does, if the folder is
     /// not writable, the disk cannot hold both files, the permissions cannot be preserved, or nothing can be renamed.
-    pub(super) fn new(path: &Path, started: &Started, part: (u64, u64)) -> io::Result<Self> {
-        let can = Abilities::of(folder_of(path));
-        match fs::symlink_metadata(path) {
-            Ok(old) if !can.renames && old.is_symlink() => fs::remove_file(path)?,
-            // The node can repeat only what it has cached, so a pipe's bytes wait in a nameless file if there is one.
-            Ok(_) if !(can.renames || can.nameless_files && started.file.is_pipe()) => {
-                return Self::over(path, started, part, can);
-            }
-            Ok(_) | Err(_) => {}
-        }
-        Self::beside(path, started, part, can).or_else(|error| {
-            let over = Self::over(path, started, part, can);
-            // Prefer reporting a full disk, which the user can fix.
-            over.map_err(|instead| {
-                if is_full(instead.kind()) {
-                    instead
-                } else {
-                    error
-                }
-            })
-        })
-    }
-
-    fn beside(
+    pub(super) fn new(
         path: &Path,
         started: &Started,
         part: (u64, u64),
-        can: Abilities,
+        stamp: Option<Stamp>,
     ) -> io::Result<Self> {
-        let is_first = fs::symlink_metadata(path).is_err();
-        let (file, location) = if can.nameless_files {
-            (create_nameless(folder_of(path))?, DraftLocation::Nameless)
-        } else if can.renames {
-            hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))?
-        } else {
-            hidden::create_at(path).map(|(file, name)| (file, DraftLocation::Final(name)))?
-        };
-        if !matches!(location, DraftLocation::Final(_)) {
-            replaced::copy_permissions(&file, path)?;
+        let (can, is_pipe) = (Abilities::of(folder_of(path)), started.file.is_pipe());
+        let mut old = fs::symlink_metadata(path).ok();
+        if old.take_if(|it| it.is_symlink() && !can.renames).is_some() {
+            fs::remove_file(path)?;
         }
-        let mut made = Self::begin(path, (file, location), started, part, can);
-        made.is_first = is_first;
-        made.is_deferred = part == ALL && made.reflink(0);
-        if !made.is_deferred {
-            made.reserve()?;
-            if made.expected_bytes() >= WORTH_WRITEBACK_BYTES && !is_first {
-                made.writeback = Writeback::start(&made.file).ok();
-            }
-        }
-        Ok(made)
-    }
-
-    fn over(path: &Path, started: &Started, part: (u64, u64), can: Abilities) -> io::Result<Self> {
-        let old = open_old(path)?;
-        let is_pipe = started.file.is_pipe();
-        if is_pipe && can.renames {
-            let what = "it can only be overwritten once the download is complete, and there is no space to cache that: \
-                 free some space, or choose another name";
-            return Err(io::Error::new(io::ErrorKind::StorageFull, what));
-        }
-        let mut made = Self::begin(path, (old, DraftLocation::Old), started, part, can);
-        made.reserve()?;
-        made.is_deferred = !is_pipe;
-        if is_pipe {
-            // On such a file system, no program can keep the old file until the new one is complete.
-            made.file.set_len(0)?;
-        }
-        Ok(made)
-    }
-
-    fn begin(
-        path: &Path,
-        (file, location): (File, DraftLocation),
-        started: &Started,
-        part: (u64, u64),
-        abilities: Abilities,
-    ) -> Self {
-        Self {
+        let begin = |(file, location)| Self {
             path: path.to_owned(),
             file,
             location,
@@ -166,15 +101,57 @@ impl Draft {
             whole: started.length,
             placed: Some(Vec::new()),
             writeback: None,
-            abilities,
-            is_first: false,
-            stamp: None,
+            abilities: can,
+            is_first: old.is_none(),
+            stamp,
+        };
+        let over = || begin((open_old(path)?, DraftLocation::Old)).prepare_old();
+        // A pipe cannot be read again later, so its bytes wait in a nameless file if there is one.
+        if old.is_some() && !(can.renames || can.nameless_files && is_pipe) {
+            return over();
         }
+        let beside = create(path, can).map(begin).and_then(Self::prepare_new);
+        beside.or_else(|error| {
+            // Prefer reporting a full disk, which the user can fix.
+            over().map_err(|instead| {
+                if is_full(instead.kind()) {
+                    instead
+                } else {
+                    error
+                }
+            })
+        })
     }
 
-    /// Has the file stamped before it gets its name.
-    pub(in crate::get) const fn set_stamp(&mut self, stamp: Option<Stamp>) {
-        self.stamp = stamp;
+    fn prepare_new(mut self) -> io::Result<Self> {
+        if !matches!(self.location, DraftLocation::Final(_)) {
+            replaced::copy_permissions(&self.file, &self.path)?;
+        }
+        self.is_deferred = self.part == ALL && self.reflink(0);
+        if !self.is_deferred {
+            self.reserve()?;
+            if self.expected_bytes() >= WORTH_WRITEBACK_BYTES && !self.is_first {
+                self.writeback = Writeback::start(&self.file).ok();
+            }
+        }
+        Ok(self)
+    }
+
+    /// The old file stays until the download is complete, unless that comes through a pipe. It then gives way only if it
+    /// is a folder's outdated file, or if no program could keep it on this file system.
+    fn prepare_old(mut self) -> io::Result<Self> {
+        self.is_deferred = self.pipe_reader.is_none();
+        if !self.is_deferred && self.stamp.is_none() && self.abilities.renames {
+            let what = "it can only be overwritten once the download is complete, and there is no space to cache that: \
+                 free some space, or choose another name";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, what));
+        }
+        self.reserve()?;
+        if !self.is_deferred {
+            self.file.set_len(0)?;
+            self.reserve()?;
+        }
+        Ok(self)
     }
 
     /// Returns the file if the node may write it. Copying then pauses until [`Self::set_placed`].
@@ -335,7 +312,7 @@ impl Draft {
     /// Preallocates the file, to detect a full disk before the download.
     fn reserve(&self) -> io::Result<()> {
         let bytes = self.expected_bytes();
-        if bytes < WORTH_RESERVING_BYTES {
+        if bytes < WORTH_RESERVING_BYTES && self.is_first {
             return Ok(());
         }
         reserve(&self.file, bytes)
@@ -353,6 +330,17 @@ impl Draft {
             io::Result::Ok(shared >= length)
         };
         reflink().unwrap_or(false)
+    }
+}
+
+/// Creates the draft of `path` in the best way that its file system allows.
+fn create(path: &Path, can: Abilities) -> io::Result<(File, DraftLocation)> {
+    if can.nameless_files {
+        create_nameless(folder_of(path)).map(|file| (file, DraftLocation::Nameless))
+    } else if can.renames {
+        hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))
+    } else {
+        hidden::create_at(path).map(|(file, name)| (file, DraftLocation::Final(name)))
     }
 }
 

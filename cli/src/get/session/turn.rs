@@ -17,7 +17,7 @@ use super::{GRACE, Session, unwritable};
 use crate::exit::{Exit, Failure};
 use crate::get::keep::Keep;
 use crate::get::name::unescape;
-use crate::get::output::{Output, Turn, Waiter, folder_of, hold};
+use crate::get::output::{Output, Turn, Waiter, folder_of, hold, lacks_space};
 use crate::get::plan::lasting_name;
 use crate::get::right::Wanted;
 use crate::get::{listing, request};
@@ -150,7 +150,7 @@ impl Session<'_> {
             if let Some(keep) = &mut self.keep {
                 keep.begin(handed);
             }
-            outcome = Box::pin(self.run_into(output)).await;
+            outcome = Box::pin(self.run_with_room(output)).await;
         }
         // An unfinished draft goes before the lock.
         self.output = None;
@@ -160,6 +160,26 @@ impl Session<'_> {
             lock.leave(&mark);
         }
         outcome
+    }
+
+    /// Drafts beside old files may fill a disk that holds the result. A file of a folder is then tried again alone.
+    async fn run_with_room(&mut self, output: Output) -> Result<Exit, Failure> {
+        let shared = self.shared;
+        let is_listed = self.keep.as_ref().is_some_and(|it| it.is_stamped);
+        if is_listed && output.path().exists() {
+            shared.has_replaced.store(true, Ordering::Relaxed);
+        }
+        let together = self.unless_stopped(shared.disk.read()).await?;
+        let outcome = Box::pin(self.run_into(output)).await;
+        drop(together);
+        let may_fit =
+            outcome.as_ref().is_err_and(lacks_space) && shared.has_replaced.load(Ordering::Relaxed);
+        let Some(mut output) = self.output.take_if(|it| may_fit && it.is_file()) else {
+            return outcome;
+        };
+        output.restart();
+        let _alone = self.unless_stopped(shared.disk.write()).await?;
+        Box::pin(self.run_into(output)).await
     }
 
     /// Asks for a lock until no other command has it.

@@ -5,6 +5,7 @@ mod conformance;
 mod folders;
 mod hubs;
 mod logins;
+mod outputs;
 mod users;
 mod volumes;
 
