@@ -70,6 +70,10 @@ pub(super) struct Output {
 }
 
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the larger variant is the usual one"
+)]
 enum Sink {
     File(Option<Draft>),
     Stream(Box<Stream>),

@@ -39,3 +39,4 @@ mod table;
 mod view;
 mod watching;
 mod without_daemon;
+mod writers;

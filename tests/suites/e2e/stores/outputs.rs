@@ -26,7 +26,7 @@ fn get_does_as_well_as_plain_tools() {
     let first = std::env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "0".to_owned());
     let mut python = lab.hosts()[0].command(tool("hub/bin/python"));
     python.args(["-B", SCRIPT, dfnode_path()]).arg(tool(""));
-    python.args([&first, if full() { "500" } else { "20" }]);
+    python.args([first.as_str(), if full() { "500" } else { "20" }]);
     let limit = Duration::from_mins(if full() { 60 } else { 10 });
     let done = Job::new(python).within(limit).run();
     eprint!("{}", done.stdout);

@@ -167,7 +167,7 @@ fn a_damaged_draft_is_replaced() {
         let mut first = begin(scene, "first");
         let open = fs::read_dir(format!("/proc/{}/fd", first.pid().as_raw_nonzero())).unwrap();
         let is_draft = |it: &std::path::PathBuf| {
-            let is_inside = |to: &std::path::Path| {
+            let is_inside = |to: &Path| {
                 to.starts_with(scene.path("")) && to.extension() != Some("dfnode-lock".as_ref())
             };
             it.is_file() && fs::read_link(it).is_ok_and(|to| is_inside(&to))
