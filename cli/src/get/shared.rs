@@ -25,8 +25,6 @@ pub(super) struct Shared {
     pub(super) is_quiet: bool,
     /// Whether the user knows that this command waits for another.
     pub(super) has_told_of_writer: AtomicBool,
-    /// Whether a download replaces a file, and so takes room for two.
-    pub(super) has_replaced: AtomicBool,
     /// Downloads share the output's disk, except one that has found it full.
     pub(super) disk: RwLock<()>,
 }
@@ -51,7 +49,6 @@ impl Shared {
             stop: CancellationToken::new(),
             is_quiet: options.quiet == Some(true),
             has_told_of_writer: AtomicBool::new(false),
-            has_replaced: AtomicBool::new(false),
             disk: RwLock::new(()),
         })
     }

@@ -193,7 +193,7 @@ impl Lock {
     fn new(folder: File, name: &str, file: File) -> Self {
         // Others hold the lock only for a moment, to see whether it is free.
         let _ = flock(&file, FlockOperation::LockExclusive);
-        let _ = file.write_all_at(&*KERNEL, 0);
+        publish(&file, &KERNEL, 0);
         if let (Ok(folder), Ok(own)) = (folder.metadata(), file.metadata())
             && let Some(mode) = mode_for_team(&folder, &own)
         {
@@ -211,7 +211,7 @@ impl Lock {
     /// Tells the waiting commands what the output holds.
     pub(in crate::get) fn leave(&self, mark: &Mark) {
         // Without it they write the output again.
-        let _ = self.file.write_all_at(mark, MARK_OFFSET);
+        publish(&self.file, mark, MARK_OFFSET);
     }
 }
 
@@ -226,6 +226,13 @@ impl Drop for Lock {
         }
         let _ = flock(&*self.file, FlockOperation::Unlock);
     }
+}
+
+/// Network file systems and mounted buckets pass a write on when a descriptor is closed.
+fn publish(file: &File, bytes: &[u8; 32], offset: u64) {
+    let _ = file
+        .try_clone()
+        .and_then(|it| it.write_all_at(bytes, offset));
 }
 
 /// Whoever can open the file can keep its lock for ever, so only those may who could replace the output.

@@ -27,6 +27,9 @@ use crate::interrupt::interrupted;
 const LOCK_PERIODS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(200)];
 /// After this long the user is told why the command waits.
 const LONG_WAIT: Duration = Duration::from_secs(1);
+/// How long and how often a file is tried while the disk is full.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(3);
+const ROOM_PERIOD: Duration = Duration::from_millis(500);
 /// Up to this length, a lock costs more than a second nameless draft.
 const MAX_UNLOCKED_BYTES: u64 = 64 * 1024;
 /// From this length on, a hub's single file is worth a request for its digest.
@@ -162,24 +165,29 @@ impl Session<'_> {
         outcome
     }
 
-    /// Drafts beside old files may fill a disk that holds the result. A file of a folder is then tried again alone.
+    /// A disk that holds the result may be full for a while: with drafts beside old files, or with a killed writer's draft
+    /// that the node still reads. A file of a folder is then tried again alone.
     async fn run_with_room(&mut self, output: Output) -> Result<Exit, Failure> {
         let shared = self.shared;
-        let is_listed = self.keep.as_ref().is_some_and(|it| it.is_stamped);
-        if is_listed && output.path().exists() {
-            shared.has_replaced.store(true, Ordering::Relaxed);
-        }
         let together = self.unless_stopped(shared.disk.read()).await?;
-        let outcome = Box::pin(self.run_into(output)).await;
+        let mut outcome = Box::pin(self.run_into(output)).await;
         drop(together);
-        let may_fit =
-            outcome.as_ref().is_err_and(lacks_space) && shared.has_replaced.load(Ordering::Relaxed);
-        let Some(mut output) = self.output.take_if(|it| may_fit && it.is_file()) else {
+        let is_listed = self.keep.as_ref().is_some_and(|it| it.is_stamped);
+        if !(is_listed && outcome.as_ref().is_err_and(lacks_space)) {
             return outcome;
-        };
-        output.restart();
+        }
+        self.output.iter_mut().for_each(Output::restart);
         let _alone = self.unless_stopped(shared.disk.write()).await?;
-        Box::pin(self.run_into(output)).await
+        let end = Clock::now() + ROOM_TIMEOUT;
+        while let Some(output) = self.output.take_if(|it| it.is_file()) {
+            outcome = Box::pin(self.run_into(output)).await;
+            if Clock::now() >= end || !outcome.as_ref().is_err_and(lacks_space) {
+                break;
+            }
+            self.output.iter_mut().for_each(Output::restart);
+            self.unless_stopped(sleep(ROOM_PERIOD)).await?;
+        }
+        outcome
     }
 
     /// Asks for a lock until no other command has it.

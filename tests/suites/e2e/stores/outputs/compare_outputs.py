@@ -19,7 +19,7 @@ from pathlib import Path
 
 import paced_source as source
 import weak_disks
-from paced_source import ENDPOINT, GATE, SENT, VERSION, commit_of, files_of
+from paced_source import COMPLETE, ENDPOINT, GATE, SENT, VERSION, commit_of, files_of
 
 DFNODE, TOOLS, FIRST, COUNT = sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
 USER, COLLEAGUE, TEAM = 1002, 1001, 3000
@@ -76,6 +76,8 @@ class Side:
         if situation.kind == "hub cache":
             self.tree = self.output / f"models--team--m{situation.seed}/snapshots/{commit_of(situation.seed, 1)}"
         self.victim, self.log = self.output.with_name("victim"), HOME / "log"
+        # The kill comes after so many bytes, which may be lost.
+        self.gate = situation.killed and sum(map(len, self.files.values())) // 3
         self.peak, self.sent, self.has_failed, self.has_lied = 0, 0, False, False
 
     def words(self, is_get: bool) -> list[str]:
@@ -181,10 +183,13 @@ class Side:
             self.disk.limit(room)
         self.disk.set_read_only("the right to write" in self.it.lacks)
         self.log.write_text("")
-        SENT.value, GATE.value = 0, self.it.killed and sum(map(len, self.files.values())) // 3
+        SENT.value, COMPLETE.value = 0, 0
+        GATE.value = self.gate
         if self.race(self.it.writers):
             self.race(1)
-        self.sent, self.is_right, self.said = SENT.value, self.right_files(), self.log.read_text()
+        # A kill hits a reader or a waiter by chance, and a node drops its first response to a file that gets no room.
+        self.sent = COMPLETE.value if self.it.killed or self.it.cache == "1M" else SENT.value
+        self.is_right, self.said = self.right_files(), self.log.read_text()
 
     def race(self, writers: int) -> bool:
         """Runs the writers to their end, and returns whether any was killed."""
@@ -219,7 +224,7 @@ def faults_of(plain: Side, get: Side, is_possible: bool) -> list[str]:
     if is_possible and it.before != "planted":
         checks["fails"] = get.has_failed
     if is_possible and not get.has_failed:
-        checks["takes more from the source"] = get.sent > 1.1 * plain.sent + SPARE_BYTES
+        checks["takes more from the source"] = get.sent > 1.1 * plain.sent + SPARE_BYTES + get.gate
         checks["writes a right file again"] = any(get.was_right[name] != get.is_right.get(name) for name in untouched)
     if not get.has_failed:
         # A kill may come while `get` tries the file system with an empty file.

@@ -15,8 +15,8 @@ ENDPOINT = f"http://127.0.0.1:{PORT}"
 CHUNK = 128 * 1024
 LFS_BYTES = 100_000
 NAMES = ["config.json", "model-1.bin", "model-2.bin", "empty", "sub/vocab.txt", "sub/more.bin", "twin.bin"]
-# The version of all files, the bytes sent so far, and the number of bytes at which all responses wait.
-VERSION, SENT, GATE = (multiprocessing.Value("q") for _ in range(3))
+# The version of all files, the bytes sent so far, those of complete responses, and when all responses wait.
+VERSION, SENT, COMPLETE, GATE = (multiprocessing.Value("q") for _ in range(4))
 
 
 @functools.lru_cache(maxsize=8)
@@ -89,6 +89,7 @@ class Handler(BaseHTTPRequestHandler):
                 time.sleep(0.005)
             with SENT.get_lock():
                 SENT.value += len(content[at : at + CHUNK])
+                COMPLETE.value += len(content) * (at + CHUNK >= len(content))
             self.wfile.write(content[at : at + CHUNK])
             time.sleep(0.004)
 
