@@ -61,12 +61,10 @@ impl Abilities {
         let [first, second] =
             [(); 2].map(|()| folder.join(format!(".dfnode-{:016x}", ambient::seed())));
         let file = File::create_new(&first)?;
-        let lock = |file: &File| flock(file, FlockOperation::NonBlockingLockExclusive).is_ok();
-        // Some file systems grant every lock.
-        let locks = lock(&file) && !File::open(&first).is_ok_and(|again| lock(&again));
         let time = UNIX_EPOCH + ODD_TIME;
         let is_set = file.set_modified(time).is_ok();
         drop(file);
+        let locks = honours_locks(&first);
         let fine_times =
             is_set && fs::metadata(&first).and_then(|it| it.modified()).ok() == Some(time);
         let renamed = fs::rename(&first, &second);
@@ -83,6 +81,14 @@ impl Abilities {
             fine_times,
         })
     }
+}
+
+/// Some file systems refuse every lock, and others grant every one.
+fn honours_locks(path: &Path) -> bool {
+    let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let files = [(); 2].map(|()| open(path, flags, Mode::empty()));
+    let lock = |file| flock(file, FlockOperation::NonBlockingLockExclusive).is_ok();
+    matches!(&files, [Ok(first), Ok(second)] if lock(first) && !lock(second))
 }
 
 /// File systems refuse with many different codes. Only these say nothing about an ability.
