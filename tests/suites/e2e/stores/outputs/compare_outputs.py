@@ -30,7 +30,7 @@ LIMIT_SECONDS = 60
 weak_disks.make_mounts_private()
 HOME = Path(tempfile.mkdtemp(dir="/tmp"))
 weak_disks.mount("tmpfs", HOME, options="mode=755")
-atexit.register(subprocess.run, ["sh", "-c", "umount -l $0 && rmdir $0", HOME])
+atexit.register(lambda: subprocess.run(["sh", "-c", "umount -l $0 && rmdir $0", HOME]))
 ENV = {"HOME": str(HOME), "LANG": "C.UTF-8", "HF_ENDPOINT": ENDPOINT, "AWS_ENDPOINT_URL": ENDPOINT}
 ENV |= {"AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy", "AWS_EC2_METADATA_DISABLED": "true"}
 ENV |= {f"HF_HUB_DISABLE_{it}": "1" for it in ("TELEMETRY", "XET", "PROGRESS_BARS", "UPDATE_CHECK")}
@@ -244,8 +244,25 @@ def start_daemon(cache: str, port: int) -> None:
         time.sleep(0.05)
 
 
+def compare() -> None:
+    possible, wrong = 0, 0
+    for seed in range(FIRST, FIRST + COUNT):
+        situation = Situation.of(seed)
+        plain, get = Side(situation, False), Side(situation, True)
+        plain.play(None)
+        is_possible = not plain.has_failed and len(plain.is_right) == len(plain.files)
+        get.play(int(1.1 * plain.peak) + SPARE_DISK if is_possible else None)
+        possible += is_possible
+        if faults := faults_of(plain, get, is_possible):
+            wrong += 1
+            print(f"{situation}: get {', '.join(faults)}")
+            print(f"  {get.sent} bytes against {plain.sent}, on a disk for {plain.peak}: {get.said[-400:]!r}")
+    print(f"{COUNT} situations; the plain tool ends right in {possible}; get is at fault in {wrong}")
+    sys.exit(wrong > 0 or possible < COUNT // 3)
+
+
 source.start()
-DISKS = [weak_disks.Disk(HOME / name, name == "coarse") for name in ("fine", "coarse")]
+DISKS: list[weak_disks.Disk] = [weak_disks.Disk(HOME / name, name == "coarse") for name in ("fine", "coarse")]
 start_daemon("200M", 20000)
 start_daemon("1M", 20010)
 # This loads the modules that `hf` imports late, which other users may be unable to read.
@@ -254,18 +271,4 @@ for flag in ("--cache-dir", "--local-dir"):
     with contextlib.suppress(SystemExit), contextlib.redirect_stdout(sys.stderr):
         hf()
 close_session()
-
-possible, wrong = 0, 0
-for seed in range(FIRST, FIRST + COUNT):
-    situation = Situation.of(seed)
-    plain, get = Side(situation, False), Side(situation, True)
-    plain.play(None)
-    is_possible = not plain.has_failed and len(plain.is_right) == len(plain.files)
-    get.play(int(1.1 * plain.peak) + SPARE_DISK if is_possible else None)
-    possible += is_possible
-    if faults := faults_of(plain, get, is_possible):
-        wrong += 1
-        print(f"{situation}: get {', '.join(faults)}")
-        print(f"  {get.sent} bytes against {plain.sent}, on a disk for {plain.peak}: {get.said[-400:]!r}")
-print(f"{COUNT} situations; the plain tool ends right in {possible}; get is at fault in {wrong}")
-sys.exit(wrong > 0 or possible < COUNT // 3)
+compare()
