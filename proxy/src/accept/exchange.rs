@@ -146,6 +146,10 @@ async fn route(
     let blob =
         ContentPath::of(request.uri().path()).filter(|path| is_download && !path.is_manifest);
     let digest = blob.map(|path| path.reference.to_owned());
+    if why == Bypass::Sparse {
+        let head = for_sharing(&request);
+        return Box::pin(file::relay_sparse(shared, origin, &head, request)).await;
+    }
     let answer = relay::relay(shared, origin, request, why).await;
     match digest {
         Some(digest) => checked_blob::response(answer, &digest, || ()),

@@ -11,12 +11,12 @@ use std::time::Duration;
 use dfnode_content::registry::authorize::is_refusal;
 use dfnode_content::registry::question;
 use dfnode_content::upstream::credential::{for_source, is_plain};
-use dfnode_content::upstream::{Client, UpstreamError, head, url_of};
+use dfnode_content::upstream::{Client, UpstreamError, head, is_unavailable, url_of};
 use dfnode_http::{Body, Wait};
 use dfnode_node::get::{
     ByteStream, Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName,
 };
-use dfnode_node::source::{is_credentialed, named_version, validated_version, varies};
+use dfnode_node::source::{held, is_credentialed, named_version, validated_version, varies};
 use dfnode_source::{is_for_one_user, is_from_own_url};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, Signature, VersionId};
 use hyper::header::{
@@ -191,21 +191,7 @@ async fn ask_or_stand_in(
     wanted: RequestedRange,
     is_private: bool,
 ) -> ControlFlow<Response<Body>, FirstRequest> {
-    let standing_in = async {
-        let (connections, path) = (&shared.client.connections, request.uri().path());
-        connections.lapse(origin, path, Wait::PATIENT).await;
-        let silence = UpstreamError::Silent(origin.authority.to_string());
-        let asked = head(request);
-        Box::pin(without_source(
-            shared,
-            origin,
-            asked,
-            get,
-            wanted,
-            Err(&silence),
-        ))
-        .await
-    };
+    let standing_in = after_silence(shared, origin, request, get, wanted);
     let first = select! {
         biased;
         first = FirstRequest::send(shared, origin, request, get) => first,
@@ -219,6 +205,69 @@ async fn ask_or_stand_in(
         return ControlFlow::Break(response);
     }
     ControlFlow::Continue(first)
+}
+
+/// Waits until the source counts as down, and then returns the cluster's version of a public file.
+async fn after_silence(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: &Request<()>,
+    get: &GetRequest,
+    wanted: RequestedRange,
+) -> Option<Response<Body>> {
+    let (connections, path) = (&shared.client.connections, request.uri().path());
+    connections.lapse(origin, path, Wait::PATIENT).await;
+    let silence = UpstreamError::Silent(origin.authority.to_string());
+    Box::pin(without_source(
+        shared,
+        origin,
+        head(request),
+        get,
+        wanted,
+        Err(&silence),
+    ))
+    .await
+}
+
+/// Relays the `original` request for a sparse range. If the source is down, the cluster's version of a public file stands
+/// in, as for a shared range. Its holder may be one that the coordinator does not know.
+pub(crate) async fn relay_sparse(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    request: &Request<()>,
+    original: Request<Body>,
+) -> Response<Body> {
+    let relaying = relay::relay(shared, origin, original, Bypass::Sparse);
+    let url = url_of(origin, request).filter(|url| !has_login(url, request.headers()));
+    let Some((url, wanted)) = url.zip(RequestedRange::of(request.headers())) else {
+        return relaying.await;
+    };
+    let mut get = GetRequest::new(url);
+    get.headers = for_source(request.headers());
+    let placed = wanted.without_suffix(None);
+    let standing_in = async { after_silence(shared, origin, request, &get, placed?).await };
+    let answer = select! {
+        biased;
+        answer = relaying => answer,
+        Some(response) = standing_in => return response,
+    };
+    let (status, about) = (answer.status(), answer.headers());
+    if status.is_success() || status.is_redirection() {
+        let dated = || validated_version(about, held(status, about).total()?);
+        let version = named_version(about).or_else(dated);
+        shared.relayed_ranges.insert(name_of(&get.url), version);
+    }
+    let is_down = is_unavailable(status) && !error_response::is_left_to_the_client(&answer);
+    let Some(wanted) = placed.filter(|_| is_down) else {
+        return answer;
+    };
+    let stand_in = without_source(shared, origin, head(request), &get, wanted, Ok(status));
+    Box::pin(stand_in).await.unwrap_or(answer)
+}
+
+/// A short name for a URL.
+fn name_of(url: &Url) -> [u8; 32] {
+    *blake3::hash(url.as_str().as_bytes()).as_bytes()
 }
 
 /// Whether a request has a credential or a signed URL, which makes its file and that file's name private.
@@ -278,12 +327,17 @@ async fn without_source(
         Ok(_) | Err(_) => return None,
     }
     // A client that resumes may have the beginning of another version.
-    if matches!(wanted, RequestedRange::From(1.., _)) {
+    if matches!(wanted, RequestedRange::From(1.., None)) {
         return None;
     }
     let mut get = get.clone();
     (get.source, get.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));
     let started = open(shared, get.clone(), wanted).await.ok()?;
+    // So may a reader of ranges, if the cluster has not seen the version that it began with.
+    let relayed = shared.relayed_ranges.get(&name_of(&get.url));
+    if wanted != RequestedRange::All && relayed.is_some_and(|it| it != started.stream.version()) {
+        return None;
+    }
     if shared.client.allowlist.is_some() && !is_from_listed_host(shared, &started.stream)? {
         warn!(host = %origin.authority, "the source is down, and a pod does not get the cached file: a redirect may have led beyond --pod-upstream");
         return None;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use dfnode_content::upstream::redirect::{self, FinalResponse};
 use dfnode_content::upstream::set;
-use dfnode_http::{Body, copy};
+use dfnode_http::{Body, Wait, copy};
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::AskedRange;
 use dfnode_node::source::{Held, held};
@@ -12,6 +12,7 @@ use hyper::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, RANGE,
 };
 use hyper::{Request, Response, StatusCode};
+use tokio::select;
 
 use crate::bypass::Bypass;
 use crate::origin::Origin;
@@ -65,7 +66,12 @@ pub(crate) async fn read(
     let headers = request.headers_mut();
     set(headers, RANGE, format!("bytes={first}-{last}"));
     set(headers, ACCEPT_ENCODING, "identity".to_owned());
-    let got = redirect::send(&shared.client, origin, request).await.ok()?;
+    let (connections, path) = (&shared.client.connections, request.uri().path().to_owned());
+    let got = select! {
+        got = redirect::send(&shared.client, origin, request) => got.ok()?,
+        // The shared way can do without the upstream.
+        _ = connections.lapse(origin, &path, Wait::PATIENT) => return None,
+    };
     let total = Some(length);
     (held(got.answer.status(), got.answer.headers()) == Held::Part { first, last, total })
         .then_some(got)

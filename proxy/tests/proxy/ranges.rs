@@ -17,6 +17,8 @@ const STORE: &str = "/bucket/table";
 const HUB: &str = "/o/r/resolve/main/table";
 const CHUNK: usize = 2000;
 const GROUPS: usize = 10;
+/// The number of a commit with which the server fails.
+const DOWN: usize = 503;
 
 /// One server that has the same file as a web server, a store, a hub and a registry.
 struct Site {
@@ -34,6 +36,10 @@ impl Site {
         let (copy, current, digest) = (bytes.clone(), Arc::clone(&commit), digest_of(&bytes));
         let blob = format!("/v2/a/blobs/{digest}");
         let server = Scripted::start(move |request| match current.load(SeqCst) {
+            DOWN => reply(503, &[], ""),
+            number if request.uri().path() == RULE => {
+                file(request, &copy, &format!("\"{number}\""))
+            }
             _ if !request.uri().path().contains("/resolve/") => file(request, &copy, "\"1\""),
             0 => reply(401, &[], ""),
             number => {
@@ -122,6 +128,24 @@ async fn a_column_comes_from_the_files_holder() {
             eventually("the column comes from the cluster", is_shared).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_outlives_its_source() {
+    let site = Site::start(2, 2_000_000).await;
+    assert!(site.get(0, RULE, "0-").await.body == site.bytes);
+    site.commit.store(DOWN, SeqCst);
+    site.read(1, RULE, 1_000_000..1_002_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_other_version_continues_a_relayed_range() {
+    let site = Site::start(2, 2_000_000).await;
+    site.read(1, RULE, 1_900_000..1_902_000).await;
+    site.commit.store(2, SeqCst);
+    assert!(site.get(0, RULE, "0-").await.body == site.bytes);
+    site.commit.store(DOWN, SeqCst);
+    assert_eq!(site.get(1, RULE, "1000000-1001999").await.status, 503);
 }
 
 #[tokio::test(flavor = "multi_thread")]
