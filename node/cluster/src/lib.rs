@@ -29,6 +29,7 @@ mod error;
 mod fetch;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
+mod in_flight;
 pub mod jobs;
 mod members;
 mod parent;

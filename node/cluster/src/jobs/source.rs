@@ -8,7 +8,6 @@ use std::time::Duration;
 use dfnode_api::names::url_for_replicas;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
-use dfnode_base::memory::files_at_once;
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::Resolved;
 use dfnode_content::catalogue::notes::job::{Subject, of_listings, of_read};
@@ -19,7 +18,7 @@ use dfnode_record::Draft;
 use dfnode_source::is_web;
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
@@ -178,11 +177,11 @@ impl JobSource {
         mut subjects: Vec<Subject>,
         mut first: Option<Begun>,
     ) -> Result<(), Error> {
-        let at_once = files_at_once(files.iter().any(|file| is_web(&file.entry.url)));
+        let is_from_web = files.iter().any(|file| is_web(&file.entry.url));
         // Unlike a vector, this frees each file's memory while the cache takes more.
         let files = LinkedList::from_iter(files).into_iter();
         let reads = files.map(|wanted| Box::pin(self.read(jobs, id, wanted, first.take())));
-        let reads = stream::iter(reads).buffer_unordered(at_once).try_collect();
+        let reads = crate::in_flight::run(reads, is_from_web).try_collect();
         let noting = of_listings(&jobs.notes, &mut subjects);
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
         noted.extend(of_read(&jobs.notes, &subjects).await);

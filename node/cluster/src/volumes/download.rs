@@ -5,13 +5,12 @@ use std::fmt;
 
 use dfnode_api::get::WaitReasonCell;
 use dfnode_api::policy::plain;
-use dfnode_base::memory::files_at_once;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Fetch, GetError};
 use dfnode_node::store::{Against, UnsavedHold};
 use dfnode_source::is_web;
 use dfnode_view::{counted, size};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 
 use super::layout::Cached;
@@ -75,8 +74,8 @@ pub(super) async fn all(
             }
         })
     });
-    let at_once = files_at_once(wanted.iter().any(|(request, _)| is_web(&request.url)));
-    let running = stream::iter(each).buffer_unordered(at_once);
+    let is_from_web = wanted.iter().any(|(request, _)| is_web(&request.url));
+    let running = crate::in_flight::run(each, is_from_web);
     let found: BTreeMap<_, _> = running.try_collect().await?;
     Ok(found.into_values().collect())
 }
