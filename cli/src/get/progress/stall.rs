@@ -123,15 +123,18 @@ fn explain(
 ) -> String {
     let reason = reason.unwrap_or(WaitReason::Unknown);
     if let Some(SourceWait { silence, retry }) = source {
-        let silent = format!("{host} has sent nothing for {} s", silence.as_secs());
+        let quiet = silence.as_secs();
         match (reason, retry) {
-            (WaitReason::Source, _) if silence < MIN_SILENCE => {
+            // A node holds no lease between two attempts. A source that has failed or refused is not silent.
+            (WaitReason::Source | WaitReason::Lease, Some(retry)) => {
+                let (cause, next) = (&retry.cause, trying_again(&retry));
+                return format!("no data for {quiet} s; the last attempt: {cause}; {next}");
+            }
+            (WaitReason::Source, None) if silence < MIN_SILENCE => {
                 return format!("{host} is sending slowly; no complete block for {seconds} s");
             }
-            (WaitReason::Source, None) => return format!("{silent}; still waiting"),
-            // A node holds no lease between two attempts.
-            (WaitReason::Source | WaitReason::Lease, Some(retry)) => {
-                return format!("{silent}; {}", trying_again(&retry));
+            (WaitReason::Source, None) => {
+                return format!("no data from {host} for {quiet} s; still waiting");
             }
             _ => {}
         }
@@ -178,7 +181,7 @@ mod tests {
     #[test]
     fn only_a_silent_source_is_called_silent() {
         let said = |reason, silence, attempt: Option<u32>| {
-            let (silence, cause) = (Duration::from_secs(silence), String::new());
+            let (silence, cause) = (Duration::from_secs(silence), "h is busy".to_owned());
             let retry = attempt.map(|attempt| Retry {
                 cause,
                 attempt,
@@ -188,8 +191,9 @@ mod tests {
         };
         assert_eq!(
             said(WaitReason::Source, 12, Some(2)),
-            "h has sent nothing for 12 s; trying again (2 of 5)"
+            "no data for 12 s; the last attempt: h is busy; trying again (2 of 5)"
         );
+        assert!(said(WaitReason::Source, 12, None).starts_with("no data from h for 12 s"));
         assert!(said(WaitReason::Lease, 12, Some(7)).ends_with("(attempt 7)"));
         assert!(said(WaitReason::Source, 1, None).starts_with("h is sending slowly"));
         assert!(said(WaitReason::Peers, 20, None).ends_with("waiting for peers"));
