@@ -14,6 +14,7 @@
 mod bystanders;
 mod cache;
 mod catalogue;
+mod column;
 mod delta;
 mod figures;
 mod files;
@@ -90,6 +91,8 @@ enum Benchmark {
     Store(store::Plan),
     /// A file, a layer and shards from a store that limits each connection. Needs aria2 and .ci/store-tools.
     Paced(paced::Plan),
+    /// pyarrow reads one narrow column of a table in a store, with and without the proxy.
+    Column(column::Plan),
     /// All hosts download a model with `hf` or boto3: directly, and through the nodes. Needs .ci/store-tools.
     Model(model::Plan),
     /// The view of a large cluster: its time, also with stopped nodes, and what an open page costs.
@@ -117,7 +120,7 @@ fn main() {
         }
         Benchmark::NoRoom(_) => registries::PROGRAMS.to_vec(),
         Benchmark::FlashCrowd(plan) => plan.programs(),
-        Benchmark::Store(_) => vec!["python3"],
+        Benchmark::Store(_) | Benchmark::Column(_) => vec!["python3"],
         Benchmark::Paced(_) => vec!["python3", "curl", "aria2c"],
         Benchmark::Model(_) => vec!["python3", "nginx"],
         Benchmark::Folder(_) => vec!["python3", "nginx", "curl"],
@@ -154,6 +157,7 @@ fn main() {
         Benchmark::Cache(plan) => cache::measure(&plan),
         Benchmark::Many(plan) => many::measure(&plan),
         Benchmark::Store(plan) => store::measure(&plan),
+        Benchmark::Column(plan) => column::measure(&plan),
         Benchmark::Paced(plan) => paced::measure(&plan),
         Benchmark::Model(plan) => model::measure(&plan),
         Benchmark::View(plan) => view::measure(&plan),

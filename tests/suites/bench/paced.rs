@@ -1,5 +1,8 @@
 //! Measures reads from a store that limits each connection, compared with aria2 and s5cmd.
 
+use std::fs;
+use std::path::PathBuf;
+
 use dfnode_node::limits::ByteSize;
 use dfnode_tests::cluster::Cluster;
 use dfnode_tests::files::noise;
@@ -23,17 +26,50 @@ pub(crate) struct Plan {
     /// The size of each.
     #[arg(long, default_value = "50MB")]
     shard: ByteSize,
+    /// Confine the daemon to this much memory, by a cgroup.
+    #[arg(long)]
+    memory: Option<ByteSize>,
 }
 
-/// One host reads in each way once, with an empty cache. The copies include all headers.
+/// A cgroup with a limit on memory. Drop it after its process has ended.
+struct Confinement(PathBuf);
+
+impl Confinement {
+    fn new(bytes: u64) -> Self {
+        let own = fs::read_to_string("/proc/self/cgroup").unwrap();
+        let version_1 = own.lines().find_map(|line| line.split_once(":memory:"));
+        let (parent, file) = version_1.map_or_else(
+            || (String::new(), "memory.max"),
+            |(_, path)| (format!("/memory{path}"), "memory.limit_in_bytes"),
+        );
+        let group = format!("/sys/fs/cgroup{parent}/dfnode-bench-{}", std::process::id());
+        let this = Self(group.into());
+        fs::create_dir(&this.0).unwrap();
+        fs::write(this.0.join(file), bytes.to_string()).unwrap();
+        this
+    }
+}
+
+impl Drop for Confinement {
+    fn drop(&mut self) {
+        drop(fs::remove_dir(&self.0));
+    }
+}
+
+/// One host reads in each way once, with an empty cache. The copies include all headers, and the peak is that so far.
 pub(crate) fn measure(plan: &Plan) -> Report {
     let title = format!(
         "a file of {}, and {} shards of {}, at {}/s for each connection",
         plan.file, plan.shards, plan.shard, plan.rate
     );
-    let mut report = Report::new(title, &["s", "copies", "requests"]);
+    let mut report = Report::new(title, &["s", "copies", "requests", "daemon's peak MiB"]);
+    let confinement = plan.memory.map(|limit| Confinement::new(limit.0));
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
-    let (store, cluster) = (Store::start(&lab, Kind::PacedS3), Cluster::start(&lab));
+    let (store, mut cluster) = (Store::start(&lab, Kind::PacedS3), Cluster::start(&lab));
+    if let Some(Confinement(group)) = &confinement {
+        let daemon = cluster.node_mut(0).process().pid().as_raw_nonzero();
+        fs::write(group.join("cgroup.procs"), daemon.to_string()).unwrap();
+    }
     let node = &cluster.nodes()[0];
     store.put(&[("file", &noise(0, length(plan.file)))]);
     for index in 1..=plan.shards {
@@ -52,7 +88,8 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         let seconds = store.run(node, script).took().as_secs_f64();
         let sent = lab.source().counters().since(before).sent_bytes;
         let requests = (store.log().lines().count() - seen) as u64;
-        let figures = [seconds, float(sent) / float(bytes), float(requests)];
+        let peak = float(node.usage().peak_rss_bytes >> 20);
+        let figures = [seconds, float(sent) / float(bytes), float(requests), peak];
         report.row(name, figures.map(Some).into());
     };
     let (file, shards) = (plan.file.0, plan.shards * plan.shard.0);
