@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
-use dfnode_tracker::VersionId;
 use dfnode_tracker::source_retries::MAX_FAILURES;
+use dfnode_tracker::{SourceFailure, VersionId};
 use parking_lot::Mutex;
 use url::Url;
 
+use super::open_response::OpenResponse;
 use super::request::ReadRequest;
 use super::send::Target;
 
@@ -49,6 +50,11 @@ pub(super) struct Key([u8; 32]);
 impl Key {
     pub(super) fn of(request: &ReadRequest) -> Self {
         Self::at(&request.what.url, request)
+    }
+
+    /// The key of what belongs to one download of the resource.
+    pub(super) fn of_download(self, id: &[u8; 32]) -> Self {
+        Self(*blake3::keyed_hash(&self.0, id).as_bytes())
     }
 
     /// The key of the same caller's request for `url`.
@@ -94,6 +100,9 @@ struct Known {
     given: Option<VersionId>,
     /// The redirect target that served that version.
     redirect: Option<Target>,
+    open: Option<Arc<OpenResponse>>,
+    /// The status with which the source has asked for a pause, and the end of that.
+    pause: Option<(u16, Now)>,
     /// Whether a plain GET failed.
     has_failed: bool,
     /// It is locked while the hub is asked, so that parts which are read at once share the answer.
@@ -149,6 +158,43 @@ impl Hints {
         self.look(key, is_it).flatten()
     }
 
+    /// Keeps a first response for the reads that follow.
+    pub(super) fn keep_open(&self, key: Key, response: Arc<OpenResponse>) {
+        self.change(key, |known| known.open = Some(response));
+    }
+
+    /// Returns the first response of `version`, which may be closed.
+    pub(super) fn open_response(&self, key: Key, version: VersionId) -> Option<Arc<OpenResponse>> {
+        let open = self.look(key, |known| known.open.clone())?;
+        open.filter(|it| it.version == version)
+    }
+
+    /// Records the pause that `failure` asks for.
+    pub(super) fn pause(&self, key: Key, failure: &SourceFailure) {
+        if let SourceFailure::Busy {
+            status,
+            retry_after_ms,
+        } = *failure
+        {
+            let end = Clock::now() + Duration::from_millis(retry_after_ms).min(HINT_TTL);
+            self.change(key, |known| known.pause = Some((status, end)));
+        }
+    }
+
+    /// Fails with the rest of a pause.
+    pub(super) fn check_pause(&self, key: Key) -> Result<(), SourceFailure> {
+        let Some((status, end)) = self.look(key, |known| known.pause).flatten() else {
+            return Ok(());
+        };
+        match u64::try_from(end.saturating_since(Clock::now()).as_millis()) {
+            Ok(retry_after_ms @ 1..) => Err(SourceFailure::Busy {
+                status,
+                retry_after_ms,
+            }),
+            Ok(0) | Err(_) => Ok(()),
+        }
+    }
+
     /// Returns the place for the location of a hub's file.
     pub(super) fn location(&self, key: Key) -> Arc<tokio::sync::Mutex<Location>> {
         self.change(key, |known| Arc::clone(&known.location))
@@ -197,6 +243,8 @@ impl Known {
             range_failures: 0,
             given: None,
             redirect: None,
+            open: None,
+            pause: None,
             has_failed: false,
             location: Arc::default(),
         }

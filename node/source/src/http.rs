@@ -37,6 +37,7 @@ use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
 use super::hubs::{Expected, Hub};
 use super::parent::Parents;
+use super::pause::Pause;
 use super::reasons::{Reasons, Recipient};
 use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
@@ -95,7 +96,6 @@ impl HttpReader {
             sink,
             parents: request.parents.as_deref(),
             from_parent: request.from_parent.as_deref(),
-            probe_bytes: request.probe_bytes,
             request,
         };
         read.run().await
@@ -219,6 +219,14 @@ impl ParsedResponse {
                 self.failure(),
                 SourceFailure::Busy { .. } | SourceFailure::Transient { .. }
             )
+    }
+
+    /// The failure of a busy source that has said how long it needs. It does not object to the kind of request.
+    fn named_pause(&self) -> Option<SourceFailure> {
+        let failure = (self.held == Held::Nothing).then(|| self.failure())?;
+        let is_named = self.response.headers().contains_key(header::RETRY_AFTER)
+            || Pause::of(&failure).is_some();
+        (is_named && matches!(failure, SourceFailure::Busy { .. })).then_some(failure)
     }
 
     /// Returns the failure that the status indicates.
@@ -378,7 +386,6 @@ struct Read<'a> {
     sink: &'a Sink,
     parents: Option<&'a Parents>,
     from_parent: Option<&'a AtomicU64>,
-    probe_bytes: u64,
     request: &'a ReadRequest,
 }
 
@@ -417,8 +424,11 @@ impl Read<'_> {
 }
 
 pub(super) fn range_header(range: &Range<u64>) -> HeaderMap {
-    let last = range.end.saturating_sub(1);
-    headers([(header::RANGE, Some(format!("bytes={}-{last}", range.start)))])
+    let text = match range.end {
+        u64::MAX => format!("bytes={}-", range.start),
+        end => format!("bytes={}-{}", range.start, end.saturating_sub(1)),
+    };
+    headers([(header::RANGE, Some(text))])
 }
 
 /// Builds a header map, skipping absent and invalid values.

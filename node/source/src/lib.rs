@@ -36,6 +36,7 @@ mod http;
 pub mod hubs;
 mod inspection;
 mod listing;
+mod open_response;
 pub mod parent;
 mod parts;
 mod pause;
@@ -324,13 +325,14 @@ impl Source {
         if let Some(range) = parts::range_of(self, request, &gauge) {
             return Box::pin(parts::read(self, request, range, gauge, sink)).await;
         }
-        sink.flow = Some(Flow::new(Arc::clone(&gauge)));
+        sink.flow = Some(Flow::new(Arc::clone(&gauge), request.role));
+        let is_crowded = gauge.has_short_reads();
         let outcome = self.http.read(endpoint, request, sink).await;
         if let Err(ReadError::Failed(failure)) = &outcome
             && sink.flow.as_ref().is_some_and(|flow| !flow.has_begun())
-            && parts::make_way(&gauge, request, failure).await
+            && parts::make_way(&gauge, request, failure, is_crowded).await
         {
-            sink.flow = Some(Flow::new(gauge));
+            sink.flow = Some(Flow::new(gauge, request.role));
             let endpoint = endpoint_of(&request.what.url)?;
             return self.http.read(endpoint, request, sink).await;
         }

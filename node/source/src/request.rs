@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 
 use dfnode_base::limits::Limiter;
 use dfnode_http::Allowlist;
-use dfnode_tracker::{Extent, MAX_SMALL_FILE_BYTES, Part};
+use dfnode_tracker::{Extent, MAX_SMALL_FILE_BYTES, Part, Signature};
 use url::Url;
 
 use super::auth::{Auth, secrets};
@@ -19,10 +19,13 @@ use super::parts::Role;
 use super::redact::Redacted;
 use super::response::FirstResponse;
 use super::supply::Supply;
+use super::url_parts::{has_ticket, is_web};
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
 pub(crate) const PROBE_BYTES: u64 = 4 * 1024 * 1024;
-/// The size if the first piece is not wanted. A shorter response would not count as progress.
+/// The longest request to a store beside other hosts. One that takes over usually begins four pieces ahead.
+pub(crate) const MAX_SHARED_BYTES: u64 = 3 * PROBE_BYTES;
+/// The size of the probe if the first piece is not wanted. A shorter response would not count as progress.
 const SHORT_PROBE_BYTES: u64 = 64 * 1024;
 
 /// A request to read from a source.
@@ -36,7 +39,7 @@ pub struct SourceRequest {
     pub extent: Extent,
     /// Offset in the resource at which to start. The extent's earlier bytes are already present.
     ///
-    /// A probe always starts at the first byte.
+    /// A probe ignores this.
     pub from: u64,
     /// Whether to use a plain GET and ignore the source's validators. This is a last resort for a single caller.
     pub plain: bool,
@@ -61,7 +64,10 @@ pub struct ReadRequest {
     pub(crate) from_parent: Option<Arc<AtomicU64>>,
     pub(crate) expected: Option<Arc<Expected>>,
     pub(crate) is_authorized: bool,
-    pub(crate) probe_bytes: u64,
+    /// What a probe asks for. It ends at `u64::MAX` if its response must reach to the end of the file.
+    pub(crate) probe: Range<u64>,
+    /// Only reads of the same download continue each other's responses.
+    pub(crate) download: [u8; 32],
     pub(crate) can_log_in: bool,
     pub(crate) received: Option<Arc<AtomicU64>>,
     pub(crate) role: Role,
@@ -83,7 +89,8 @@ impl ReadRequest {
             from_parent: None,
             expected: None,
             is_authorized: false,
-            probe_bytes: PROBE_BYTES,
+            probe: 0..PROBE_BYTES,
+            download: [0; 32],
             can_log_in: false,
             received: None,
             role: Role::Whole,
@@ -128,6 +135,14 @@ impl ReadRequest {
     #[must_use]
     pub fn with_supply(mut self, supply: Option<Supply>) -> Self {
         self.supply = supply;
+        self
+    }
+
+    /// Names the download that this read belongs to, such as by its task.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_download(mut self, id: [u8; 32]) -> Self {
+        self.download = id;
         self
     }
 
@@ -197,14 +212,14 @@ impl ReadRequest {
     pub fn limit_probe(&mut self, (first, last): Part) -> Option<u64> {
         if first >= MAX_SMALL_FILE_BYTES && last.is_some_and(|last| first > last / 2) {
             // The bytes before the part would cost more than the part.
-            self.probe_bytes = SHORT_PROBE_BYTES;
+            self.probe.end = SHORT_PROBE_BYTES;
             return Some(SHORT_PROBE_BYTES - 1);
         }
         let end = last.and_then(|last| {
             last.checked_add(1)?
                 .checked_next_multiple_of(MAX_SMALL_FILE_BYTES)
         });
-        self.probe_bytes = if first >= PROBE_BYTES {
+        self.probe.end = if first >= PROBE_BYTES {
             SHORT_PROBE_BYTES
         } else {
             end.map_or(PROBE_BYTES, |end| end.min(PROBE_BYTES))
@@ -212,15 +227,40 @@ impl ReadRequest {
         end.map(|end| end - 1)
     }
 
-    /// Has a probe request one byte, and a read of blocks end with the byte `last`. Such a read is of no use to the cache.
+    /// Has a read end with the byte `last`, and its probe request nothing before `first`. Such a read is of no use to the
+    /// cache. The probe of a range that may be read in parts requests one byte.
     #[doc(hidden)]
-    pub const fn limit_exactly(&mut self, last: u64) {
-        (self.probe_bytes, self.to) = (1, last.saturating_add(1));
+    pub const fn limit_exactly(&mut self, first: u64, last: u64) {
+        self.to = last.saturating_add(1);
+        let is_short = first <= last && last - first < MAX_SHARED_BYTES;
+        self.probe = if is_short { first..self.to } else { 0..1 };
+    }
+
+    /// Has the probe of a whole web file request all of it, because its URL may work only once.
+    ///
+    /// That wastes the bytes on their way if another host reads the next piece. Unless this host `is_alone`, it is
+    /// therefore done only for a URL with a ticket. The signatures of stores and CDNs last for a time instead.
+    #[doc(hidden)]
+    pub fn open_probe(&mut self, is_alone: bool) {
+        let (url, signature) = (&self.what.url, Signature::of(&self.what.url));
+        let is_timed = url.query_pairs().any(|(name, _)| signature.has(&name));
+        let may_work_once = is_web(url) && self.what.content.is_none() && !is_timed;
+        if may_work_once && self.parents.is_none() && (is_alone || has_ticket(url)) {
+            self.probe.end = u64::MAX;
+        }
     }
 
     /// Sets [`SourceRequest::plain`].
     pub const fn set_plain(&mut self, plain: bool) {
         self.what.plain = plain;
+    }
+
+    /// The number of bytes that a probe delivers if it begins at the first byte.
+    pub(crate) fn probe_bytes(&self) -> u64 {
+        if self.probe.start > 0 {
+            return 1;
+        }
+        self.probe.end.min(PROBE_BYTES)
     }
 
     /// The bytes to read of an extent that covers `range`.

@@ -117,3 +117,10 @@ pub fn below(folder: &Url, path: &(impl AsRef<[u8]> + ?Sized)) -> Url {
     ));
     url
 }
+
+/// Whether a parameter of the query has a name like that of a ticket, which may be valid for one request.
+pub(crate) fn has_ticket(url: &Url) -> bool {
+    const WORDS: [&str; 7] = ["auth", "code", "key", "once", "sig", "ticket", "token"];
+    let mut names = url.query_pairs().map(|(name, _)| name.to_lowercase());
+    names.any(|name| WORDS.iter().any(|word| name.contains(word)))
+}

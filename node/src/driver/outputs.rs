@@ -124,6 +124,7 @@ impl Driver {
             }
             Output::Connect { peer } => self.mesh.connect(now, tracker, &peer),
             Output::ReadSource { task, lease } => {
+                self.reads.has_peers = self.mesh.gossip().members().next().is_some();
                 self.reads
                     .start(now, &mut self.machines, &self.tasks, task, lease);
             }

@@ -15,10 +15,12 @@ use crate::failure::{final_, transient};
 use crate::held::{Held, held, is_transfer_coded};
 use crate::hints::Strategy;
 use crate::is_web;
+use crate::open_response::OpenResponse;
 use crate::parent::Parents;
 use crate::parent::protocol::Reason;
 use crate::request::PROBE_BYTES;
 use crate::response::Response;
+use crate::url_parts::has_ticket;
 use crate::validators::settles_in;
 
 /// From this length on, a file that has just changed is requested again once its validator is strong. That wastes less
@@ -52,8 +54,18 @@ impl Read<'_> {
             strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
         }
         let request = self.context.request;
-        let mut length = self.probe_bytes;
-        let mut end = if parents.is_some() { 1 } else { length };
+        if self.request.probe.start > 0
+            && let Some(bytes) = Box::pin(self.probe_in_place()).await?
+        {
+            return Ok(bytes);
+        }
+        let is_open = self.request.probe == (0..u64::MAX);
+        let mut length = self.request.probe_bytes();
+        let mut end = match parents {
+            Some(_) => 1,
+            None if is_open => u64::MAX,
+            None => length,
+        };
         let asked = range_header(&(0..end));
         let mut answer = match self.context.get_part(&asked).await {
             Ok(answer) => answer,
@@ -65,7 +77,11 @@ impl Read<'_> {
             }
             Err(failure) => return Err(failure.into()),
         };
-        if let Some(delay) = worth_settling(&answer) {
+        if let Some(failure) = answer.named_pause() {
+            return Err(failure.into());
+        }
+        let may_repeat = !is_open || !has_ticket(&request.url);
+        if let Some(delay) = worth_settling(&answer).filter(|_| may_repeat) {
             drop(answer);
             sleep(delay).await;
             answer = self.context.get(None, &asked).await?;
@@ -94,12 +110,25 @@ impl Read<'_> {
             (Some(parents), Held::Whole { .. }) => parents.count(Reason::UnfitResponse),
             _ => {}
         }
+        Box::pin(self.take_probe(answer, end)).await
+    }
+
+    /// Delivers the response to a probe for the first `end` bytes, or else falls back to a plain GET.
+    async fn take_probe(&self, mut answer: ParsedResponse, end: u64) -> Result<u64, ReadError> {
+        let (hints, key) = self.hints();
         match answer.held {
             Held::Part {
                 first: 0,
                 last,
                 total: Some(total),
             } => self.first_part(answer, last + 1, total).await,
+            // Some servers answer a range that covers the file as they do a plain GET.
+            Held::Whole {
+                length: Some(total),
+            } if end == u64::MAX && total > PROBE_BYTES && offers_ranges(&answer.response) => {
+                answer.head.ranges = true;
+                self.first_part(answer, total, total).await
+            }
             Held::Whole { length: None } => {
                 let (host, given) = (answer.host.clone(), self.whole(answer).await?);
                 if given == end && self.may_be_cut(end).await {
@@ -121,6 +150,33 @@ impl Read<'_> {
                 self.plain(Strategy::Whole).await
             }
         }
+    }
+
+    /// Performs the probe with a request for just the caller's range. Returns `None` if the response is of no use.
+    async fn probe_in_place(&self) -> Result<Option<u64>, ReadError> {
+        let range = &self.request.probe;
+        let answer = match self.context.get_part(&range_header(range)).await {
+            Err(failure @ SourceFailure::Transient { .. }) if !failure.is_gap() => return Ok(None),
+            answer => answer?,
+        };
+        if let Some(failure) = answer.named_pause() {
+            return Err(failure.into());
+        }
+        if let Held::Part {
+            first,
+            last,
+            total: Some(_),
+        } = answer.held
+            && first == range.start
+            && names_version(&answer.head)
+        {
+            return self
+                .begin_at(answer, first, last + 1 - first)
+                .await
+                .map(Some);
+        }
+        drain(answer.response).await;
+        Ok(None)
     }
 
     /// Performs the probe with the response to the caller's own request. Returns `None` if that is of no use.
@@ -191,20 +247,42 @@ impl Read<'_> {
     /// Handles a response with the first `have` bytes of the resource.
     async fn first_part(
         &self,
-        answer: ParsedResponse,
+        mut answer: ParsedResponse,
         have: u64,
         total: u64,
     ) -> Result<u64, ReadError> {
         if have < total && !names_version(&answer.head) {
             return self.read_overlapping(answer, have, total).await;
         }
-        self.begin(answer, have).await
+        if have <= PROBE_BYTES {
+            return self.begin(answer, have).await;
+        }
+        let (head, host) = ((answer.head.clone(), answer.varies), answer.host.clone());
+        let Some(open) = OpenResponse::new(head, host, answer.response.body_mut(), have) else {
+            answer.head.ranges = false;
+            return self.whole(answer).await;
+        };
+        if let Some((body, _)) = open.borrow(&(0..PROBE_BYTES)).await {
+            *answer.response.body_mut() = body;
+        }
+        let (hints, key) = self.hints();
+        hints.keep_open(key.of_download(&self.request.download), open);
+        self.begin(answer, PROBE_BYTES).await
     }
 
     /// Delivers the first `have` bytes of a version that is either resumable or no longer than that.
     pub(super) async fn begin(&self, answer: ParsedResponse, have: u64) -> Result<u64, ReadError> {
+        self.begin_at(answer, 0, have).await
+    }
+
+    async fn begin_at(
+        &self,
+        answer: ParsedResponse,
+        offset: u64,
+        have: u64,
+    ) -> Result<u64, ReadError> {
         self.note_given(&answer);
-        self.emit_head((answer.head, answer.varies), 0).await?;
+        self.emit_head((answer.head, answer.varies), offset).await?;
         let window = Window {
             can_resume: true,
             ..Window::all(Some(have))
@@ -394,6 +472,11 @@ fn worth_settling(answer: &ParsedResponse) -> Option<Duration> {
         .is_some_and(|lifetime| lifetime < delay);
     let length = head.length?;
     (length >= WORTH_SETTLING_BYTES || expires_soon && length > PROBE_BYTES).then_some(delay)
+}
+
+fn offers_ranges(response: &Response) -> bool {
+    let units = response.headers().get(header::ACCEPT_RANGES);
+    units.is_some_and(|it| it == "bytes")
 }
 
 /// Whether only the status marks a response as partial.

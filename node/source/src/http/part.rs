@@ -14,8 +14,9 @@ use crate::body::{ReadError, Window};
 use crate::failure::final_;
 use crate::held::Held;
 use crate::hints::Strategy;
-use crate::parts::Role;
+use crate::parts::{Flow, Role};
 use crate::redact::host_of;
+use crate::response::Response;
 use crate::send::Target;
 use crate::version_match::{Fit, Mismatches};
 
@@ -42,8 +43,29 @@ pub(super) struct FoundPart {
 impl Read<'_> {
     /// Reads a range of a known version.
     pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, ReadError> {
-        let start = range.start;
+        let (start, (hints, key)) = (range.start, self.hints());
+        let open = hints.open_response(key.of_download(&self.request.download), meta.version);
+        if matches!(self.request.role, Role::Whole | Role::Needed)
+            && let Some(open) = &open
+            && let Some((body, length)) = open.borrow(&range).await
+        {
+            self.sink.flow.iter().for_each(Flow::skip_latency);
+            self.emit_head((open.head.clone(), open.varies), start)
+                .await?;
+            let window = Window {
+                can_resume: true,
+                ..Window::all(Some(length))
+            };
+            return self
+                .sink
+                .pump(Response::new(body), window, &open.host)
+                .await;
+        }
         let found = self.find_part(meta, range).await?;
+        // The URL works more than once.
+        if let Some(open) = open {
+            open.close();
+        }
         self.give(meta, start, found).await
     }
 
@@ -84,6 +106,7 @@ impl Read<'_> {
                         }
                         drain(answer.response).await;
                     }
+                    Err(failure @ SourceFailure::Busy { .. }) => return Err(failure.into()),
                     Err(failure) => {
                         debug!(%failure, "the cached redirect target failed; retrying the original URL");
                     }
@@ -173,18 +196,26 @@ impl Read<'_> {
     }
 
     /// Repeats a request after a store's passing error. A failed read would discard the parts that were read ahead.
+    ///
+    /// All reads of the file pass here, so none asks within a pause that the source has named to another.
     async fn ask_for_part(
         &self,
         redirect: Option<&Target>,
         asked: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
-        let mut pauses = REPEAT_PAUSES.into_iter();
+        let (mut pauses, (hints, key)) = (REPEAT_PAUSES.into_iter(), self.hints());
         loop {
+            hints.check_pause(key)?;
             let answer = match redirect {
                 Some(_) => self.context.get(redirect, asked).await?,
                 None => self.context.get_part(asked).await?,
             };
             // A pause that the source names holds for all hosts, so the coordinator must hear of it.
+            if let Some(failure) = answer.named_pause() {
+                hints.pause(key, &failure);
+                drain(answer.response).await;
+                return Err(failure);
+            }
             let is_brief = answer.response.status().is_server_error()
                 && !answer.response.headers().contains_key(header::RETRY_AFTER)
                 && self.context.is_stores_passing_error(&answer);

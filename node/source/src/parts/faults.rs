@@ -1,12 +1,13 @@
-//! Handles the answers to a read's requests, their refusals and their silence.
+//! Handles the answers to a read's requests, their refusals, and responses that fall silent or crawl.
 
 use std::time::Duration;
 
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
-use super::part::{Part, Request};
+use super::part::{Part, Request, Spare};
 use super::role::Role;
+use super::shape::bytes_in;
 use super::{DRAIN_TIME, Plan};
 use crate::body::Sink;
 use crate::failure::{silent, transient};
@@ -16,6 +17,8 @@ use crate::redact::host_of;
 /// A part is silent after this time, and as many usual response times as below.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 const SILENT_LATENCIES: u32 = 4;
+/// A part crawls if it has only the usual rate divided by this, for the same time, while a later one is complete.
+const CRAWL_DIVISOR: u64 = 8;
 /// A new redirect target that fails sooner has not expired, but refuses the width.
 const MIN_TARGET_LIFE: Duration = Duration::from_secs(1);
 
@@ -61,7 +64,7 @@ impl Plan<'_> {
     pub(super) fn repeat(&mut self, index: usize, role: Role) {
         let part = &mut self.parts[index];
         part.request = Request::new((self.ask)(part.missing(), role), role, part.received);
-        part.is_repeated = true;
+        (part.is_repeated, part.judged) = (true, (Instant::now(), part.received));
     }
 
     pub(super) fn handle_answer(&mut self, index: usize) {
@@ -170,19 +173,27 @@ impl Plan<'_> {
         Ok(true)
     }
 
-    /// Asks once for the rest of each silent part if the server answers others, and tells the receiver of a stall.
+    /// Asks once for the rest of each silent or crawling part if the server answers others, and tells the receiver of a stall.
     ///
     /// # Errors
     /// If the read has stalled, and the receiver takes no such reports.
     pub(super) fn watch_silence(&mut self, sink: &Sink) -> Result<(), SourceFailure> {
-        let limit = SILENT_AFTER + self.share.advice().latency * SILENT_LATENCIES;
+        let advice = self.share.advice();
+        let limit = SILENT_AFTER + advice.latency * SILENT_LATENCIES;
+        let least = bytes_in(advice.single_rate, limit) / CRAWL_DIVISOR;
+        let last_complete = self.parts.iter().rposition(|it| it.missing().is_empty());
         let (now, is_limited, mut index) = (Instant::now(), self.is_limited(), 0);
         let waits = |part: &&Part| part.is_open() && !part.request.is_answered;
         let unanswered = self.parts.iter().filter(waits).count();
-        while !is_limited && index < self.parts.len() {
+        while index < self.parts.len() {
             let (has_others, part) = (self.parts.len() > 1, &mut self.parts[index]);
+            let is_silent = now - part.request.heard >= limit;
+            if is_limited || part.received >= part.judged.1 + least {
+                part.judged = (now, part.received);
+            }
+            let crawls = now - part.judged.0 >= limit && last_complete > Some(index);
             let request = &mut part.request;
-            if request.response.is_some() && now - request.heard >= limit {
+            if !is_limited && request.response.is_some() && (is_silent || crawls) {
                 let replaces = self.cut.is_some_and(|cut| cut <= part.range.start);
                 let answers_others = if request.is_answered {
                     has_others
@@ -194,8 +205,12 @@ impl Plan<'_> {
                     // The server lets further requests wait.
                     request.response = None;
                     self.handle_end(index);
-                } else if answers_others && !part.has_had_spare {
-                    part.spare = Some((self.ask)(part.missing(), Role::Extra));
+                } else if (answers_others || crawls) && !part.has_had_spare {
+                    part.spare = Some(Spare {
+                        response: (self.ask)(part.missing(), Role::Extra),
+                        from: part.received,
+                        needless_at: part.received + if is_silent { 0 } else { least },
+                    });
                     part.has_had_spare = true;
                 }
             }

@@ -9,14 +9,15 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use url::{Position, Url};
 
-use super::levels::{Levels, Sample, Width};
+use super::levels::{LevelTimes, Levels, Sample, Width, level_of};
+use super::role::Role;
 use crate::events::SourceEvent;
 
 /// Beyond this many servers, those without a read are forgotten.
 const MAX_SERVERS: usize = 256;
 /// The rates are forgotten after a pause of this length, because the next file may be served differently.
 const FORGET_AFTER: Duration = Duration::from_secs(1);
-/// For this long, each new response delays the first measurement, because its connection may be new.
+/// For this long, each response that needs a new connection delays the first measurement.
 const COLD_TIME: Duration = Duration::from_secs(1);
 /// TCP's slow start is taken to last this many response times, within the bounds below.
 const WARM_UP_LATENCIES: u32 = 5;
@@ -74,9 +75,12 @@ struct State {
     reads: usize,
     /// Their open requests beyond one each.
     extras: usize,
-    /// The number of responses that have sent bytes, and its integral over time.
+    /// The number of responses that have sent bytes.
     flowing: u32,
-    flow_time: Duration,
+    /// Those of them that are parts of long reads.
+    parts_flowing: usize,
+    /// The time for which their number has been at each level.
+    times: LevelTimes,
     /// The end of the last sample.
     sampled: Option<Instant>,
     heard: Option<Instant>,
@@ -91,6 +95,8 @@ struct Rates {
     /// All samples, which give a first guess.
     total: Sample,
     began: Option<Instant>,
+    /// The most responses at once, whose connections later ones reuse.
+    connections: u32,
     warm_at: Option<Instant>,
 }
 
@@ -115,18 +121,19 @@ impl State {
         let time = now - self.sampled.unwrap_or(now);
         if self.flowing > 0 {
             self.sampled = Some(now);
-            self.flow_time += time * self.flowing;
-            self.add(now, self.flowing, Sample::of_time(self.flowing, time));
+            let level = level_of(self.flowing);
+            self.times[level] += time;
+            self.add(now, level, Sample::of_time(self.flowing, time));
         } else if self.reads == 0 && time > FORGET_AFTER + self.latency.unwrap_or_default() {
             (self.rates, self.sampled) = Default::default();
         }
     }
 
-    fn add(&mut self, now: Instant, responses: u32, sample: Sample) {
+    fn add(&mut self, now: Instant, level: usize, sample: Sample) {
         let rates = &mut self.rates;
         rates.total = rates.total.plus(sample);
         if rates.warm_at.is_none_or(|at| at <= now) {
-            rates.levels.add(now, responses, sample);
+            rates.levels.add(now, level, sample);
         }
     }
 
@@ -134,7 +141,9 @@ impl State {
         (self.flowing, self.sampled) = (self.flowing + 1, Some(now));
         let rates = &mut self.rates;
         let is_cold = now - *rates.began.get_or_insert(now) < COLD_TIME;
-        if is_cold && rates.levels.finding(now).is_none() {
+        let is_new = self.flowing > rates.connections;
+        rates.connections = rates.connections.max(self.flowing);
+        if is_cold && is_new && rates.levels.finding(now).is_none() {
             let warm_up = self.latency.unwrap_or_default() * WARM_UP_LATENCIES;
             rates.warm_at = Some(now + warm_up.clamp(MIN_WARM_UP, MAX_WARM_UP));
         }
@@ -144,6 +153,12 @@ impl State {
 impl Gauge {
     pub(super) fn has_extras(&self) -> bool {
         self.state.lock().extras > 0
+    }
+
+    /// Whether responses are flowing that belong to no long read, such as a probe's.
+    pub(crate) fn has_short_reads(&self) -> bool {
+        let state = self.state.lock();
+        state.flowing as usize > state.parts_flowing
     }
 
     /// Allows no further parts for this time, and then half as many.
@@ -177,18 +192,25 @@ impl Gauge {
 /// Measures one response, from its request until this is dropped.
 pub(crate) struct Flow {
     gauge: Arc<Gauge>,
-    asked: Instant,
-    /// The time of its last bytes, and [`State::flow_time`] then.
-    last: Mutex<Option<(Instant, Duration)>>,
+    is_part: bool,
+    /// The time of its request, unless it continues an earlier response.
+    asked: Mutex<Option<Instant>>,
+    /// The time of its last bytes, and [`State::times`] then.
+    last: Mutex<Option<(Instant, LevelTimes)>>,
 }
 
 impl Flow {
-    pub(crate) fn new(gauge: Arc<Gauge>) -> Self {
+    pub(crate) fn new(gauge: Arc<Gauge>, role: Role) -> Self {
         Self {
             gauge,
-            asked: Instant::now(),
+            is_part: role != Role::Whole,
+            asked: Mutex::new(Some(Instant::now())),
             last: Mutex::default(),
         }
+    }
+
+    pub(crate) fn skip_latency(&self) {
+        *self.asked.lock() = None;
     }
 
     pub(crate) fn has_begun(&self) -> bool {
@@ -199,23 +221,30 @@ impl Flow {
         let (mut state, mut last) = (self.gauge.state.lock(), self.last.lock());
         let now = Instant::now();
         let SourceEvent::Bytes(bytes) = event else {
-            if last.is_none() {
-                let took = now - self.asked;
+            if let Some(asked) = self.asked.lock().take() {
+                let took = now - asked;
                 state.latency = Some((state.latency.unwrap_or(took) * 7 + took) / 8);
             }
             return;
         };
         state.heard = Some(now);
         state.advance(now);
-        let Some((then, flow_time)) = last.replace((now, state.flow_time)) else {
+        let Some((then, before)) = last.replace((now, state.times)) else {
+            state.parts_flowing += usize::from(self.is_part);
             return state.begin_flow(now);
         };
-        // The bytes belong to the average number of responses while they were on their way.
-        let (gap, flow_time) = (now - then, state.flow_time.saturating_sub(flow_time));
-        let average = (flow_time + gap / 2).as_nanos().checked_div(gap.as_nanos());
-        let average = average.and_then(|count| u32::try_from(count).ok());
-        let responses = average.unwrap_or(state.flowing);
-        state.add(now, responses, Sample::of_bytes(bytes.len(), gap));
+        if now == then {
+            let level = level_of(state.flowing);
+            return state.add(now, level, Sample::of_bytes(bytes.len(), Duration::ZERO));
+        }
+        // The bytes belong to the levels at which they were on their way.
+        let (gap, sample) = (now - then, Sample::of_bytes(bytes.len(), now - then));
+        for (level, before) in before.into_iter().enumerate() {
+            let time = state.times[level].saturating_sub(before);
+            if !time.is_zero() {
+                state.add(now, level, sample.part(time.div_duration_f64(gap)));
+            }
+        }
     }
 }
 
@@ -225,6 +254,7 @@ impl Drop for Flow {
             let mut state = self.gauge.state.lock();
             state.advance(Instant::now());
             state.flowing -= 1;
+            state.parts_flowing -= usize::from(self.is_part);
         }
     }
 }

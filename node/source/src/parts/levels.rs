@@ -35,6 +35,13 @@ const HEADROOM: f64 = 1.25;
 /// A width that has not paid is tried again after this time.
 const RETRIAL_AFTER: Duration = Duration::from_secs(30);
 
+/// A time for each level.
+pub(super) type LevelTimes = [Duration; LEVELS];
+
+pub(super) fn level_of(responses: u32) -> usize {
+    (responses.max(1).ilog2() as usize).min(LEVELS - 1)
+}
+
 /// How many requests should be open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Width {
@@ -74,6 +81,15 @@ impl Sample {
             bytes: bytes as f64,
             weighted_gaps: gap.as_secs_f64() * gap.as_secs_f64().min(MIN_SECONDS),
             ..Self::default()
+        }
+    }
+
+    /// This `share` of a sample of bytes.
+    pub(super) fn part(self, share: f64) -> Self {
+        Self {
+            bytes: self.bytes * share,
+            weighted_gaps: self.weighted_gaps * share,
+            ..self
         }
     }
 
@@ -139,8 +155,8 @@ pub(super) struct Finding {
 }
 
 impl Levels {
-    pub(super) fn add(&mut self, now: Instant, responses: u32, sample: Sample) {
-        let level = &mut self.0[(responses.max(1).ilog2() as usize).min(LEVELS - 1)];
+    pub(super) fn add(&mut self, now: Instant, level: usize, sample: Sample) {
+        let level = &mut self.0[level];
         level.seen = Some(now);
         if level.current.seconds >= PERIOD_SECONDS {
             let recent = level.recent();

@@ -1,14 +1,15 @@
 //! Reads a long range over as many connections as pay, because stores and CDNs limit the rate of each.
 //!
 //! Parts are requested ahead, wait in memory, and are delivered in order. `gauge` and `levels` find the width,
-//! `requests` chooses the ranges, and `faults` handles refusals and silence.
+//! `shape` the lengths, `requests` chooses the ranges, and `faults` handles refusals and silence.
 //!
-//! A response that is ended early has wasted all that is on its way. So a read begins with a short request, and tries a
-//! second one beside it for the bytes that follow. If that does not pay, nothing is lost, and one response brings the
-//! rest.
+//! A response that is ended early has wasted all that is on its way. So a read from a store or registry begins with a
+//! short request, and tries a second one beside it for the bytes that follow. If that does not pay, nothing is lost, and
+//! one response brings the rest.
 //!
 //! A web server may refuse all later requests, because a token has expired or a quota is used up. Its last response
-//! therefore reaches to the end of the range. It is cut only when all requests that replace it have been answered.
+//! therefore reaches to the end of the range. It is cut only when all requests that replace it have been answered. A
+//! trial costs one such cut, so only a long read makes it.
 
 mod faults;
 mod gauge;
@@ -16,6 +17,7 @@ mod levels;
 mod part;
 mod requests;
 mod role;
+mod shape;
 #[cfg(test)]
 mod tests;
 
@@ -42,7 +44,7 @@ use self::part::{News, Part, Waiting};
 pub(crate) use self::role::Role;
 use super::body::{ReadError, Sink};
 use super::events::SourceEvent;
-use super::request::PROBE_BYTES;
+use super::request::{MAX_SHARED_BYTES, PROBE_BYTES};
 use super::{ReadRequest, Source, SourceRead, is_web};
 
 /// The connections to one server may take the limit on open files divided by this.
@@ -53,6 +55,8 @@ const MAX_CONNECTIONS: usize = 1024;
 const TICK: Duration = Duration::from_millis(100);
 /// How long a refused request waits for further parts to end.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
+/// How long a refused request waits for short reads, such as the probe of its own file.
+const TURN_TIME: Duration = Duration::from_secs(30);
 /// How often a read without a request looks at its read-ahead limit.
 const IDLE_TICK: Duration = Duration::from_millis(2);
 
@@ -70,7 +74,7 @@ pub(crate) fn range_of(
     let is_from_parent = request.parents.is_some() && is_web(&request.what.url);
     let is_fit = request.role == Role::Whole && meta.is_resumable() && !is_from_parent;
     let length = range.end - range.start;
-    let is_long = length > requests::MAX_SHARED_BYTES || length > PROBE_BYTES && gauge.pays();
+    let is_long = length > MAX_SHARED_BYTES || length > PROBE_BYTES && gauge.pays();
     (is_fit && is_long && source.http.takes_ranges(request)).then_some(range)
 }
 
@@ -99,11 +103,13 @@ pub(crate) async fn read(
     Plan::new(&ask, request, range, share).run(sink).await
 }
 
-/// Has the parts of other reads make way if they may have caused this `failure`. Returns whether to ask again at once.
+/// Has the parts of other reads make way if they may have caused this `failure`, and waits for short reads if the
+/// request `was_crowded` by them. Returns whether to ask again at once.
 pub(crate) async fn make_way(
     gauge: &Gauge,
     request: &ReadRequest,
     failure: &SourceFailure,
+    was_crowded: bool,
 ) -> bool {
     let is_needed = matches!(request.role, Role::Whole | Role::Needed)
         && !matches!(request.extent(), Extent::Validate { .. });
@@ -111,12 +117,23 @@ pub(crate) async fn make_way(
     let is_forbidden =
         *failure == SourceFailure::Refused { status: 403 } && is_web(&request.what.url);
     let may_be_full = is_forbidden || matches!(failure, SourceFailure::Busy { .. });
-    if !is_needed || !may_be_full || !gauge.has_extras() {
+    // The server has given this file before, so the caller has the right to it.
+    let awaits_turn = was_crowded && matches!(request.extent(), Extent::Blocks { .. });
+    if !is_needed || !may_be_full || !awaits_turn && !gauge.has_extras() {
         return false;
     }
-    gauge.pause_extras(DRAIN_TIME);
+    if gauge.has_extras() {
+        gauge.pause_extras(DRAIN_TIME);
+    }
     let began = Instant::now();
-    while is_forbidden && gauge.has_extras() && began.elapsed() < DRAIN_TIME {
+    let is_taken = || {
+        gauge.has_extras() && began.elapsed() < DRAIN_TIME
+            || awaits_turn && gauge.has_short_reads() && began.elapsed() < TURN_TIME
+    };
+    // The server notices the end of a response a moment later.
+    let mut waits = is_forbidden;
+    while waits {
+        waits = is_taken();
         sleep(TICK).await;
     }
     is_forbidden
@@ -145,8 +162,8 @@ struct Plan<'a> {
     requests_for_rest: u32,
     /// The requests since the read was wide, or made a long one.
     short_requests: u64,
-    /// What had been delivered at the last trial.
-    tried_at: u64,
+    /// The offset from which a long response may be cut for a trial.
+    next_trial: u64,
     has_widened: bool,
     load: Load,
     /// The start of the last silence that the receiver was told of.
@@ -210,7 +227,7 @@ impl<'a> Plan<'a> {
             target: Target::default(),
             requests_for_rest: 0,
             short_requests: 0,
-            tried_at: range.start,
+            next_trial: range.start,
             has_widened: false,
             load: Load {
                 since: now,

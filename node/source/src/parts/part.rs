@@ -54,6 +54,14 @@ impl Request {
     }
 }
 
+/// A second request for the rest of a silent or crawling response.
+pub(super) struct Spare {
+    pub(super) response: SourceRead,
+    pub(super) from: u64,
+    /// The spare is dropped once the first response reaches this offset.
+    pub(super) needless_at: u64,
+}
+
 pub(super) struct Part {
     pub(super) range: Range<u64>,
     pub(super) received: u64,
@@ -62,8 +70,9 @@ pub(super) struct Part {
     /// Whether its length was chosen without regard to the rate.
     pub(super) is_long: bool,
     pub(super) request: Request,
-    /// A second request for the rest of a silent response.
-    pub(super) spare: Option<SourceRead>,
+    /// When its pace was last judged, and what it had received then.
+    pub(super) judged: (Instant, u64),
+    pub(super) spare: Option<Spare>,
     pub(super) has_had_spare: bool,
     pub(super) is_repeated: bool,
     pub(super) waiting: VecDeque<Waiting>,
@@ -73,6 +82,7 @@ impl Part {
     pub(super) const fn new(range: Range<u64>, held_to: u64, request: Request) -> Self {
         Self {
             received: range.start,
+            judged: (request.asked, range.start),
             range,
             held_to,
             is_long: false,
@@ -116,11 +126,12 @@ impl Part {
         while self.is_open() {
             let has_room = self.received < self.held_to || is_first && self.waiting.is_empty();
             if self.request.is_answered && !has_room {
-                self.request.heard = now;
+                (self.request.heard, self.judged) = (now, (now, self.received));
                 break;
             }
             let event = self.next_event(cx)?;
-            (self.request.heard, self.spare) = (now, None);
+            self.request.heard = now;
+            self.spare.take_if(|it| it.needless_at <= self.received);
             match event {
                 SourceEvent::Head(head) => {
                     let redirects = self.request.response.as_ref()?.redirects();
@@ -140,7 +151,7 @@ impl Part {
                 SourceEvent::End(Err(failure)) => self.request.failure = Some(failure),
                 SourceEvent::End(Ok(_)) | SourceEvent::Unchanged(_) => {}
             }
-            self.request.response = None;
+            (self.request.response, self.spare) = (None, None);
             return Some(News::Ended);
         }
         None
@@ -152,12 +163,13 @@ impl Part {
             let broken = || SourceEvent::End(Err(transient("the answer broke off")));
             return Some(event.unwrap_or_else(broken));
         }
-        let Poll::Ready(event) = self.spare.as_mut()?.events.poll_recv(cx) else {
+        let Poll::Ready(event) = self.spare.as_mut()?.response.events.poll_recv(cx) else {
             return None;
         };
-        let spare = self.spare.take();
+        let spare = self.spare.take()?;
         let head = event.filter(|event| matches!(event, SourceEvent::Head(_)))?;
-        self.request.response = spare;
+        // Bytes that come twice are delivered once.
+        (self.request.response, self.received) = (Some(spare.response), spare.from);
         Some(head)
     }
 }

@@ -1,102 +1,25 @@
-//! Chooses the ranges that a read requests.
-//!
-//! Another host may take over the end of the range. Beside other hosts, parts therefore end at the tracker's read-ahead
-//! limit.
+//! Chooses the ranges that a read requests, and the places where it cuts a response.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dfnode_base::limits::Limiter;
-use dfnode_tracker::Extent;
-
 use super::Plan;
-use super::gauge::Advice;
 use super::levels::Width;
 use super::part::{Part, Request};
 use super::role::Role;
+use super::shape::{BYTES_PER_CUT, LONG_TIME, SHORT_PART_BYTES, Shape, USUAL_PART_BYTES, bytes_in};
 use crate::is_web;
+use crate::request::MAX_SHARED_BYTES;
 
-const MIB: u64 = 1024 * 1024;
-/// A part takes about this time, within the bounds below.
-const PART_TIME: Duration = Duration::from_secs(1);
-const MIN_PART_BYTES: u64 = MIB / 4;
-const USUAL_PART_BYTES: u64 = 8 * MIB;
-/// Parts shrink to this length so that more of them fit into the window.
-const SHORT_PART_BYTES: u64 = 2 * MIB;
-/// A part should take this many response times, and takes at least a quarter of that.
-const PART_LATENCIES: u32 = 8;
-/// Once the width has settled, parts grow up to [`LONG_PART_TIME`] so that this many bytes lie between two cuts.
-const BYTES_PER_CUT: u64 = 128 * MIB;
-const LONG_PART_TIME: Duration = Duration::from_secs(4);
-/// No response is cut for a smaller window.
-const MIN_CUT_WINDOW_BYTES: u64 = 16 * MIB;
-/// The window is the range's length divided by this, or the bytes below, so that hashing overlaps with the download.
-const WINDOW_DIVISOR: u64 = 4;
-const LEAST_WINDOW_BYTES: u64 = 64 * MIB;
-/// The window holds at most what the receiver takes in this time, or the source sends in twice that.
-const WINDOW_TIME: Duration = Duration::from_secs(2);
-/// A cut wastes up to one response time of one connection, so the window may hold this many.
-const WINDOW_LATENCIES: u32 = 200;
-
-/// Slower responses get no parts beside them. Those would wait in memory for long, and be lost if the caller leaves.
-const MIN_RATE: u64 = MIB / 8;
-/// Up to this length, a range is divided only if that is known to pay.
-const MAX_UNTRIED_BYTES: u64 = 24 * MIB;
-/// The request beside which a second one is tried takes about this time, and the second a third of it.
-const TRIAL_TIME: Duration = Duration::from_millis(1500);
-/// A trial that shows nothing ends after so many requests.
-const MAX_TRIAL_REQUESTS: u64 = 4;
-/// A long response is cut for another trial only once in so many bytes.
-const BYTES_PER_RETRIAL: u64 = 512 * MIB;
-/// A web server is asked for all the rest after this time, while the credentials are still valid.
+/// A server that is known to take many requests is asked for all the rest after this time, while the credentials are
+/// still valid.
 const REST_AFTER: Duration = Duration::from_secs(1);
 /// That request goes to the known redirect target, and then to the URL itself.
 const MAX_REQUESTS_FOR_REST: u32 = 2;
-
-/// A long request to a store takes at least [`LONG_PART_TIME`], or is this many times all that was read. A trial may
-/// follow each.
-const LONG_REQUEST_GROWTH: u64 = 3;
-/// The longest request to a store beside other hosts. One that takes over usually begins four pieces ahead.
-pub(super) const MAX_SHARED_BYTES: u64 = 12 * MIB;
+/// Between two trials, a read delivers this many times all that it has read before.
+const TRIAL_SPACING: u64 = 3;
 /// How long a read waits at its limit, for the limit to move or for the tracker to stop it.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// No host takes over a part of a read that ends within this time.
-const ENDS_SOON: Duration = Duration::from_secs(2);
-/// The limit is a quarter of the rest ahead. One within the rest divided by this shows that a host has taken over.
-const TAKEN_DIVISOR: u64 = 5;
-
-fn bytes_in(rate: u64, time: Duration) -> u64 {
-    u64::try_from(u128::from(rate) * time.as_micros() / 1_000_000).unwrap_or(u64::MAX)
-}
-
-/// What a read may request at the moment.
-struct Shape {
-    width: Width,
-    /// The rate of one response, or zero.
-    rate: u64,
-    /// The memory for all parts.
-    room: u64,
-    /// The offset at which parts must end.
-    limit: u64,
-    /// The bytes that both allow ahead.
-    window: u64,
-    part_bytes: u64,
-}
-
-impl Shape {
-    const fn is_wide(&self) -> bool {
-        matches!(self.width, Width::Growing(_) | Width::Settled(_))
-    }
-
-    const fn requests(&self) -> usize {
-        match self.width {
-            Width::Unmeasured | Width::One => 1,
-            Width::Trial => 2,
-            Width::Growing(count) | Width::Settled(count) => count,
-        }
-    }
-}
 
 impl Plan<'_> {
     /// Makes the requests that are due.
@@ -104,6 +27,8 @@ impl Plan<'_> {
         let shape = self.shape();
         if shape.is_wide() {
             self.short_requests = 0;
+        } else if shape.width == Width::One {
+            self.next_trial = self.next_trial.max(self.delivered + BYTES_PER_CUT);
         }
         if self.parts.is_empty() {
             self.cut = None;
@@ -129,114 +54,37 @@ impl Plan<'_> {
             .reserve(self.reserved(), self.open_parts().saturating_sub(1));
     }
 
-    /// Whether a rate limit is delaying bytes.
-    pub(super) fn is_limited(&self) -> bool {
-        self.request.what.limits.iter().any(Limiter::is_exhausted)
-    }
-
     fn reserved(&self) -> u64 {
         self.bytes_up_to(|part| part.held_to.max(part.received))
     }
 
-    /// The tracker's limit, if other hosts want the file.
-    fn read_ahead_limit(&self) -> Option<u64> {
-        let limit = self.request.read_ahead_limit.as_ref()?.load(Relaxed);
-        (limit < u64::MAX).then_some(limit)
+    /// Whether a response must reach to the end by now. A registry takes many requests, and so does a server at which
+    /// they have paid. Any other may take no further one.
+    fn is_rest_due(&self, shape: &Shape) -> bool {
+        let takes_many = self.request.what.content.is_some() || shape.is_wide();
+        self.keeps_rest_open() && (!takes_many || self.began.elapsed() >= REST_AFTER)
     }
 
-    /// Whether some response should reach to the end. Several hosts need later requests anyway, and a cut on a link
-    /// that they fill would waste bytes, so they do this only for credentials.
-    fn keeps_rest_open(&self) -> bool {
-        is_web(&self.request.what.url) && (self.has_secrets || self.read_ahead_limit().is_none())
-    }
-
-    fn is_rest_due(&self) -> bool {
-        self.keeps_rest_open() && self.began.elapsed() >= REST_AFTER
-    }
-
-    fn shape(&self) -> Shape {
-        let advice = self.share.advice();
-        let (length, rest) = (
-            self.range.end - self.range.start,
-            self.range.end - self.delivered,
-        );
-        let room = advice.room.min(self.useful_room(&advice));
-        let is_held_back = self.is_limited() || self.load.is_behind;
-        let is_untried = matches!(advice.width, Width::Unmeasured | Width::Trial);
-        let is_narrow = self.target.is_narrow
-            || (1..MIN_RATE).contains(&advice.single_rate) && !self.has_widened
-            || room < 2 * SHORT_PART_BYTES
-            || is_held_back && !self.has_widened
-            || is_untried
-                && (length <= MAX_UNTRIED_BYTES || self.short_requests >= MAX_TRIAL_REQUESTS);
-        let mut shape = Shape {
-            width: if is_narrow { Width::One } else { advice.width },
-            rate: advice.single_rate,
-            room,
-            limit: self
-                .range
-                .end
-                .min(self.read_ahead_limit().unwrap_or(u64::MAX)),
-            window: 0,
-            part_bytes: 0,
-        };
-        let is_taken = shape.limit <= self.delivered + rest / TAKEN_DIVISOR;
-        if shape.is_wide() && !is_taken && rest <= bytes_in(advice.total_rate, self.safe_time()) {
-            shape.limit = self.range.end;
-        }
-        shape.window = room.min(shape.limit.saturating_sub(self.delivered));
-        shape.part_bytes = self.part_bytes(&shape, &advice);
-        shape
-    }
-
-    /// A read that ends within this time may ignore its limit. Near the file's end other hosts look for work.
-    fn safe_time(&self) -> Duration {
-        let beyond = self.range.end + 2 * (self.range.end - self.range.start);
-        let is_early = matches!(self.request.extent(), Extent::Blocks { meta, .. } if meta.layout.length() > Some(beyond));
-        if is_early { ENDS_SOON } else { ENDS_SOON / 2 }
-    }
-
-    /// The memory beyond which the read would get no faster.
-    fn useful_room(&self, advice: &Advice) -> u64 {
-        let for_overlap = (self.range.end - self.range.start) / WINDOW_DIVISOR;
-        let for_source = bytes_in(advice.total_rate, 2 * WINDOW_TIME);
-        let for_cuts = bytes_in(advice.single_rate, advice.latency * WINDOW_LATENCIES);
-        let for_receiver = bytes_in(self.load.rate, WINDOW_TIME);
-        let useful = for_overlap.min(for_source).max(for_cuts);
-        useful.min(for_receiver).max(LEAST_WINDOW_BYTES)
-    }
-
-    fn part_bytes(&self, shape: &Shape, advice: &Advice) -> u64 {
-        let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
-        let for_latency = within(advice.latency * PART_LATENCIES);
-        let least = within(PART_TIME).min(SHORT_PART_BYTES).max(for_latency / 4);
-        let usual = within(PART_TIME).min(USUAL_PART_BYTES).max(for_latency);
-        let wanted = match shape.width {
-            Width::Unmeasured | Width::Trial | Width::One => within(TRIAL_TIME / 3),
-            Width::Settled(_) if self.keeps_rest_open() => {
-                usual.max(within(LONG_PART_TIME).min(BYTES_PER_CUT / requests))
-            }
-            Width::Growing(_) | Width::Settled(_) => usual,
-        };
-        let fitting = wanted.min(shape.window / requests).max(least);
-        fitting.min(shape.room / 4).max(MIN_PART_BYTES)
+    /// The bytes that a read delivers before it tries a second request again.
+    const fn trial_distance(&self) -> u64 {
+        TRIAL_SPACING * (self.delivered - self.range.start)
     }
 
     /// Makes the only request. It holds back no bytes, so it may be long.
     fn request_first(&mut self, shape: &Shape) {
         let (from, is_web) = (self.delivered, is_web(&self.request.what.url));
-        let takes_all = self.is_rest_due() || is_web && shape.width == Width::One;
+        let takes_all = self.is_rest_due(shape) || is_web && shape.width == Width::One;
         let mut bytes = match shape.width {
             _ if takes_all => self.range.end - from,
-            Width::One => bytes_in(shape.rate, LONG_PART_TIME)
-                .max(LONG_REQUEST_GROWTH * (from - self.range.start))
+            Width::One => bytes_in(shape.rate, LONG_TIME)
+                .max(self.trial_distance())
                 .max(MAX_SHARED_BYTES),
             Width::Unmeasured | Width::Trial if shape.rate == 0 => USUAL_PART_BYTES,
-            Width::Unmeasured | Width::Trial => bytes_in(shape.rate, TRIAL_TIME).max(MIB),
-            Width::Growing(_) | Width::Settled(_) => shape.part_bytes,
+            Width::Unmeasured | Width::Trial | Width::Growing(_) | Width::Settled(_) => {
+                shape.part_bytes
+            }
         };
-        let is_short = !shape.is_wide() && self.range.end - self.range.start <= MAX_UNTRIED_BYTES;
-        if is_short || self.range.end - from < bytes + bytes / 2 {
+        if !shape.is_wide() && self.is_short() || self.range.end - from < bytes + bytes / 2 {
             bytes = self.range.end - from;
         }
         let is_shared = self.read_ahead_limit().is_some()
@@ -261,7 +109,7 @@ impl Plan<'_> {
             return;
         };
         let needs_rest = last.range.end < end
-            && self.is_rest_due()
+            && self.is_rest_due(shape)
             && !self.target.is_paused()
             && self.requests_for_rest < MAX_REQUESTS_FOR_REST;
         let role = self.extra_role();
@@ -298,11 +146,12 @@ impl Plan<'_> {
         if let Some((cut, last)) = cut.zip(self.parts.back_mut()) {
             last.held_to = last.held_to.max(cut);
         }
-        (self.cut, self.tried_at) = (cut, self.delivered);
+        (self.cut, self.next_trial) = (cut, self.delivered + self.trial_distance());
         self.has_widened |= shape.is_wide();
+        let reaches_end = self.keeps_rest_open() && (shape.is_wide() || self.is_rest_due(shape));
         for index in 0..count {
             let start = from + index * bytes;
-            if index + 1 < count || !self.keeps_rest_open() {
+            if index + 1 < count || !reaches_end {
                 let end = end.min(start + bytes);
                 self.push(start..end, end, role, false);
                 continue;
@@ -319,27 +168,32 @@ impl Plan<'_> {
     fn cut_of(&self, last: &Part, shape: &Shape) -> Option<u64> {
         let missing = last.range.end.saturating_sub(last.received);
         let is_too_long = if last.is_long {
-            shape.is_wide()
-                || self.keeps_rest_open() && self.delivered - self.tried_at >= BYTES_PER_RETRIAL
+            shape.is_wide() || self.is_trial_due(shape, missing)
         } else {
             // A burst has made the rate seem higher.
             shape.width != Width::One
-                && missing > bytes_in(shape.rate, LONG_PART_TIME).max(MAX_SHARED_BYTES)
+                && missing > bytes_in(shape.rate, LONG_TIME).max(MAX_SHARED_BYTES)
         };
-        let has_full_socket = last.received >= last.held_to && self.parts.len() > 1;
-        let drained = if has_full_socket { USUAL_PART_BYTES } else { 0 };
         // A busy host lags behind a response, and a cut wastes that lag. Only a long rest is worth the risk.
-        let is_short = missing < BYTES_PER_CUT;
-        if is_short && (self.load.is_busy() || !is_web(&self.request.what.url)) {
+        if missing < BYTES_PER_CUT && (self.load.is_busy() || !is_web(&self.request.what.url)) {
             return None;
         }
-        let kept = (shape.part_bytes / if is_short { 2 } else { 1 }).max(drained);
+        let has_full_socket = last.received >= last.held_to && self.parts.len() > 1;
+        let drained = if has_full_socket { USUAL_PART_BYTES } else { 0 };
+        let kept = shape.part_bytes.max(drained);
         let is_worth_it = missing > kept + shape.part_bytes
-            && self.range.end - self.range.start > MAX_UNTRIED_BYTES
-            && (shape.window >= MIN_CUT_WINDOW_BYTES || shape.limit == self.range.end);
+            && !self.is_short()
+            && (shape.window >= 2 * USUAL_PART_BYTES || shape.limit == self.range.end);
         let can_be_cut =
             last.is_open() && last.request.is_answered && last.held_to < last.range.end;
         (can_be_cut && is_too_long && is_worth_it).then_some(last.received + kept)
+    }
+
+    /// Whether a trial is worth the cut of a response from which so many bytes are `missing`.
+    fn is_trial_due(&self, shape: &Shape, missing: u64) -> bool {
+        self.keeps_rest_open()
+            && self.delivered >= self.next_trial
+            && missing >= bytes_in(shape.rate, 2 * LONG_TIME).min(BYTES_PER_CUT)
     }
 
     fn push(&mut self, range: Range<u64>, held_to: u64, role: Role, is_long: bool) {

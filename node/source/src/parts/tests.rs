@@ -5,16 +5,17 @@ use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use dfnode_tracker::{SourceFailure, SourceHead};
+use dfnode_tracker::{Digest, SourceFailure, SourceHead};
 use futures::future::join_all;
 use tokio::time::{sleep_until, timeout};
 
 use super::*;
-use crate::{HeadAt, Patience, SourceRequest};
+use crate::{ContentName, HeadAt, Patience, SourceRequest};
 
 const MB: u64 = 1_000_000;
 const GB: u64 = 1000 * MB;
 const WEB: &str = "https://example.org/file";
+const LAYER: &str = "https://example.org/v2/app/blobs/layer";
 const STORE: &str = "s3://bucket/file";
 const REFUSED: SourceFailure = SourceFailure::Refused { status: 403 };
 /// The content repeats with this period.
@@ -36,6 +37,7 @@ enum Fault {
     Fails(SourceFailure),
     NoHead,
     FallsSilent,
+    Crawls,
     Breaks,
 }
 
@@ -118,8 +120,13 @@ impl Scene {
         sink.emit(SourceEvent::Head(head)).await?;
         let mut due = Instant::now();
         while !rest.is_empty() {
-            let bytes = (self.rate.min(self.link / self.files) / 25).min(rest.end - rest.start);
-            let rate = self.rate.min(self.link / counts.open.load(Relaxed));
+            let own = if matches!(fault, Some(Fault::Crawls)) {
+                self.rate / 200
+            } else {
+                self.rate
+            };
+            let bytes = (own.min(self.link / self.files) / 25).min(rest.end - rest.start);
+            let rate = own.min(self.link / counts.open.load(Relaxed));
             due = due.max(Instant::now() - Duration::from_millis(1)) + time_for(bytes, rate);
             sleep_until(due).await;
             let [at, length] =
@@ -130,8 +137,8 @@ impl Scene {
             sink.deliver(CONTENT.slice(at..at + length)).await?;
             match fault {
                 Some(Fault::FallsSilent) => pending().await,
+                Some(Fault::Crawls) | None => {}
                 Some(_) => break,
-                None => {}
             }
         }
         Ok(())
@@ -145,7 +152,8 @@ impl Scene {
             from: 0,
             plain: false,
             cacert: None,
-            content: None,
+            content: (self.url == LAYER)
+                .then(|| ContentName::new(Digest::Sha256([0; 32]), &LAYER.parse().unwrap())),
             limits: Vec::new(),
         });
         let (began, gauge) = (Instant::now(), gauges.of(&request.what.url));
@@ -163,7 +171,7 @@ impl Scene {
                 target_seconds: seconds - counts.redirected_at.load(Relaxed),
             };
             let (sender, events) = mpsc::channel(1);
-            let sink = sink(sender, Some(Flow::new(Arc::clone(&gauge))));
+            let sink = sink(sender, Some(Flow::new(Arc::clone(&gauge), role)));
             let task = tokio::spawn(self.respond(asked, Open(Arc::clone(counts), range), sink));
             SourceRead {
                 events,
@@ -296,8 +304,21 @@ async fn a_crawling_source_gets_no_parts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_link_or_host_costs_no_cut() {
-    for url in [WEB, STORE] {
+async fn a_file_of_three_seconds_takes_half() {
+    for url in [WEB, LAYER, STORE] {
+        let scene = Scene {
+            url,
+            bytes: 270 * MB,
+            rate: 90 * MB,
+            ..PACED
+        };
+        assert!(scene.play().await.0 >= 2 * scene.rate);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_link_or_host_costs_one_trial() {
+    for url in [WEB, LAYER, STORE] {
         let usual = Scene {
             url,
             rate: 90 * MB,
@@ -321,15 +342,22 @@ async fn a_full_link_or_host_costs_no_cut() {
             },
         ] {
             let (_, counts) = scene.play().await;
-            assert_eq!(counts.cuts.load(Relaxed), 0);
-            assert!(counts.requests.load(Relaxed) <= if url == WEB { 3 } else { 10 } * scene.files);
+            let (cuts, requests) = match url {
+                WEB => (1, 2),
+                LAYER => (0, 5),
+                _ => (0, 10),
+            };
+            assert!(counts.cuts.load(Relaxed) <= cuts * scene.files);
+            assert!(counts.requests.load(Relaxed) <= requests * scene.files);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_open_response_outlasts_any_refusal() {
-    let faults: [fn(&Asked) -> Option<Fault>; 5] = [
+    let faults: [fn(&Asked) -> Option<Fault>; 7] = [
+        |it| (it.number >= 1).then_some(Fault::Fails(REFUSED)),
+        |it| (it.number >= 2).then_some(Fault::Fails(REFUSED)),
         |it| (it.seconds >= 3).then_some(Fault::Fails(REFUSED)),
         |it| (it.number >= 12).then_some(Fault::Fails(REFUSED)),
         |it| (it.role == Role::Extra).then_some(Fault::Fails(REFUSED)),
@@ -370,7 +398,8 @@ async fn one_request_renews_an_expired_redirect() {
 
 #[tokio::test(start_paused = true)]
 async fn one_bad_response_holds_up_little() {
-    let faults: [fn(&Asked) -> Option<Fault>; 3] = [
+    let faults: [fn(&Asked) -> Option<Fault>; 4] = [
+        |it| (it.number == 20).then_some(Fault::Crawls),
         |it| (it.number == 20).then_some(Fault::FallsSilent),
         |it| (it.number == 20).then_some(Fault::NoHead),
         |it| (it.number % 20 == 19).then_some(Fault::Breaks),

@@ -16,7 +16,7 @@ pub(crate) async fn read(
 ) -> Result<u64, ReadError> {
     let found = file.describe().await?;
     let range = match request.extent() {
-        Extent::Probe => 0..found.length.min(request.probe_bytes),
+        Extent::Probe => 0..found.length.min(request.probe_bytes()),
         Extent::Blocks { meta, .. } if meta.version != found.version() => {
             return Err(SourceFailure::Changed.into());
         }

@@ -130,7 +130,8 @@ fn good(request: &str, content: &[u8], etag: &str) -> Vec<Step> {
         .unwrap()
         .split_once('-')
         .unwrap();
-    let (first, last): (usize, usize) = (first.parse().unwrap(), last.parse().unwrap());
+    let (first, last): (usize, usize) =
+        (first.parse().unwrap(), last.parse().unwrap_or(usize::MAX));
     if first >= content.len() {
         return answer(
             416,

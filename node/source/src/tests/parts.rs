@@ -117,3 +117,53 @@ async fn a_stalled_job_hears_of_its_expired_token() {
     let refused = SourceFailure::Refused { status: 401 };
     assert_eq!(read_after_silence(Some(400), 401).await, Err(refused));
 }
+
+#[tokio::test]
+async fn leases_take_turns_on_one_response() {
+    let (body, count) = (content(30 << 20), AtomicU64::new(0));
+    let copy = body.clone();
+    let server = Server::start(move |request| match count.fetch_add(1, Ordering::Relaxed) {
+        0 => good(request, &copy, "\"v1\""),
+        _ => status(410, &[]),
+    })
+    .await;
+    let (url, meta) = (server.url("/f?ticket=1"), meta(30 * MIB, "\"v1\"", true));
+    let source = Source::new(&SourceConfig::default()).unwrap();
+    let mut probe = ReadRequest::from(request(url.clone(), Extent::Probe));
+    probe.open_probe(false);
+    let mut probe = source.fetch(probe);
+    assert!(matches!(probe.next().await, Some(SourceEvent::Head(_))));
+    let run = meta.layout.blocks_per_piece()..meta.layout.blocks().unwrap();
+    let rest = source.read(request(url, Extent::Blocks { meta, run }));
+    let (rest, first) = tokio::join!(collect(rest), collect(probe));
+    assert!([first.bytes, rest.bytes].concat() == body, "{:?}", rest.end);
+}
+
+#[tokio::test]
+async fn a_short_range_takes_one_request() {
+    let server = Server::start(|request| good(request, &content(9000), "\"v1\"")).await;
+    let mut request = ReadRequest::from(request(server.url("/f"), Extent::Probe));
+    request.limit_exactly(5000, 5999);
+    let outcome = collect(source().fetch(request)).await;
+    assert_eq!(outcome.bytes, content(9000)[5000..6000]);
+    assert_eq!(
+        (outcome.head.unwrap().offset, server.asked().len()),
+        (5000, 1)
+    );
+}
+
+#[tokio::test]
+async fn no_read_asks_within_a_named_pause() {
+    let server = Server::start(|_| status(429, &["Retry-After: 30"])).await;
+    let (source, meta) = (source(), meta(1000, "\"v1\"", true));
+    let blocks = request(server.url("/f"), Extent::Blocks { meta, run: 0..1 });
+    for _ in 0..4 {
+        let outcome = collect(source.read(blocks.clone())).await;
+        assert!(Pause::of(outcome.failure()).is_some(), "{}", outcome.says());
+    }
+    assert_eq!(server.asked().len(), 1);
+    for _ in 0..4 {
+        collect(source.read(request(server.url("/g"), Extent::Probe))).await;
+    }
+    assert_eq!(server.asked().len(), 5, "no plain GET follows at once");
+}

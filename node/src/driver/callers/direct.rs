@@ -11,7 +11,7 @@ use dfnode_store::{Returns, SpaceWatch};
 use dfnode_tracker::source_retries::{
     INITIAL_BACKOFF, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
 };
-use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, SourceHead, TaskId};
+use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, TaskId};
 use tokio::time::{Instant, sleep};
 
 use super::job::DownloadJob;
@@ -180,20 +180,23 @@ impl Direct<'_> {
         !self.is_plain && !self.to.context.source.has_plain_get_failed(&request)
     }
 
-    /// The last byte of the caller's range, if that gets a request of its own.
-    fn end_of_far_range(&self) -> Option<u64> {
+    /// The first and last byte of the caller's range, if that gets a request of its own.
+    fn far_range(&self) -> Option<(u64, u64)> {
         let (first, last) = part_of(self.to.request)?;
-        (self.is_sparse || first >= FIRST_RESPONSE_BYTES).then(|| last.unwrap_or(u64::MAX))
+        (self.is_sparse || first >= FIRST_RESPONSE_BYTES).then(|| (first, last.unwrap_or(u64::MAX)))
     }
 
     fn new_read(&self) -> ResumableRead {
         let mut request = self
             .to
             .request
-            .for_source(Extent::Probe, self.limits.clone());
+            .for_source(Extent::Probe, self.limits.clone())
+            .with_download(ambient::random_bytes());
         request.set_plain(self.is_plain);
-        if let Some(last) = self.end_of_far_range() {
-            request.limit_exactly(last);
+        if let Some((first, last)) = self.far_range() {
+            request.limit_exactly(first, last);
+        } else if part_of(self.to.request).is_none_or(|part| part == (0, None)) {
+            request.open_probe(true);
         }
         ResumableRead::new(&self.to.context.source, request, RETRIES)
     }
@@ -209,7 +212,7 @@ impl Direct<'_> {
                 return Err(Stop::NeedsCluster);
             }
             match step {
-                Ok(ReadStep::Head(HeadAt { head, .. })) if self.stream.is_none() => {
+                Ok(ReadStep::Head(head)) if self.stream.is_none() => {
                     self.begin(&head, &mut read).await?;
                 }
                 Ok(ReadStep::Head(_) | ReadStep::Unchanged(_)) => {}
@@ -272,11 +275,11 @@ impl Direct<'_> {
         }
     }
 
-    async fn begin(&mut self, head: &SourceHead, read: &mut ResumableRead) -> Result<(), Stop> {
+    async fn begin(&mut self, head: &HeadAt, read: &mut ResumableRead) -> Result<(), Stop> {
         let too_large = || GetError::SourceFailed {
             what: "the file is larger than this node can handle".to_owned(),
         };
-        let meta = Meta::of(head, ambient::random_bytes()).ok_or_else(too_large)?;
+        let meta = Meta::of(&head.head, ambient::random_bytes()).ok_or_else(too_large)?;
         let can_skip = meta.ranges && !meta.single && meta.layout.length().is_some();
         if self.is_sparse && !can_skip {
             return Err(Stop::NeedsCluster);
@@ -284,7 +287,8 @@ impl Direct<'_> {
         self.named = Instant::now();
         let sink = self.to.sink().await?;
         let stream = self.to.start(meta.clone(), self.to.request.range, sink)?;
-        if can_skip && self.end_of_far_range().is_some() && !stream.wanted().is_empty() {
+        let is_elsewhere = !stream.wanted().is_empty() && head.offset != stream.wanted().start;
+        if can_skip && self.far_range().is_some() && is_elsewhere {
             // The same read would pause after a response that brought so little.
             *read = self.new_read();
         }

@@ -51,6 +51,8 @@ pub(super) struct Reads {
     intake: Arc<Intake>,
     /// The reads that yield to the foreground, and their rates.
     paced: Vec<((TaskId, u64), u64)>,
+    /// Whether the cluster had other members at the last lease.
+    pub(super) has_peers: bool,
 }
 
 struct Running {
@@ -87,6 +89,7 @@ impl Reads {
             sampling: BTreeMap::new(),
             intake: Arc::new(Intake::new()),
             paced: Vec::new(),
+            has_peers: false,
         }
     }
 
@@ -153,12 +156,16 @@ impl Reads {
             .for_source(lease.extent, limits)
             .with_authorization(is_authorized)
             .with_first_response(first)
+            .with_download(*task.as_bytes())
             .with_parents(self.context.parents.as_ref(), || request.may_cross())
             .with_parent_count(Arc::clone(&from_parent))
             .with_read_ahead_limit(Arc::clone(&read_ahead_limit));
         if extent == Extent::Probe && !is_race {
             let last_byte = part.and_then(|part| request.limit_probe(part));
             tracker.limit_probe(now, &task, key.lease, last_byte);
+            if part.is_none_or(|part| part == (0, None)) {
+                request.open_probe(!self.has_peers);
+            }
         }
         let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
         let stop = CancellationToken::new();

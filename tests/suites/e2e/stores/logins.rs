@@ -198,8 +198,6 @@ fn a_paced_store_is_read_over_many_connections() {
     let (store, cluster) = (Store::start(&lab, Kind::PacedS3), Cluster::start(&lab));
     let (node, content) = (&cluster.nodes()[0], noise(1, 150_000_001));
     store.put(&[("file", &content)]);
-    // The trial of a second connection takes two seconds, and the file must outlast it.
-    store.run(node, &format!("curl -fsS -X PUT {ENDPOINT}/rate/8e6"));
     for flag in ["", "--source-only"] {
         let seen = store.log().len();
         store.run(node, &format!("dfnode get $URL/file {flag}"));

@@ -1,8 +1,15 @@
 //! Servers that refuse requests, temporarily or permanently, or require authentication.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::row::{Curl, Downloads, Ends, Row};
+use dfnode_tests::servers::scripted::{Script, Source};
+
+use crate::client::get;
+use crate::cluster::Cluster;
+use crate::row::{Curl, Downloads, Ends, Row, Trial};
+use crate::special::expect;
+use crate::ways::content;
 
 /// The rows of this theme.
 pub(super) const ROWS: &[Row] = &[
@@ -110,6 +117,50 @@ pub(super) const ROWS: &[Row] = &[
             })
         },
     ),
+    Row {
+        name: "one-request",
+        server: "answers one request for a URL",
+        expected: "the file for `get`, if its query names a token or ticket, if the host has no peers, or with `--source-only`",
+        basis: "RFC 9110, 15.5.11",
+        trial: Trial::Special(|cluster| {
+            let once: Script = |it| match it.turn {
+                0 => it.file(),
+                _ => it.reply("410 Gone", &[], b""),
+            };
+            gets_the_file(cluster, once, "/file?ticket=1", &[])?;
+            gets_the_file(cluster, once, "/1/file", &["--source-only"])
+        }),
+    },
+    Row {
+        name: "two-requests",
+        server: "answers two requests, slowly",
+        expected: "the file for `get`",
+        basis: "RFC 6585, 4",
+        trial: Trial::Special(|cluster| {
+            let twice: Script = |it| match it.turn {
+                0 | 1 => it.file_slowly(3_000_000),
+                _ => it.reply("429 Too Many Requests", &[("Retry-After", "600")], b""),
+            };
+            gets_the_file(cluster, twice, "/file", &[])
+        }),
+    },
+    Row {
+        name: "one-connection",
+        server: "answers 403 to concurrent requests",
+        expected: "the file for `get`",
+        basis: "RFC 9110, 15.5.4",
+        trial: Trial::Special(|cluster| {
+            let alone: Script = |it| {
+                if std::mem::replace(&mut it.state().number, 1) == 1 {
+                    return it.reply("403 Forbidden", &[], b"");
+                }
+                let written = it.file_slowly(8_000_000);
+                it.state().number = 0;
+                written
+            };
+            gets_the_file(cluster, alone, "/file", &[])
+        }),
+    },
     Row::new(
         "basic",
         "challenges for Basic authentication",
@@ -173,3 +224,24 @@ pub(super) const ROWS: &[Row] = &[
         },
     ),
 ];
+
+/// Downloads a file that is long enough for a trial of several connections.
+fn gets_the_file(
+    cluster: &Cluster,
+    script: Script,
+    target: &str,
+    arguments: &[&str],
+) -> Result<String, String> {
+    let bytes = Arc::new(content(target, 0, 36_000_000));
+    let source = Source::start(script, vec![Arc::clone(&bytes)], None);
+    let url = source.http() + target;
+    let got = get(
+        cluster,
+        cluster.node(0),
+        &url,
+        arguments,
+        Duration::from_secs(90),
+    );
+    expect(got.bytes.as_ref() == Some(&bytes), target, &got)?;
+    Ok(format!("{} requests", source.log().len()))
+}

@@ -1,0 +1,163 @@
+//! Decides how wide a read may be, how far ahead it may request, and how long its parts are.
+//!
+//! Another host may take over the end of the range. Beside other hosts, parts therefore end at the tracker's read-ahead
+//! limit.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use dfnode_base::limits::Limiter;
+use dfnode_tracker::Extent;
+
+use super::Plan;
+use super::gauge::Advice;
+use super::levels::Width;
+use crate::is_web;
+
+const MIB: u64 = 1024 * 1024;
+/// A part takes about this time, within the bounds below. In a trial it takes half of it, which shows a rate.
+const PART_TIME: Duration = Duration::from_secs(1);
+pub(super) const USUAL_PART_BYTES: u64 = 8 * MIB;
+/// Parts shrink to this length so that more of them fit into the window.
+pub(super) const SHORT_PART_BYTES: u64 = 2 * MIB;
+/// A part should take this many response times, and takes at least a quarter of that.
+const PART_LATENCIES: u32 = 8;
+/// Once the width has settled, parts grow up to [`LONG_TIME`] so that this many bytes lie between two cuts.
+pub(super) const BYTES_PER_CUT: u64 = 128 * MIB;
+pub(super) const LONG_TIME: Duration = Duration::from_secs(4);
+/// The window is the range's length divided by this, or the bytes below, so that hashing overlaps with the download.
+const WINDOW_DIVISOR: u64 = 4;
+const LEAST_WINDOW_BYTES: u64 = 64 * MIB;
+/// A cut wastes up to one response time of one connection, so the window may hold this many.
+const WINDOW_LATENCIES: u32 = 200;
+/// Slower responses get no parts beside them. Those would wait in memory for long, and be lost if the caller leaves.
+const MIN_RATE: u64 = MIB / 8;
+/// Up to this length, a range is divided only if that is known to pay.
+const MAX_UNTRIED_BYTES: u64 = 3 * USUAL_PART_BYTES;
+/// A trial that shows nothing ends after so many requests.
+const MAX_TRIAL_REQUESTS: u64 = 4;
+/// No host takes over a part of a read that ends within this time.
+const ENDS_SOON: Duration = Duration::from_secs(2);
+/// The limit is a quarter of the rest ahead. One within the rest divided by this shows that a host has taken over.
+const TAKEN_DIVISOR: u64 = 5;
+
+pub(super) fn bytes_in(rate: u64, time: Duration) -> u64 {
+    u64::try_from(u128::from(rate) * time.as_micros() / 1_000_000).unwrap_or(u64::MAX)
+}
+
+/// What a read may request at the moment.
+pub(super) struct Shape {
+    pub(super) width: Width,
+    /// The rate of one response, or zero.
+    pub(super) rate: u64,
+    /// The memory for all parts.
+    pub(super) room: u64,
+    /// The offset at which parts must end.
+    pub(super) limit: u64,
+    /// The bytes that both allow ahead.
+    pub(super) window: u64,
+    pub(super) part_bytes: u64,
+}
+
+impl Shape {
+    pub(super) const fn is_wide(&self) -> bool {
+        matches!(self.width, Width::Growing(_) | Width::Settled(_))
+    }
+
+    pub(super) const fn requests(&self) -> usize {
+        match self.width {
+            Width::Unmeasured | Width::One => 1,
+            Width::Trial => 2,
+            Width::Growing(count) | Width::Settled(count) => count,
+        }
+    }
+}
+
+impl Plan<'_> {
+    /// Whether a rate limit is delaying bytes.
+    pub(super) fn is_limited(&self) -> bool {
+        self.request.what.limits.iter().any(Limiter::is_exhausted)
+    }
+
+    /// The tracker's limit, if other hosts want the file.
+    pub(super) fn read_ahead_limit(&self) -> Option<u64> {
+        let limit = self.request.read_ahead_limit.as_ref()?.load(Relaxed);
+        (limit < u64::MAX).then_some(limit)
+    }
+
+    /// Whether some response should reach to the end. Several hosts need later requests anyway, and a cut on a link
+    /// that they fill would waste bytes, so they do this only for credentials.
+    pub(super) fn keeps_rest_open(&self) -> bool {
+        is_web(&self.request.what.url) && (self.has_secrets || self.read_ahead_limit().is_none())
+    }
+
+    /// Whether the range is too short for a trial.
+    pub(super) const fn is_short(&self) -> bool {
+        self.range.end - self.range.start <= MAX_UNTRIED_BYTES
+    }
+
+    pub(super) fn shape(&self) -> Shape {
+        let advice = self.share.advice();
+        let rest = self.range.end - self.delivered;
+        let room = advice.room.min(self.useful_room(&advice));
+        let is_held_back = self.is_limited() || self.load.is_behind;
+        let is_untried = matches!(advice.width, Width::Unmeasured | Width::Trial);
+        let is_narrow = self.target.is_narrow
+            || (1..MIN_RATE).contains(&advice.single_rate) && !self.has_widened
+            || room < 2 * SHORT_PART_BYTES
+            || is_held_back && !self.has_widened
+            || is_untried && (self.is_short() || self.short_requests >= MAX_TRIAL_REQUESTS);
+        let mut shape = Shape {
+            width: if is_narrow { Width::One } else { advice.width },
+            rate: advice.single_rate,
+            room,
+            limit: self
+                .range
+                .end
+                .min(self.read_ahead_limit().unwrap_or(u64::MAX)),
+            window: 0,
+            part_bytes: 0,
+        };
+        let is_taken = shape.limit <= self.delivered + rest / TAKEN_DIVISOR;
+        if shape.is_wide() && !is_taken && rest <= bytes_in(advice.total_rate, self.safe_time()) {
+            shape.limit = self.range.end;
+        }
+        shape.window = room.min(shape.limit.saturating_sub(self.delivered));
+        shape.part_bytes = self.part_bytes(&shape, &advice);
+        shape
+    }
+
+    /// A read that ends within this time may ignore its limit. Near the file's end other hosts look for work.
+    fn safe_time(&self) -> Duration {
+        let beyond = self.range.end + 2 * (self.range.end - self.range.start);
+        let is_early = matches!(self.request.extent(), Extent::Blocks { meta, .. } if meta.layout.length() > Some(beyond));
+        if is_early { ENDS_SOON } else { ENDS_SOON / 2 }
+    }
+
+    /// The memory beyond which the read would get no faster.
+    fn useful_room(&self, advice: &Advice) -> u64 {
+        let for_overlap = (self.range.end - self.range.start) / WINDOW_DIVISOR;
+        let for_source = bytes_in(advice.total_rate, LONG_TIME);
+        let for_trial = bytes_in(advice.single_rate, 2 * PART_TIME);
+        let for_cuts = bytes_in(advice.single_rate, advice.latency * WINDOW_LATENCIES);
+        let for_receiver = bytes_in(self.load.rate, LONG_TIME / 2);
+        let useful = for_overlap.min(for_source).max(for_cuts).max(for_trial);
+        useful.min(for_receiver).max(LEAST_WINDOW_BYTES)
+    }
+
+    fn part_bytes(&self, shape: &Shape, advice: &Advice) -> u64 {
+        let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
+        let for_latency = within(advice.latency * PART_LATENCIES);
+        let least = within(PART_TIME).min(SHORT_PART_BYTES).max(for_latency / 4);
+        let usual = within(PART_TIME).min(USUAL_PART_BYTES).max(for_latency);
+        let wanted = match shape.width {
+            Width::Unmeasured | Width::Trial | Width::One => within(PART_TIME / 2).max(for_latency),
+            Width::Settled(_) if self.keeps_rest_open() => {
+                usual.max(within(LONG_TIME).min(BYTES_PER_CUT / requests))
+            }
+            Width::Growing(_) | Width::Settled(_) => usual,
+        };
+        let fitting = wanted.min(shape.window / requests).max(least);
+        fitting.min(shape.room / 4).max(SHORT_PART_BYTES / 8)
+    }
+}
