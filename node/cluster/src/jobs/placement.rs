@@ -1,6 +1,6 @@
 //! Chooses a job's hosts. Every node computes the same from the members' cards, by rendezvous hashing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
@@ -83,7 +83,22 @@ pub(super) fn place<'a>(
         None => eligible,
     };
     placement.wanted = groups.values().map(wanted).fold(0, usize::saturating_add);
+    if spec.is_pin && spec.hosts.count.is_none() {
+        placement.wanted += count_absent(id, spec, roster, now);
+    }
     placement
+}
+
+/// How many of the hosts that a pin names are gone, or cannot follow it. A host that has two of the names counts once.
+fn count_absent(id: u32, spec: &Spec, roster: &Roster, now: Instant) -> usize {
+    let mut absent = BTreeSet::new();
+    for name in &spec.hosts.names {
+        let named = || roster.all().filter(|host| host.is_named(name));
+        if !named().any(|host| host.obeys_job(id) && is_there(spec, host, now)) {
+            absent.insert(named().next().map(|host| host.member.peer).ok_or(name));
+        }
+    }
+    absent.len()
 }
 
 /// Whether the asking host has gone before it had read everything.
@@ -94,11 +109,12 @@ pub(super) fn is_abandoned(job: &Job, roster: &Roster) -> bool {
             .is_none_or(|asking_host| asking_host.down_since.is_some())
 }
 
-pub(super) fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
+/// Whether a host's state allows it to take part, whatever the selector says.
+fn is_there(spec: &Spec, host: &Host, now: Instant) -> bool {
     let (Some(card), wanted) = (&host.card, &spec.hosts) else {
         return false;
     };
-    let is_there = if spec.is_pin {
+    if spec.is_pin {
         // A host that never uploads does not count as a replica.
         let can_serve = wanted.count.is_none() || !host.member.labels.leech;
         // A host that had left before the pin was made has nothing to keep.
@@ -108,8 +124,12 @@ pub(super) fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
         // Neither a new host nor a dead one holds a preheat up, unless it is named.
         !wanted.names.is_empty()
             || host.down_since.is_none() && card.since <= spec.newest_member.unwrap_or(spec.created)
-    };
-    is_there
+    }
+}
+
+pub(super) fn is_eligible(spec: &Spec, host: &Host, now: Instant) -> bool {
+    let wanted = &spec.hosts;
+    is_there(spec, host, now)
         && (wanted.names.is_empty() || wanted.names.iter().any(|name| host.is_named(name)))
         && wanted
             .zone
@@ -238,6 +258,26 @@ mod tests {
             ranks[..3]
         );
         assert_eq!(chosen(true, &counted(3), &after, now + GRACE), ranks[1..]);
+    }
+
+    #[test]
+    fn a_pin_counts_its_named_hosts_that_are_down() {
+        let now = Instant::now();
+        let after = roster(&twelve(now), now, 1..=11, |_, _| {});
+        for (names, zone, expected) in [
+            (&["h1", "h12"][..], None, (1, 2)),
+            (&["h1", "h12", "10.0.0.12", "forgotten"], None, (1, 3)),
+            (&["h1", "h2"], Some("z1".to_owned()), (1, 1)),
+        ] {
+            let mut spec = Spec {
+                is_pin: true,
+                ..Spec::default()
+            };
+            spec.hosts.names = names.iter().map(ToString::to_string).collect();
+            spec.hosts.zone = zone;
+            let placed = place(7, &spec, example(1, |_| {}).0.peer, &after, now + GRACE);
+            assert_eq!((placed.chosen.len(), placed.wanted), expected, "{names:?}");
+        }
     }
 
     #[test]
