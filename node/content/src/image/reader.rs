@@ -14,7 +14,6 @@ use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::sync::Mutex;
-use tokio::time::timeout;
 use url::Url;
 
 use super::login::{RegistryLogin, failed, refusal};
@@ -23,15 +22,16 @@ use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::outage::Unconfirmed;
-use crate::registry::question::{self, MAX_MANIFEST_BYTES};
+use crate::registry::question;
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
 use crate::upstream::credential::{Credential, for_source};
-use crate::upstream::{ANSWER_LIMIT, Client, ClientConfig, body, redirect, url_of};
+use crate::upstream::{Client, ClientConfig, redirect, url_of};
 
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 /// The limit on the manifests of one image, over all platforms.
 const MAX_MANIFESTS: usize = 128;
+const UNREADABLE: &str = "the manifest is too long, or broke off";
 
 /// Reads one image on behalf of one user.
 pub struct ImageReader {
@@ -149,13 +149,11 @@ impl ImageReader {
             let request = self.get(&target).await?;
             let answer = self.send(&request).await?;
             if answer.status() == StatusCode::OK {
-                let bytes = manifest_in(answer).await?;
+                let read = question::manifest_in(answer).await;
+                let (content, bytes) = read.ok_or_else(|| failed(UNREADABLE))?;
                 let mut all =
                     listed_manifests(&bytes).ok_or_else(|| failed("that is no manifest"))?;
-                all.insert(
-                    0,
-                    format!("sha256:{}", hex::encode(digest(&SHA256, &bytes))),
-                );
+                all.insert(0, content.digest);
                 return Ok(all);
             }
             self.log_in(&request, answer, &mut has_logged_in).await?;
@@ -257,7 +255,7 @@ impl ImageReader {
         loop {
             let request = self.get(&target).await?;
             let fetching = manifest::fetch(&self.registries, &self.name.origin, &request, path);
-            match Box::pin(fetching).await {
+            let is_unnamed = match Box::pin(fetching).await {
                 Ok(answer) => {
                     if path.is_tag() && answer.extensions().get::<Unconfirmed>().is_some() {
                         let _ = self.unconfirmed.set(Unconfirmed);
@@ -265,15 +263,31 @@ impl ImageReader {
                     return Ok(answer.into_body());
                 }
                 Err(manifest::ManifestError::Unreachable(error)) => return Err(failed(error)),
-                Err(_) => {}
-            }
+                Err(error) => matches!(error, manifest::ManifestError::Unclear),
+            };
             // The registry's own response tells the reason.
             let answer = self.send(&request).await?;
             if answer.status() != StatusCode::OK {
                 self.log_in(&request, answer, &mut has_logged_in).await?;
                 continue;
             }
-            return manifest_in(answer).await;
+            let read = question::manifest_in(answer).await;
+            let (content, bytes) = read.ok_or_else(|| failed(UNREADABLE))?;
+            // A page for logins has status 200 too.
+            let is_meant = path.is_tag() || content.digest == reference;
+            if is_unnamed && is_meant && listed_manifests(&bytes).is_some() {
+                let (asked, got) = ((&request, path), (content, &bytes));
+                let origin = &self.name.origin;
+                Box::pin(manifest::remember(
+                    &self.registries,
+                    origin,
+                    asked,
+                    got,
+                    true,
+                ))
+                .await;
+            }
+            return Ok(bytes);
         }
     }
 
@@ -318,11 +332,4 @@ impl ImageReader {
         }
         Ok(())
     }
-}
-
-async fn manifest_in(answer: Response<Body>) -> Result<Bytes, GetError> {
-    let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
-    let read = timeout(ANSWER_LIMIT, body::within(answer.into_body(), limit)).await;
-    let bytes = read.ok().and_then(Result::ok);
-    bytes.ok_or_else(|| failed("the manifest is too long, or broke off"))
 }

@@ -16,6 +16,7 @@ use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use super::images::Content;
 use super::outage::{self, Asked, HasAlternative};
 use super::{ContentPath, Registries, authorize, question, witness};
 use crate::catalogue::Catalogue;
@@ -101,9 +102,30 @@ pub async fn fetch(
         }
         return Err(ManifestError::NodeFailed);
     };
+    let is_confirmed = source == SourcePolicy::Auto;
+    remember(
+        registries,
+        origin,
+        (request, path),
+        (content, &bytes),
+        is_confirmed,
+    )
+    .await;
+    strip(answer.headers_mut());
+    Ok(answer.map(|_| bytes))
+}
+
+/// Enters the manifest that `request` has got in the catalogue, and notes it for outages if the registry has named it.
+pub(crate) async fn remember(
+    registries: &Arc<Registries>,
+    origin: &Origin,
+    (request, path): (&Request<()>, ContentPath<'_>),
+    (content, bytes): (Content, &Bytes),
+    is_confirmed: bool,
+) {
     registries
         .images
-        .attribute(origin, path, &content.digest, &bytes);
+        .attribute(origin, path, &content.digest, bytes);
     let catalogue = Catalogue::of(&registries.client.node);
     catalogue
         .saw_manifest(
@@ -111,10 +133,10 @@ pub async fn fetch(
             request,
             &content.digest,
             Some(bytes.clone()),
-            source == SourcePolicy::Auto,
+            is_confirmed,
         )
         .await;
-    if source == SourcePolicy::Auto {
+    if is_confirmed {
         if let Some(request) =
             witness::by_digest(request, &content.digest).filter(|_| path.is_tag())
         {
@@ -122,8 +144,6 @@ pub async fn fetch(
         }
         witness::saw(registries, origin, request, Some(content));
     }
-    strip(answer.headers_mut());
-    Ok(answer.map(|_| bytes))
 }
 
 /// `delay` is the time that the registry has just needed.

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
 use dfnode_http::origin::Origin;
 use dfnode_http::{Body, HttpError, drain};
@@ -13,12 +14,13 @@ use hyper::header::{
     ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RANGE, RETRY_AFTER,
 };
 use hyper::{Method, Request, Response, StatusCode};
-use tokio::time::{Instant, sleep};
+use ring::digest::{SHA256, digest};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ContentPath;
 use super::images::Content;
 use crate::upstream::redirect::FinalResponse;
-use crate::upstream::{Client, UpstreamError, body, head};
+use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 
 /// The header in which a registry names a digest.
 pub const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
@@ -79,6 +81,22 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content
         length,
         media_type: text(CONTENT_TYPE).unwrap_or_default().to_owned(),
     })
+}
+
+/// Reads and hashes the manifest in the response to a GET. A registry need not name the digest.
+pub(crate) async fn manifest_in(answer: Response<Body>) -> Option<(Content, Bytes)> {
+    let media_type = answer.headers().get(CONTENT_TYPE);
+    let media_type = media_type.and_then(|it| it.to_str().ok());
+    let media_type = media_type.unwrap_or_default().to_owned();
+    let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
+    let read = timeout(ANSWER_LIMIT, body::within(answer.into_body(), limit)).await;
+    let bytes = read.ok()?.ok()?;
+    let content = Content {
+        digest: format!("sha256:{}", hex::encode(digest(&SHA256, &bytes))),
+        length: bytes.len() as u64,
+        media_type,
+    };
+    Some((content, bytes))
 }
 
 /// Whether even `/v2/` gets a plain 404, so that something else than the registry of `request` answers.
@@ -142,8 +160,6 @@ fn retry_after(answer: &Response<Body>) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use ring::digest::{SHA256, digest};
-
     use super::*;
 
     #[test]

@@ -13,7 +13,7 @@ use dfnode_node::{OutagePulls, ambient};
 use dfnode_source::hubs::is_plain_404;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use tokio::time::{Instant, sleep};
 
 use super::images::{
@@ -303,6 +303,18 @@ async fn ask(
     let Ok(answer) = anonymous::send(&registries.client, origin, &question, send).await else {
         return Access::Unknown;
     };
+    let is_unnamed = !answer.headers().contains_key(question::DIGEST);
+    if path.is_manifest && answer.status() == StatusCode::OK && is_unnamed {
+        *question.method_mut() = Method::GET;
+        let answer = Box::pin(anonymous::send(&registries.client, origin, &question, send)).await;
+        if let Ok(answer) = answer
+            && let Some((given, _)) = Box::pin(question::manifest_in(answer)).await
+            && given.digest == content.digest
+        {
+            return Access::Given;
+        }
+        return Access::Unknown;
+    }
     let is_plain = is_plain_404(answer.status(), answer.headers());
     if is_plain && question::is_replaced(&registries.client, origin, request).await {
         return Access::Unknown;
