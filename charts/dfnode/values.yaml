@@ -18,7 +18,7 @@ existingSecretKey: cluster.key
 # cluster, and what people have made with commands or in the console stays.
 cluster:
   # Each has a `name`: an image, a model, a folder or a file. It may have these flags of `dfnode pin`: hosts, labels, zone,
-  # everyZone, platforms, recursive, include, exclude, endpoint, region, revision, anonymous and export.
+  # everyZone, platforms, recursive, include, exclude, endpoint, region, revision, anonymous, keepAccess and export.
   #   - {name: "registry.example/app:1", labels: {gpu: h100}}
   pins: []
   #   - {name: "registry.example/app:0.9", reason: it holds a password}

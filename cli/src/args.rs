@@ -34,8 +34,8 @@ pub(crate) use get::{EmbeddedArgs, GetArgs, NetrcArgs, StoreArgs};
 pub(crate) use groups::with_groups;
 pub(crate) use share::ShareArgs;
 pub(crate) use steer::{
-    AccessCommand, ApplyArgs, GrantedRole, JobArgs, JobsArgs, KeyArg, SettingArgs, SteerArgs,
-    SteerCommand,
+    AccessCommand, ApplyArgs, GrantedRole, JobArgs, JobsArgs, KeyArg, PinArgs, SettingArgs,
+    SteerArgs, SteerCommand,
 };
 pub(crate) use view::{LsArgs, StatusArgs, ViewCommand};
 

@@ -37,7 +37,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
         } => share::end(share, name, owner_key.as_deref(), &common).await,
         SteerCommand::Shares { share, common } => share::list(share, &common).await,
         SteerCommand::Preheat(job) => Box::pin(jobs::start(&job, None)).await,
-        SteerCommand::Pin { job, export } => Box::pin(jobs::start(&job, Some(export))).await,
+        SteerCommand::Pin { job, pin } => Box::pin(jobs::start(&job, Some(pin))).await,
         SteerCommand::Unpin { job, common } => {
             let (job, only_pins) = (Box::pin(located(job)).await, true);
             Steer::of(&common)

@@ -49,9 +49,8 @@ pub(crate) enum SteerCommand {
         #[command(flatten)]
         job: Box<JobArgs>,
 
-        /// Let clusters that name this one as their parent have these files, even if they need a login
-        #[arg(long, help_heading = "Hosts")]
-        export: bool,
+        #[command(flatten)]
+        pin: PinArgs,
     },
     /// End a pin; its files stay in the caches until they are evicted
     Unpin {
@@ -108,6 +107,18 @@ pub(crate) enum SteerCommand {
     Access(AccessCommand),
     /// Show the changes that this host has accepted, and the attempts that it has refused
     Audit(SteerArgs),
+}
+
+/// What only a pin takes.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct PinArgs {
+    /// Let clusters that name this one as their parent have these files, even if they need a login
+    #[arg(long, help_heading = "Hosts")]
+    pub(crate) export: bool,
+
+    /// While a hub is down, give its gated and private files to the tokens that it has accepted within this time, such as `7d`
+    #[arg(long, value_name = "DURATION", help_heading = "Outages")]
+    pub(crate) keep_access: Option<Span>,
 }
 
 /// What all these commands take.

@@ -261,7 +261,7 @@ async fn start(args: &ApplyArgs, pin: &JobArgs, wish: StartWishedPin) -> Result<
             job,
             ..wish.clone()
         };
-        jobs::submit::<StartWishedPin>(&steer, pin, Some(wish.job.export), wrap).await
+        jobs::submit::<StartWishedPin>(&steer, pin, &wish.job, wrap).await
     };
     let why = match timeout(START_TIMEOUT, Box::pin(starting)).await {
         Ok(Ok((job, _))) => return Ok(format!("started {}", progress::heading(&job))),

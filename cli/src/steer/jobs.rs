@@ -10,19 +10,20 @@ use dfnode_node::ops::{Meaning, Operation};
 use super::format::{table_or, time};
 use super::logins::Logins;
 use super::{located, progress, share};
-use crate::args::{JobArgs, JobsArgs};
+use crate::args::{JobArgs, JobsArgs, PinArgs};
 use crate::client::{Steer, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::print;
 
-/// The request for a preheat, or for a pin that may be exported, without credentials.
-pub(super) fn request(args: &JobArgs, pin: Option<bool>) -> StartJob {
+/// The request for a preheat, or a pin, without credentials.
+pub(super) fn request(args: &JobArgs, pin: Option<PinArgs>) -> StartJob {
     let patterns = |all: &[glob::Pattern]| all.iter().map(ToString::to_string).collect();
     StartJob {
         names: args.names.clone(),
         pin: pin.is_some(),
-        export: pin == Some(true),
+        export: pin.is_some_and(|it| it.export),
+        keep_access_seconds: pin.and_then(|it| Some(it.keep_access?.0.as_secs())),
         hosts: args.hosts.clone(),
         labels: args
             .label
@@ -39,11 +40,11 @@ pub(super) fn request(args: &JobArgs, pin: Option<bool>) -> StartJob {
     }
 }
 
-/// Starts a job with this user's credentials, by the command that `wrap` makes of it.
+/// Starts the job `bare` with this user's credentials, by the command that `wrap` makes of it.
 pub(super) async fn submit<C>(
     steer: &Steer,
     args: &JobArgs,
-    pin: Option<bool>,
+    bare: &StartJob,
     wrap: impl Fn(StartJob) -> C,
 ) -> Result<(JobView, Logins), Failure>
 where
@@ -54,7 +55,7 @@ where
     let job = loop {
         let job = StartJob {
             prepared: logins.prepared(),
-            ..request(args, pin)
+            ..bare.clone()
         };
         match steer.call(wrap(job)).await {
             Ok(job) => break job,
@@ -85,10 +86,11 @@ where
     Ok((job, logins))
 }
 
-/// Starts a preheat, or a pin that may be exported.
-pub(super) async fn start(args: &JobArgs, pin: Option<bool>) -> Result<Exit, Failure> {
+/// Starts a preheat or a pin.
+pub(super) async fn start(args: &JobArgs, pin: Option<PinArgs>) -> Result<Exit, Failure> {
     let steer = Steer::of(&args.common).await?;
-    let (job, logins) = submit::<StartJob>(&steer, args, pin, |job| job).await?;
+    let bare = request(args, pin);
+    let (job, logins) = submit::<StartJob>(&steer, args, &bare, |job| job).await?;
     for id in &job.replaced {
         print::note(format!(
             "this replaces pin {id} of the same names once it is ready; files that only that pin has can then be evicted"

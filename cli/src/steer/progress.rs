@@ -37,8 +37,11 @@ pub(super) fn name(job: &JobView) -> String {
 
 pub(super) fn heading(job: &JobView) -> String {
     let export = if job.export { ", exported" } else { "" };
+    let time = job.keep_access_seconds.map(Duration::from_secs);
+    let access = time.map(|it| format!(", keeping access for {}", humantime::format_duration(it)));
+    let access = access.unwrap_or_default();
     format!(
-        "{} {}: {} on {}{export}",
+        "{} {}: {} on {}{export}{access}",
         kind(job),
         job.id,
         name(job),

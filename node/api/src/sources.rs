@@ -258,7 +258,11 @@ impl Sources {
         let waiter = Waiter::Within(Duration::ZERO);
         self.direct(&settings, uid, &mut request, &waiter).await?;
         let read = request.for_source(Extent::Probe, Vec::new());
-        Ok(self.source.inspect(&read).await?)
+        let inspected = self.source.inspect(&read).await;
+        if let (Err(failure), Some(stand_in)) = (&inspected, self.stand_in(&request)) {
+            stand_in.saw_failure(&request, failure).await;
+        }
+        Ok(inspected?)
     }
 
     /// See [`StandIn::recall`].

@@ -60,7 +60,7 @@ impl Steering {
         });
         let members = Members::start(Arc::clone(&cx), &data, node_labels).await;
         let record = RecordStore::new(members, identity, saved);
-        let (changes, jobs) = (record.subscribe(), jobs::start(&record));
+        let (changes, jobs) = (record.subscribe(), jobs::start(&record, &data));
         record::start(&record);
         let parts = Arc::new(Parts {
             volumes: Volumes::start(&jobs, &data),

@@ -42,7 +42,7 @@ pub(super) async fn serve(
         return asking.await.0;
     };
     let is_down = |(answer, _): &(Response<Body>, _)| is_unavailable(answer.status());
-    let recall = || Box::pin(stand_in::listing(shared, &top, asked.uri(), &form));
+    let recall = |lapse| Box::pin(stand_in::listing(shared, &top, (&asked, &form), lapse));
     let count = |noted| {
         shared.stats.outage_responses.add(1);
         noted
@@ -51,7 +51,7 @@ pub(super) async fn serve(
     let lapsing = connections.lapse(&site.origin, "/", wait);
     let (answer, page) = match shared
         .notes
-        .ask_or_recall(&top.endpoint, asking, lapsing, is_down, |_| recall())
+        .ask_or_recall(&top.endpoint, asking, lapsing, is_down, recall)
         .await
     {
         Ok(answered) => answered,
@@ -59,10 +59,13 @@ pub(super) async fn serve(
     };
     if is_plain_404(answer.status(), answer.headers())
         && let Some(fetch) = fetch_of(shared, &top, asked.headers())
-        && let Some(noted) = recall().await
+        && let Some(noted) = recall(None).await
         && shared.notes.is_hub_replaced(&fetch, &top).await
     {
         return count(noted);
+    }
+    if let Some(hearing) = witness::hear(shared, &top, &asked, &answer) {
+        hearing.await;
     }
     match page {
         _ if asked.method() != Method::GET => {}

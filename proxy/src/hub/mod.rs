@@ -75,6 +75,9 @@ pub(crate) async fn serve(
     }
     xet::hide(&mut answer);
     if let Some(place) = place {
+        if let Some(hearing) = witness::hear(shared, &place, &asked, &answer) {
+            hearing.await;
+        }
         witness::saw_relayed(shared, site, &place, &asked, &answer);
         if is_plain_404(answer.status(), answer.headers())
             && let Some(absent) = Box::pin(stand_in::absent_file(shared, &place)).await

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree, Wanted};
-use dfnode_http::Body;
+use dfnode_http::{Body, Lapse};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{Place, is_hash};
-use hyper::{Response, Uri};
+use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tracing::warn;
 use url::form_urlencoded;
 
+use super::file::fetch_of;
 use super::page::{self, absent};
 use super::path::Listing;
 use crate::shared::ProxyContext;
@@ -32,9 +33,10 @@ pub(super) async fn absent_file(shared: &ProxyContext, place: &Place) -> Option<
 pub(super) async fn listing(
     shared: &ProxyContext,
     top: &Place,
-    uri: &Uri,
-    form: &[u8],
+    (asked, form): (&Request<()>, &[u8]),
+    lapse: Option<Lapse>,
 ) -> Option<Response<Body>> {
+    let uri = asked.uri();
     let (listing, mut place) =
         Listing::of(top, uri).map_or_else(|| (None, top.clone()), |(it, place)| (Some(it), place));
     let repository = |place: &Place| Repository::of(&shared.notes, place, None);
@@ -48,7 +50,8 @@ pub(super) async fn listing(
         .path_and_query()?
         .as_str()
         .replacen(&top.name(), &place.name(), 1);
-    let repository = repository(&place)?;
+    let caller = fetch_of(shared, &place, asked.headers())?;
+    let repository = repository(&place)?.for_caller(&caller, lapse).await;
     let tree = async {
         let listing = listing?;
         let (commit, tree, meaning) = repository.recall_tree(Wanted::Unstated).await?;

@@ -1,6 +1,9 @@
 //! `dfnode pin`.
 
+use std::fs;
+
 use dfnode_tests::files::noise;
+use dfnode_tests::lab::Job;
 use dfnode_tests::sizes::full;
 use dfnode_tests::wait::wait_until;
 
@@ -22,6 +25,44 @@ fn holders(cluster: &Cluster, url: &str) -> Vec<usize> {
                 .unwrap()
         })
         .collect()
+}
+
+#[test]
+fn a_restart_fails_only_pins_that_need_a_login() {
+    let cluster = Cluster::start(&["drain-timeout = '0s'"; 2]);
+    let ([asking, other], hub) = (cluster.each(), &cluster.source.hub);
+    hub.make_private("team/private", "hf_token");
+    for (seed, name) in [(1, "team/public"), (2, "team/private")] {
+        hub.commit(name, &[("a", b"small"), ("old", &noise(seed, LENGTH))]);
+    }
+    hub.stall_after(LENGTH / 4);
+    for name in ["hf://team/public", "hf://team/private"] {
+        let mut pin = asking.command(&["pin", name, "--hosts", "2"]);
+        pin.env("HF_TOKEN", "hf_token");
+        Job::new(pin).run().expect_success("pin");
+    }
+    let saved = || {
+        fs::read_dir(asking.data().join("reading"))
+            .into_iter()
+            .flatten()
+    };
+    wait_until("the stall", || hub.has_stalled() && saved().count() == 1);
+    asking.stop();
+    for entry in saved() {
+        let request = fs::read_to_string(entry.unwrap().path()).unwrap();
+        assert!(!request.contains("hf_token"), "{request}");
+    }
+    // Nobody will ever have the file that was listed first.
+    let weights = noise(3, LENGTH);
+    hub.commit("team/public", &[("new", &weights)]);
+    hub.switch_on();
+    asking.start();
+    other.wait_for_line(&["jobs"], &["team/public", "ready", "2/2"]);
+    other.wait_for_line(&["jobs"], &["team/private", "failed"]);
+    wait_until("the request's removal", || saved().count() == 0);
+    hub.switch_off();
+    let model = other.load_model("team/public", &[]).unwrap();
+    assert!(model == [("new".to_owned(), weights)].into());
 }
 
 #[test]
@@ -118,7 +159,7 @@ fn a_pin_outlasts_eviction_and_names_its_troubles() {
     // The only chosen host loses its disk after the asking host has let go.
     asking.stop();
     small.stop();
-    std::fs::remove_dir_all(small.data().join("cache")).unwrap();
+    fs::remove_dir_all(small.data().join("cache")).unwrap();
     small.start();
     small.wait_for_line(&["jobs"], &["no live host has all of it any more"]);
     small.wait_for_line(&["status", "--json"], &["finds no host that has it"]);

@@ -10,18 +10,19 @@ use dfnode_daemon::check::cluster_setting;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::args::{JobArgs, ignore_empty_variables};
+use crate::args::{JobArgs, PinArgs, ignore_empty_variables};
 use crate::steer::jobs;
 use crate::text_file;
 
 /// The keys of a pin beside `name` and `export`, with their flags.
-const FLAGS: [(&str, &str); 12] = [
+const FLAGS: [(&str, &str); 13] = [
     ("anonymous", "anonymous"),
     ("endpoint", "endpoint"),
     ("everyZone", "every-zone"),
     ("exclude", "exclude"),
     ("hosts", "hosts"),
     ("include", "include"),
+    ("keepAccess", "keep-access"),
     ("labels", "label"),
     ("platforms", "platform"),
     ("recursive", "recursive"),
@@ -159,10 +160,8 @@ fn parse(content: &str) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
     };
     let mut all = Vec::new();
     for (number, pin) in (1..).zip(&file.pins) {
-        let (hash, args) = pin.parse().with_context(|| format!("pin {number}"))?;
-        request
-            .pins
-            .push((hash, jobs::request(&args, Some(pin.export))));
+        let (hash, args, own) = pin.parse().with_context(|| format!("pin {number}"))?;
+        request.pins.push((hash, jobs::request(&args, Some(own))));
         all.push(args);
     }
     request.check(cluster_setting).map_err(|why| anyhow!(why))?;
@@ -177,7 +176,7 @@ fn text(value: &Value) -> String {
 
 impl Pin {
     /// Returns its hash too. If a release computed another, an upgrade would resolve all names again.
-    fn parse(&self) -> anyhow::Result<(String, JobArgs)> {
+    fn parse(&self) -> anyhow::Result<(String, JobArgs, PinArgs)> {
         let mut words = Vec::new();
         for (key, value) in &self.flags {
             let Some((_, flag)) = FLAGS.iter().find(|it| it.0 == key) else {
@@ -204,7 +203,8 @@ impl Pin {
         words.sort_unstable();
         words.extend(["--".to_owned(), self.name.clone()]);
         let hash = blake3::hash(&serde_json::to_vec(&(self.export, &words))?);
-        let parser = ignore_empty_variables(JobArgs::augment_args(Command::new("pin")));
+        let parser = PinArgs::augment_args(JobArgs::augment_args(Command::new("pin")));
+        let parser = ignore_empty_variables(parser);
         let matches = parser
             .no_binary_name(true)
             .try_get_matches_from(words)
@@ -216,6 +216,10 @@ impl Pin {
         Ok((
             hash.to_hex()[..16].to_owned(),
             JobArgs::from_arg_matches(&matches)?,
+            PinArgs {
+                export: self.export,
+                ..PinArgs::from_arg_matches(&matches)?
+            },
         ))
     }
 }

@@ -15,6 +15,8 @@
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
 //! enough only if the bytes were read from the same authority; `guests.rs` has the rule for other bytes.
 //!
+//! While a hub is down, a pin may stand in for its authorization. [`kept`] says for whom.
+//!
 //! [`Access`] is a pure state machine: facts and the time go in, and [`Output`]s come out. Only it can grant.
 
 mod answers;
@@ -22,6 +24,7 @@ mod authorizations;
 mod bases;
 mod credentials;
 mod guests;
+pub mod kept;
 mod moves;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::ambient::seed;
@@ -267,7 +268,11 @@ pub(crate) fn describe(entry: &Entry) -> Option<String> {
     let Some(spec) = entry.value::<Spec>() else {
         return Some(format!("ended pin {id}"));
     };
-    let (name, hosts) = (spec.name(), &spec.hosts);
+    let (name, mut hosts) = (spec.name(), spec.hosts.to_string());
+    if let Some(seconds) = spec.keep_access_seconds {
+        let time = humantime::format_duration(Duration::from_secs(seconds));
+        hosts = format!("{hosts}, keeping access for {time}");
+    }
     Some(match spec {
         Spec {
             is_cancelled: true, ..

@@ -30,6 +30,9 @@ pub(crate) struct Spec {
     pub(crate) is_pin: bool,
     /// Whether other clusters may have the files.
     pub(crate) is_exported: bool,
+    /// For how long it keeps access to hubs' repositories. This is only shown; the pin's notes decide.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) keep_access_seconds: Option<u64>,
     /// Whether it is a pin that was made without any credential. Releases up to 0.3.0 do not say.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_public: bool,

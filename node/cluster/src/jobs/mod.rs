@@ -6,6 +6,7 @@
 //! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
 //! - `request` checks a new job, `resolve` finds its files and versions, `source` reads them, and
 //!   `listing` writes their list. `reading` has the state of one file, and `retries` says when it is read again.
+//!   `restart` goes on with the jobs that an earlier process has left.
 //! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
 //! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
 //!   `versions` says which version of a file a job keeps, and `holders` gets that from the hosts that hold it.
@@ -34,6 +35,7 @@ mod reading;
 pub(crate) mod region;
 mod request;
 mod resolve;
+mod restart;
 mod retries;
 pub(crate) mod shares;
 mod source;
@@ -44,6 +46,7 @@ mod variant;
 mod versions;
 mod view;
 
+use std::path::Path;
 use std::sync::Arc;
 
 pub(crate) use self::catalogue::enter_jobs;
@@ -99,14 +102,14 @@ pub(crate) fn unsurveyed(
 }
 
 /// Starts this host's work on all jobs. The [`keeping`] has a start of its own.
-pub(crate) fn start(record: &Arc<RecordStore>) -> Arc<Jobs> {
-    let jobs = Arc::new(Jobs::new(record));
+pub(crate) fn start(record: &Arc<RecordStore>, data: &Path) -> Arc<Jobs> {
+    let jobs = Arc::new(Jobs::new(record, data));
     keeping::restore_entries(&jobs);
     jobs.restore();
     jobs.cx.spawn(follow::run(Arc::clone(&jobs)));
     holders::start(&jobs);
     catalogue::start(&jobs);
-    source::resume(&jobs);
+    restart::resume(&jobs);
     jobs.cx
         .spawn(listing::serve_older_members(Arc::clone(&jobs)));
     let (own, mut changes) = (Arc::clone(&jobs), record.subscribe());

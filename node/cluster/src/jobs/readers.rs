@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_api::stand_in::StandIn as _;
 use dfnode_content::Target;
 use dfnode_content::catalogue::{Catalogue, Group};
 use dfnode_node::get::Fetch;
@@ -116,11 +117,12 @@ async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
         max_age: Duration::ZERO,
         wants_details: false,
     };
-    jobs.cx
-        .node
-        .describe(&request, &place, question)
-        .await
-        .ok()?;
+    if let Err(failure) = jobs.cx.node.describe(&request, &place, question).await {
+        Arc::clone(&jobs.notes)
+            .saw_failure(&request, &failure)
+            .await;
+        return None;
+    }
     jobs.readers.insert(reader, ());
     Some(())
 }

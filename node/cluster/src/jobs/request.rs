@@ -20,6 +20,7 @@ use super::ending::replaced_by;
 use super::names::{repeats_released, replaces, staying_beside};
 use super::placement::place;
 use super::resolve::{Found, resolve};
+use super::restart::{Saved, attend};
 use super::source::JobSource;
 use super::variant::hash;
 use super::view::JobView;
@@ -48,6 +49,9 @@ pub struct StartJob {
     pub pin: bool,
     /// Whether clusters that name this one as their parent may have this pin's files.
     pub export: bool,
+    /// While a hub is down, this pin's gated and private files go to the tokens that it has accepted within so many seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_access_seconds: Option<u64>,
     /// `all`, a number, or names and addresses between commas. Default: all; for a pin without labels or zone, 3.
     pub hosts: Option<String>,
     /// Only hosts with all these labels.
@@ -96,6 +100,7 @@ impl StartJob {
         if self.export && !self.pin {
             return Err("only a pin can be exported".to_owned());
         }
+        self.check_access()?;
         let spec = Spec {
             names: self
                 .names
@@ -105,6 +110,7 @@ impl StartJob {
             filters: self.filters(),
             is_pin: self.pin,
             is_exported: self.export,
+            keep_access_seconds: self.keep_access_seconds,
             hosts: self.selector()?,
             created: unix_millis(),
             wish: self.wish.clone(),
@@ -112,6 +118,18 @@ impl StartJob {
         };
         check_length(&spec)?;
         Ok(spec)
+    }
+
+    fn check_access(&self) -> Result<(), &'static str> {
+        let is_at_hub = |name: &String| name.parse().is_ok_and(|it: Target| it.place().is_some());
+        match self.keep_access_seconds {
+            Some(_) if !self.pin => Err("only a pin can keep access"),
+            Some(0) => Err("--keep-access needs a time of at least a second, such as 7d"),
+            Some(_) if !self.names.iter().any(is_at_hub) => Err(
+                "--keep-access is only for the repositories of hubs, such as hf://OWNER/MODEL; for private images, see the setting outage-pulls",
+            ),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// The filters as flags. Their order and repetitions do not count.
@@ -269,6 +287,7 @@ pub(crate) async fn start_job(
         subjects,
         mut warnings,
         has_credentials,
+        needs_login,
     } = Box::pin(resolve(&jobs, &actor, &mut request)).await?;
     spec.typed = std::mem::replace(&mut spec.names, names);
     spec.typed
@@ -288,7 +307,9 @@ pub(crate) async fn start_job(
     // There is no await between writing the job and spawning its reads, so a client that leaves cannot cause a job
     // without reads.
     let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed(), &repeated).await?;
-    jobs.cx.spawn(reads.run(Arc::clone(&jobs), id, permit));
+    let saved = Saved::of(&actor, request).filter(|_| !needs_login);
+    jobs.cx
+        .spawn(attend(Arc::clone(&jobs), id, saved, (reads, permit)));
     jobs.record.audit.flush().await;
     let view = super::manage::view_of(&jobs, id).await?;
     warnings.extend(staying_beside(&spec, &replaced, &jobs.all()));
@@ -309,6 +330,7 @@ pub(crate) async fn record_failure(
 ) -> Result<JobView, Error> {
     let spec = Spec {
         is_pin: false,
+        keep_access_seconds: None,
         ..request.spec().map_err(Error::Invalid)?
     };
     let feed = Feed {
@@ -412,6 +434,7 @@ mod tests {
             json!({"hosts": "all", "every_zone": true}),
             json!({"labels": {"a b": "c"}}),
             json!({"export": true}),
+            json!({"pin": true, "keep_access_seconds": 60}),
         ] {
             assert!(hosts(request.clone()).is_err(), "{request}");
         }

@@ -49,6 +49,8 @@ pub(super) struct Found {
     pub(super) warnings: Vec<String>,
     /// Whether any name may have been read with a credential, be it the author's or the node's.
     pub(super) has_credentials: bool,
+    /// Whether any name may need the author's credential.
+    pub(super) needs_login: bool,
 }
 
 /// If a store names another region, `request` is corrected.
@@ -143,6 +145,27 @@ fn is_open_share(jobs: &Jobs, name: &str) -> bool {
     })
 }
 
+/// The warning for a private name. `obstacle` is why its pin cannot keep access, if it was asked to.
+fn private_warning(key: &str, target: &Target, obstacle: Option<&str>) -> String {
+    let is_at_hub = target.place().is_some();
+    let advice = match target {
+        _ if is_at_hub => obstacle.or(Some("see --keep-access")),
+        Target::Image(_) => Some("see the setting outage-pulls"),
+        Target::File(url) | Target::Folder(url) if !is_web(url) => {
+            Some("pin a public bucket with --anonymous")
+        }
+        Target::File(_) | Target::Folder(_) | Target::Model(_) | Target::Share(_) => None,
+    };
+    let advice = advice.map(|it| format!("; {it}")).unwrap_or_default();
+    // The cluster may have a file's version from a download without credentials, which makes it public.
+    let risk = if matches!(target, Target::File(_)) && !is_at_hub {
+        "is read with credentials, so it might not"
+    } else {
+        "is not known to be public, so it will not"
+    };
+    format!("{key} {risk} be served during an outage of its source{advice}")
+}
+
 impl Found {
     /// Adds the version of a target. Returns its key, with the owner of its model.
     async fn add_version(
@@ -157,14 +180,17 @@ impl Found {
         let sent = match contents.request() {
             _ if matches!(target, Target::Share(_)) => {
                 let key = target.key();
-                self.has_credentials |= !is_open_share(jobs, &key);
+                let is_secret = !is_open_share(jobs, &key);
+                self.has_credentials |= is_secret;
+                self.needs_login |= is_secret;
                 return Ok(key);
             }
             Some(named) => Box::pin(jobs.cx.node.hooks().as_sent(uid, named)).await,
             None => None,
         };
-        self.has_credentials |= access.login != RegistryLogin::Anonymous
-            || access.fetch.as_ref().is_some_and(Fetch::has_credentials)
+        let brings_login = access.login != RegistryLogin::Anonymous
+            || access.fetch.as_ref().is_some_and(Fetch::has_credentials);
+        self.has_credentials |= brings_login
             || target.url().is_some() && sent.as_ref().is_none_or(Fetch::has_credentials);
         let mut resolved = Resolved {
             name: target.key(),
@@ -190,29 +216,24 @@ impl Found {
         if is_described && (resolved.version.is_some() || target.is_folder()) {
             self.resolved.push(resolved);
         }
-        let Some(subject) = Subject::of(contents, sent) else {
+        let Some(mut subject) = Subject::of(contents, sent) else {
+            self.needs_login |= brings_login;
             return Ok(key);
         };
-        let asking = || timeout(PUBLIC_TIMEOUT, subject.is_private(&jobs.notes));
-        if request.pin && asking().await == Ok(Some(true)) {
-            let advice = match target {
-                Target::Image(_) => "; see the setting outage-pulls",
-                Target::File(url) | Target::Folder(url)
-                    if target.place().is_none() && !is_web(url) =>
-                {
-                    "; pin a public bucket with --anonymous"
-                }
-                Target::File(_) | Target::Folder(_) | Target::Model(_) | Target::Share(_) => "",
-            };
-            // The cluster may have a file's version from a download without credentials, which makes it public.
-            let risk = if matches!(target, Target::File(_)) && target.place().is_none() {
-                "is read with credentials, so it might not"
-            } else {
-                "is not known to be public, so it will not"
-            };
-            self.warnings.push(format!(
-                "{key} {risk} be served during an outage of its source{advice}"
-            ));
+        let is_at_hub = target.place().is_some();
+        let seconds = request.keep_access_seconds.filter(|_| is_at_hub);
+        let keeping = seconds.map(|it| subject.keep_access(&jobs.notes, it));
+        let mut is_private = None;
+        if request.pin {
+            let asking = timeout(PUBLIC_TIMEOUT, subject.is_private(&jobs.notes));
+            is_private = asking.await.ok().flatten();
+        }
+        // Any other source may give other content without the login.
+        let has_digests = is_at_hub || matches!(target, Target::Image(_));
+        self.needs_login |= brings_login && !(has_digests && is_private == Some(false));
+        if is_private == Some(true) && keeping != Some(Ok(())) {
+            let obstacle = keeping.and_then(Result::err);
+            self.warnings.push(private_warning(&key, target, obstacle));
         } else if let Some(why) = subject.listing_fault().filter(|_| request.pin) {
             self.warnings.push(format!(
                 "{key} cannot be listed during an outage of its source: {why}"

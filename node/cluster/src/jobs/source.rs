@@ -14,7 +14,6 @@ use dfnode_content::catalogue::notes::job::{Subject, of_listings, of_read};
 use dfnode_node::get::{Caller, GetError};
 use dfnode_node::hooks::{JobNote, ReplicaName, unconfirmed_for_job};
 use dfnode_node::store::{UnsavedHold, version_id};
-use dfnode_record::Draft;
 use dfnode_source::is_web;
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
@@ -30,7 +29,7 @@ use super::reading::Reading;
 use super::retries::Retries;
 use super::{Jobs, ending, survey};
 use crate::entries::draft;
-use crate::entries::job::{Feed, File, Job, feed_key, key_of};
+use crate::entries::job::{Feed, File, feed_key, key_of};
 use crate::error::Error;
 use crate::fetch::{self, Begun, Step, Watcher};
 
@@ -365,9 +364,9 @@ async fn waits_out(wanted: &Wanted, error: Option<&GetError>) -> bool {
     pause.is_some()
 }
 
-fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {
+pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {
     let mut next = draft(feed_key(&key_of(id)), Some(feed))?;
-    // Skip one number, so that the number after each feed stays free for `give_up`.
+    // Skip one number, so that the number after each feed stays free for the failure after a restart.
     next.number = jobs.record.lock().next_number(unix_millis(), &next.key) + 1;
     let written = jobs.record.write(vec![next]);
     jobs.refresh();
@@ -390,7 +389,7 @@ fn conclude(jobs: &Jobs, id: u32, feed: &Feed) {
 }
 
 /// Waits until the hosts have what this one has read, and records the end of a preheat.
-async fn supervise(jobs: Arc<Jobs>, id: u32) {
+pub(super) async fn supervise(jobs: Arc<Jobs>, id: u32) {
     let (mut best, mut gained) = (0, Instant::now());
     while let Some(job) = jobs
         .get(id)
@@ -406,61 +405,5 @@ async fn supervise(jobs: Arc<Jobs>, id: u32) {
             return conclude(&jobs, id, &feed);
         }
         sleep(SURVEY_PAUSE).await;
-    }
-}
-
-/// Takes up this host's jobs after a restart. Their credentials are gone, so those that it had not read fail.
-pub(super) fn resume(jobs: &Arc<Jobs>) {
-    for job in unattended(jobs).iter().filter(|it| it.feed.lists.is_some()) {
-        let (own, id) = (Arc::clone(jobs), job.id);
-        jobs.cx.spawn(async move {
-            // The members must be known first.
-            sleep(super::placement::GRACE).await;
-            supervise(own, id).await;
-        });
-    }
-    let (own, mut changes) = (Arc::clone(jobs), jobs.subscribe());
-    give_up(jobs);
-    // The members may know of jobs and feeds that this host's disk lacks.
-    jobs.cx.spawn(async move {
-        while changes.changed().await.is_ok() {
-            give_up(&own);
-        }
-    });
-}
-
-/// This host's active jobs whose source it does not read.
-fn unattended(jobs: &Jobs) -> Vec<Arc<Job>> {
-    let (reading, all) = (jobs.reading.lock(), jobs.all());
-    let own = all
-        .values()
-        .filter(|job| job.asking_host == jobs.cx.node.peer() && job.is_active());
-    own.filter(|job| job.spec.share.is_none() && !reading.contains(&job.id))
-        .cloned()
-        .collect()
-}
-
-/// Fails the jobs that an earlier process has not read to the end.
-///
-/// The failure outranks only the feed that this host knows. If that is from a backup, the job may have succeeded since.
-fn give_up(jobs: &Jobs) {
-    let why = "the host that started the job restarted before it had read everything from the source; start the job again";
-    for job in unattended(jobs).iter().filter(|it| it.feed.lists.is_none()) {
-        let key = feed_key(&key_of(job.id));
-        let known = job.entries.iter().find(|entry| entry.body.key == key);
-        let number = known.map_or(0, |entry| entry.body.number) + 1;
-        let feed = Feed {
-            error: Some(why.to_owned()),
-            ..job.feed.clone()
-        };
-        let failure = draft(key, Some(&feed)).map(|it| Draft { number, ..it });
-        if failure.and_then(|it| jobs.record.write(vec![it])).is_ok() {
-            warn!(
-                job = job.id,
-                "the job for {} has failed: {why}",
-                job.name().for_node()
-            );
-            jobs.refresh();
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! Owns the record's jobs in parsed form, and what this host knows of their progress.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
@@ -22,6 +23,8 @@ use crate::record::RecordStore;
 pub(super) const MAX_COPIES: usize = 64;
 /// The limit on jobs for which this host lists or reads files at once.
 const MAX_FED: usize = 64;
+/// The folder of the saved requests, in the data folder.
+const REQUESTS: &str = "reading";
 
 pub(crate) struct Jobs {
     pub(crate) cx: Arc<Context>,
@@ -47,10 +50,12 @@ pub(crate) struct Jobs {
     pub(super) fed: Arc<Semaphore>,
     /// The jobs whose source this process reads.
     pub(super) reading: Mutex<BTreeSet<u32>>,
+    /// The folder with the requests of those that can go on after a restart.
+    pub(super) requests: PathBuf,
 }
 
 impl Jobs {
-    pub(super) fn new(record: &Arc<RecordStore>) -> Self {
+    pub(super) fn new(record: &Arc<RecordStore>, data: &Path) -> Self {
         let cx = &record.cx;
         let notes = Notes::new(cx.node.clone(), cx.tasks.clone(), cx.stop.clone());
         notes.stand_in();
@@ -72,6 +77,7 @@ impl Jobs {
             copies: Semaphore::new(MAX_COPIES),
             fed: Arc::new(Semaphore::new(MAX_FED)),
             reading: Mutex::default(),
+            requests: data.join(REQUESTS),
         }
     }
 

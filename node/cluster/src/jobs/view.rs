@@ -32,6 +32,9 @@ pub struct JobView {
     pub pin: bool,
     /// Whether other clusters may have its files.
     pub export: bool,
+    /// For how long after a hub has accepted a token, that token gets this pin during an outage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_access_seconds: Option<u64>,
     /// Its images, files and folders.
     pub names: Vec<String>,
     /// The commit or digest of each model and image, once the source has been read.
@@ -149,6 +152,7 @@ impl JobView {
             pin: spec.is_pin,
             filters: printable(&spec.filters),
             export: spec.is_exported,
+            keep_access_seconds: spec.keep_access_seconds,
             names: spec.names.clone(),
             versions: versions_of(job),
             unconfirmed: feed.is_unconfirmed,

@@ -1,7 +1,9 @@
 //! What works while a source is down, and what must not.
 
+mod access;
 mod folders;
 mod gated;
+mod kept;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -235,6 +237,34 @@ fn a_content_proof_outlives_its_registry() {
     wait_until("the pulled image", || {
         second.pull(&pulled, &[]).is_ok_and(|it| it == layers[..1])
     });
+}
+
+#[test]
+fn a_pin_needs_no_header_with_the_digest() {
+    let cluster = Cluster::start(&[""; 2]);
+    let ([asking, other], registry) = (cluster.each(), &cluster.source.registry);
+    registry.hide_digests();
+    let [public, private] =
+        ["team/app:1", "team/secret:1"].map(|it| registry.push(it, &[it.as_bytes()]));
+    registry.make_private("team/secret", "me:pw");
+    fs::create_dir(asking.path(".docker")).unwrap();
+    let login = r#"{"auths": {"registry.test": {"auth": "bWU6cHc="}}}"#;
+    fs::write(asking.path(".docker/config.json"), login).unwrap();
+    let done = asking.run(&[
+        "pin",
+        "--hosts=all",
+        "--wait",
+        &public.by_tag,
+        &private.by_tag,
+    ]);
+    let said = &done.expect_success("pin").stderr;
+    assert!(
+        said.contains("secret:1 is not known") && !said.contains("app:1 is not"),
+        "{said}"
+    );
+    registry.fail_with(503);
+    assert_eq!(other.pull(&public.by_tag, &[]).unwrap(), [b"team/app:1"]);
+    assert_eq!(other.pull(&private.by_tag, &[]), Err(503));
 }
 
 #[test]

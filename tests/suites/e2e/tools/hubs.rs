@@ -3,8 +3,10 @@
 use dfnode_tests::cluster::{Cluster, Node};
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::Job;
+use dfnode_tests::sizes::skips_long_form;
 use dfnode_tests::stores::{Kind, SECRET, Store};
 use dfnode_tests::tools::{HUB, Nginx, Site, exec, expect_success, home, shell};
+use rustix::process::Signal;
 
 use super::{Digests, digests};
 
@@ -181,6 +183,72 @@ fn a_token_keeps_no_public_model_from_others() {
 #[test]
 fn public_models_outlast_the_hub_by_proxy() {
     only_public_models_outlast_the_hub(Route::Proxy, SECRET);
+}
+
+/// Pins a gated model, ends the hub, restarts the daemons and adds a host. `script` must put the file `weights` in `out`.
+fn a_pin_keeps_access_for(script: &str) {
+    let Some((site, _turn)) = super::site(2, &[]) else {
+        return;
+    };
+    let hub = Store::start(site.lab(), Kind::StandIn("hf"));
+    let flags = format!("--hub-upstream {HUB} --drain-timeout 0s");
+    let (nginx, mut cluster) = (
+        site.nginx(),
+        Cluster::prepare(site.lab(), &super::options(&flags, Vec::new())),
+    );
+    let model = commit_model(&hub, 1);
+    cluster.node_mut(0).start_and_wait();
+    let pin = format!(
+        "HF_ENDPOINT={HUB} HF_TOKEN={SECRET} dfnode pin hf://owner/gated-xet --hosts all --keep-access 1h --wait"
+    );
+    expect_success(
+        &cluster.nodes()[0],
+        &shell(&cluster.nodes()[0], "operator", &pin).run(),
+    );
+    drop(nginx);
+    let first = cluster.node_mut(0).process();
+    first.signal(Signal::TERM);
+    first.wait();
+    cluster.start_all();
+    let nodes = cluster.nodes();
+    nodes[1].wait_until_shown("jobs", r#""ready": 2"#);
+    for (node, route) in nodes.iter().zip([Route::Proxy, Route::Endpoint]) {
+        let done = route
+            .job(
+                node,
+                "owner",
+                &format!("export HF_TOKEN={SECRET}; {script}"),
+            )
+            .run();
+        expect_success(node, &done);
+        assert_eq!(
+            digests(&home(node, "owner").join("out"))["weights"],
+            model["weights"]
+        );
+    }
+    let strangers = r"for token in '' no-rights-secret; do
+        curl -sSL -o got -w '%{http_code}\n' ${token:+--oauth2-bearer $token} $HF_ENDPOINT/owner/gated-xet/resolve/main/weights
+    done";
+    let done = Route::Endpoint.job(&nodes[1], "stranger", strangers).run();
+    assert_eq!(done.stdout, "502\n502\n", "{done:#?}");
+}
+
+#[test]
+fn hf_downloads_a_gated_pin_in_an_outage() {
+    a_pin_keeps_access_for("hf download owner/gated-xet --local-dir out");
+}
+
+#[test]
+fn transformers_loads_a_gated_pin_in_an_outage() {
+    if skips_long_form() {
+        return;
+    }
+    // `from_pretrained` looks for optional files and gets its weights by this function, which needs no PyTorch.
+    a_pin_keeps_access_for(
+        r#"mkdir out; cp "$($TOOLS/data/bin/python -c "from transformers.utils import cached_file
+assert cached_file('owner/gated-xet', 'optional.json', _raise_exceptions_for_missing_entries=False) is None
+print(cached_file('owner/gated-xet', 'weights'))")" out/weights"#,
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dfnode_api::access::kept::Token;
 use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;
@@ -20,6 +21,10 @@ use crate::image::Part;
 use crate::resolve::{Contents, File, Source};
 
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
+const IN_DETAIL: Question = Question {
+    max_age: Duration::ZERO,
+    wants_details: true,
+};
 
 /// What `resolve` has found for one name of a job. It holds the credentials of the job's author.
 pub struct Subject {
@@ -34,6 +39,8 @@ pub struct Subject {
     sample: Option<Place>,
     /// What the hub has said of that file without a login. `None` is a refusal.
     shown: OnceLock<Option<hubs::File>>,
+    /// For how many seconds its pin keeps access, if the hub wants a token.
+    access_seconds: Option<u64>,
 }
 
 impl Subject {
@@ -60,7 +67,34 @@ impl Subject {
             noted: None,
             sample,
             shown: OnceLock::new(),
+            access_seconds: None,
         })
+    }
+
+    /// Makes its pin keep access for so many `seconds`.
+    ///
+    /// # Errors
+    /// With the reason, if that is impossible.
+    pub fn keep_access(&mut self, notes: &Notes, seconds: u64) -> Result<(), &'static str> {
+        if notes.node.settings().outage_pulls() == OutagePulls::Off {
+            return Err("outage-pulls is off on this host");
+        }
+        let token = self.sent.as_ref().and_then(Token::of);
+        token.ok_or("--keep-access needs a token, not a password")?;
+        let sample = self.sample.as_ref();
+        sample.ok_or("a hub may show all of its files to anybody, so none proves access")?;
+        self.access_seconds = Some(seconds);
+        Ok(())
+    }
+
+    /// The note that admits callers to a private repository.
+    async fn term(&self, notes: &Arc<Notes>) -> Option<Vec<JobNote>> {
+        let (seconds, sent) = (self.access_seconds?, self.sent.as_ref()?);
+        if self.shown.get()?.is_some() {
+            return None;
+        }
+        let sample = Repository::of(notes, self.sample.as_ref()?, sent.cacert.as_deref())?;
+        sample.term_for_job(sent, seconds).await
     }
 
     /// See [`File::has_exact_listing`].
@@ -106,11 +140,7 @@ impl Subject {
         if self.shown.get().is_none()
             && let Some(fetch) = anonymous(sent, sample)
         {
-            let question = Question {
-                max_age: Duration::ZERO,
-                wants_details: true,
-            };
-            let shown = match Box::pin(notes.node.describe(&fetch, sample, question)).await {
+            let shown = match Box::pin(notes.node.describe(&fetch, sample, IN_DETAIL)).await {
                 Err(SourceFailure::Refused { .. } | SourceFailure::NotFound) => None,
                 answer => Some(answer?),
             };
@@ -119,7 +149,8 @@ impl Subject {
         Ok(self.shown.get().cloned().flatten())
     }
 
-    /// The notes of a folder or a hub's file, whose author has asked for `named`. A private one has none.
+    /// The notes of a folder or a hub's file, whose author has asked for `named`. A private one has none, unless its pin
+    /// keeps access.
     async fn notes(&mut self, notes: &Arc<Notes>, named: &Fetch) -> Result<Vec<JobNote>, String> {
         let tree = self.tree.take();
         if tree.is_none() && matches!(self.source, Source::Listed(..)) {
@@ -141,10 +172,18 @@ impl Subject {
         let shown = with_retries(|_| self.ask_hub(notes, sent, sample)).await;
         let shown = shown.map_err(|error| error.to_string())?;
         let repository = |place: &Place| Repository::of(notes, place, sent.cacert.as_deref());
-        let Some((own, file)) = repository(&place).zip(shown) else {
-            return Ok(Vec::new());
+        let mut all = match (repository(&place), shown, self.access_seconds) {
+            (Some(own), Some(file), _) => own.for_job(file, tree).await.ok_or(UNFIT)?,
+            (Some(own), None, Some(seconds)) => {
+                let mut request = sent.clone();
+                request.url = sample.url()?;
+                let file = with_retries(|_| notes.node.describe(&request, sample, IN_DETAIL));
+                let file = Box::pin(file).await.map_err(|error| error.to_string())?;
+                let kept = Box::pin(own.for_keeping_job(seconds, file, tree)).await;
+                return Ok(kept.ok_or(UNFIT)?);
+            }
+            (None, ..) | (_, None, None) => return Ok(Vec::new()),
         };
-        let mut all = own.for_job(file, tree).await.ok_or(UNFIT)?;
         if let Some(Ok(mut short)) = Place::of(&named.url)
             && short.repository != place.repository
         {
@@ -185,11 +224,12 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<Jo
     all
 }
 
-/// The notes of the images, and those that say which listings are exact. All files have been read.
+/// The notes of the images, the terms of access, and the notes that say which listings are exact. All files have been read.
 #[dfnode_base::compiled_once]
-pub async fn of_read(notes: &Notes, subjects: &[Subject]) -> Vec<JobNote> {
+pub async fn of_read(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
     let mut all = Vec::new();
     for subject in subjects {
+        all.extend(Box::pin(subject.term(notes)).await.unwrap_or_default());
         if let (Some(sent), Some(version)) = (&subject.sent, &subject.noted) {
             let is_exact = subject.has_exact_listing();
             let found = folder::exactness_for_job(notes, sent, version, is_exact).await;

@@ -82,6 +82,7 @@ impl Notes {
             return Box::pin(folder::recall(self, request, selection, Reach::Wide)).await;
         };
         let repository = self.repository(request, &place)?;
+        let repository = repository.for_caller(request, None).await;
         if target.is_folder() {
             let (commit, tree, meaning) =
                 repository.recall_tree(Wanted::Selected(selection)).await?;

@@ -2,6 +2,7 @@
 //!
 //! A note says what a source gave to anybody, as a node itself has seen it. It counts until a refusal closes its
 //! repository or folder. A job carries the notes of its names in the cluster's record, so every host has them as its own.
+//! Only `repository/kept.rs` notes what needs a token.
 //!
 //! - `topic` reads and writes the notes of one registry, repository or folder. `long` divides long ones.
 //! - `claims` stores the numbered versions of tags, branches and folders, for the rule for names.

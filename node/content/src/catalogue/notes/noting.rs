@@ -12,7 +12,8 @@ pub(super) async fn note_file(
     request: Fetch,
     answer: Result<File, SourceFailure>,
 ) {
-    if answer.is_ok() {
+    if let Ok(file) = &answer {
+        repository.saw_acceptance(&request, &file.revision).await;
         repository.check_reopening(&request).await;
     }
     match answer {

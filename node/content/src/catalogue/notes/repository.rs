@@ -1,8 +1,10 @@
 //! The notes of a hub's repository.
 //!
-//! A response to a caller with a login is noted only after the hub has shown that it needs none.
+//! A response to a caller with a login is noted only after the hub has shown that it needs none. `kept` has the
+//! notes of the pins that keep access to a repository that does need one.
 
 mod branch;
+mod kept;
 mod stock;
 
 use std::sync::Arc;
@@ -410,11 +412,18 @@ impl Repository {
     pub async fn recall_file(&self, wanted: Wanted<'_>, reach: Reach) -> Option<Recalled> {
         let closure = self.topic.closure(CLOSED, reach).await;
         let (commit, meaning) = self.commit(wanted, closure, reach).await?;
-        let (file, is_held) = match self.file_at(&commit, closure, Reach::Here).await {
+        let (file, mut is_held) = match self.file_at(&commit, closure, Reach::Here).await {
             // A commit never changes, so members can add nothing.
             Some(found) if found.1 || is_hash(&commit) => found,
             Some(_) | None => self.file_at(&commit, closure, reach).await?,
         };
+        if self.topic.is_of_pins() && file.is_some() {
+            // The listing also has the files that the pin's filters have left out.
+            is_held = Box::pin(self.is_pinned(&commit)).await;
+            if !is_held {
+                return None;
+            }
+        }
         // A member wrote this.
         let is_sound =
             |file: &File| file.revision == commit && file.digest.as_deref().is_some_and(is_hash);

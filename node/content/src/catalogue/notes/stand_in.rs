@@ -1,5 +1,6 @@
 //! Asks hubs and folders, notes what they say, and lets the notes answer while they are down.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -184,7 +185,7 @@ impl Notes {
             return Ok(asking.await);
         };
         let recall = |allowed: Allowed, lapse: Option<Lapse>| {
-            Box::pin(recall_file(&repository, allowed, lapse))
+            Box::pin(recall_file(&repository, request, allowed, lapse))
         };
         let answer = self
             .ask_or_recall(
@@ -195,6 +196,13 @@ impl Notes {
                 |lapse| recall(allowed.after(lapse, request), lapse),
             )
             .await?;
+        if let Err(failure) = &answer
+            && hear(&repository, request, failure).await
+            && !request.is_background()
+            && let Some(recalled) = recall(Allowed::All, None).await
+        {
+            return Err(recalled);
+        }
         // Clients look for many absent files, so members are not asked about each.
         if answer == Err(SourceFailure::NotFound)
             && !request.is_background()
@@ -221,9 +229,13 @@ impl Notes {
         attempt: Attempt<'_>,
     ) -> Result<Page, SourceFailure> {
         let (request, place, read) = (attempt.request, &repository.place, probe(attempt.request));
-        let recall = |allowed: Allowed| {
+        let recall = |allowed: Allowed, lapse: Option<Lapse>| {
             let repository = &repository;
             Box::pin(async move {
+                if allowed == Allowed::None {
+                    return None;
+                }
+                let repository = repository.for_caller(request, lapse).await;
                 let all = Selection::default();
                 let (commit, tree, _) = repository.recall_tree(Wanted::Selected(&all)).await?;
                 if !allowed.takes(repository.is_in_job(&commit).await) {
@@ -240,7 +252,7 @@ impl Notes {
                 asking,
                 self.lapse(request, HUB_WAIT),
                 is_down,
-                |lapse| recall(allowed.after(lapse, request)),
+                |lapse| recall(allowed.after(lapse, request), lapse),
             )
             .await
         {
@@ -249,7 +261,8 @@ impl Notes {
         };
         match &answer {
             Err(SourceFailure::NotFound) => {
-                if let Some(page) = recall(Allowed::All).await
+                // This also ends the kept access of a token to which the hub denies the repository.
+                if let Some(page) = recall(Allowed::All, None).await
                     && self.is_hub_replaced(request, place).await
                 {
                     return Ok(page);
@@ -258,6 +271,7 @@ impl Notes {
             Err(SourceFailure::Refused { .. }) if is_bare(request) && place.path.is_empty() => {
                 repository.close().await;
             }
+            Err(SourceFailure::Refused { .. }) => repository.saw_refusal(request).await,
             Ok(page) if is_ordinary(request) && repository.takes_notes() => {
                 let commit = page.commit.as_ref().unwrap_or(&place.revision).clone();
                 if let Some(tree) = Tree::of_page(page) {
@@ -380,12 +394,25 @@ impl Notes {
     }
 }
 
+/// Ends the kept access of a token that the hub has refused. Returns whether a 404 has turned out to be an outage.
+async fn hear(repository: &Repository, request: &Fetch, failure: &SourceFailure) -> bool {
+    if matches!(failure, SourceFailure::Refused { .. }) {
+        repository.saw_refusal(request).await;
+    }
+    *failure == SourceFailure::NotFound && repository.saw_absence(request).await
+}
+
 /// What the notes say of a file, if they may answer for the hub.
 async fn recall_file(
     repository: &Repository,
+    request: &Fetch,
     allowed: Allowed,
     lapse: Option<Lapse>,
 ) -> Option<Recalled> {
+    if allowed == Allowed::None {
+        return None;
+    }
+    let repository = repository.for_caller(request, lapse).await;
     if allowed != Allowed::All {
         let here = repository
             .recall_file(Wanted::Unstated, Reach::Here)
@@ -448,6 +475,20 @@ impl StandIn for Notes {
             {
                 Ok(answer) => Ok((answer?, Witness::Hub)),
                 Err(noted) => Ok((noted.file.ok_or(SourceFailure::NotFound)?, Witness::Notes)),
+            }
+        })
+    }
+
+    fn saw_failure<'a>(
+        self: Arc<Self>,
+        request: &'a Fetch,
+        failure: &'a SourceFailure,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        Box::pin(async move {
+            if let Some(Ok(place)) = Place::of(&request.url)
+                && let Some(repository) = self.repository(request, &place)
+            {
+                hear(&repository, request, failure).await;
             }
         })
     }

@@ -46,6 +46,8 @@ pub struct Notes {
     pub(super) full_names: Recent<Key, Option<String>>,
     /// The repositories at which a caller has used up its retries.
     pub(super) down: Recent<Key>,
+    /// The tokens whose acceptance this host has lately noted.
+    pub(super) renewed: Recent<Key>,
     /// The last listings, by the text of their first note.
     trees: Mutex<VecDeque<(String, Arc<Tree>)>>,
     waiting: Arc<Semaphore>,
@@ -63,6 +65,7 @@ impl Notes {
             written: Recent::new(RENEWAL),
             full_names: Recent::new(LATELY),
             down: Recent::new(LATELY),
+            renewed: Recent::new(LATELY),
             trees: Mutex::default(),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
             tasks,

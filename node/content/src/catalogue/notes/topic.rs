@@ -33,6 +33,8 @@ pub(super) fn key_of(names: impl Debug) -> Key {
 pub(crate) struct Topic {
     pub(super) node: Handle,
     pub(super) url: Url,
+    /// See [`Self::of_pins`]. It is empty for the public notes.
+    times: Vec<u64>,
 }
 
 /// How long ago a source last refused a caller without a login, if ever.
@@ -51,19 +53,57 @@ impl Topic {
     pub(crate) fn of(node: &Handle, url: Url) -> Option<Self> {
         let is_on = node.settings().outage_pulls() != OutagePulls::Off;
         let node = node.clone();
-        is_on.then_some(Self { node, url })
+        is_on.then_some(Self {
+            node,
+            url,
+            times: Vec::new(),
+        })
+    }
+
+    /// The notes that current pins carry, if they keep access for one of these `times` in seconds. Their names begin with
+    /// that time, so no search for public notes finds them, in any release. A job writes under the first.
+    pub(super) fn of_pins(&self, times: Vec<u64>) -> Self {
+        Self {
+            times,
+            ..self.clone()
+        }
+    }
+
+    /// Whether these are the notes [of pins](Self::of_pins).
+    pub(super) const fn is_of_pins(&self) -> bool {
+        !self.times.is_empty()
     }
 
     /// The notes of one name.
     pub(crate) async fn find(&self, name: &str, reach: Reach) -> Found {
         let names = [name.to_owned()];
-        let mut found = Box::pin(self.node.find_notes(&self.url, &names, reach)).await;
+        let mut found = self.find_all(&names, reach).await;
         found.pop().unwrap_or_default()
     }
 
     /// The notes of each name.
     pub(super) async fn find_all(&self, names: &[String], reach: Reach) -> Vec<Found> {
+        if self.is_of_pins() {
+            return Box::pin(self.find_of_pins(names)).await;
+        }
         Box::pin(self.node.find_notes(&self.url, names, reach)).await
+    }
+
+    async fn find_of_pins(&self, names: &[String]) -> Vec<Found> {
+        let mut all = vec![Found::default(); names.len()];
+        for time in &self.times {
+            let names: Vec<_> = names.iter().map(|it| name_of_pin(*time, it)).collect();
+            let of_time = self.node.find_notes(&self.url, &names, Reach::Here).await;
+            for (found, of_time) in all.iter_mut().zip(of_time) {
+                for note in of_time.of_pins {
+                    found.add(note.clone());
+                    found.of_pins.push(note);
+                }
+                found.own.clone_from(&found.youngest);
+                found.of_job.clone_from(&found.youngest);
+            }
+        }
+        all
     }
 
     /// See [`dfnode_node::hooks::Hooks::find_files`].
@@ -115,7 +155,7 @@ impl Topic {
         }
         let names = long::part_names(&first.text)?;
         let join = async |reach| -> Option<String> {
-            let parts = Box::pin(self.node.find_notes(&self.url, &names, reach)).await;
+            let parts = self.find_all(&names, reach).await;
             parts
                 .into_iter()
                 .map(|it| Some(it.youngest?.text))
@@ -163,9 +203,18 @@ impl Topic {
     /// Gives texts the form in which a job carries them. Returns `None` if one is too long.
     pub(crate) async fn for_job(&self, texts: Vec<(String, String)>) -> Option<Vec<JobNote>> {
         let notes = texts.into_iter().map(|text| notes_of(text, MAX_JOB_PARTS));
-        let notes = notes.collect::<Option<Vec<_>>>()?.concat();
+        let mut notes = notes.collect::<Option<Vec<_>>>()?.concat();
+        if let Some(time) = self.times.first() {
+            for (name, _) in &mut notes {
+                *name = name_of_pin(*time, name);
+            }
+        }
         Some(self.node.hooks().for_job(&self.url, notes).await)
     }
+}
+
+fn name_of_pin(time: u64, name: &str) -> String {
+    format!("kept {time} {name}")
 }
 
 fn notes_of((name, text): (String, String), max_parts: usize) -> Option<Vec<(String, Note)>> {

@@ -255,7 +255,7 @@ fn wishes_need_no_hook_and_restart_no_node() {
     values["cluster"] = json!({
         "pins": [
             {"name": "r.example/a:1", "labels": {"node-role.kubernetes.io/gpu": ""}, "platforms": ["all"], "zone": "a"},
-            {"name": "hf://a/b", "revision": "v1", "include": ["*.json"], "exclude": ["a*"], "hosts": 2, "everyZone": true},
+            {"name": "hf://a/b", "revision": "v1", "include": ["*.json"], "exclude": ["a*"], "hosts": 2, "everyZone": true, "keepAccess": "7d"},
             {"name": "s3://b/c", "endpoint": "https://s3.example", "region": "r", "anonymous": true, "recursive": true, "export": true},
         ],
         "blocks": [{"name": "r.example/a:0", "reason": "it's \"bad\": $(A) # <&>"}],

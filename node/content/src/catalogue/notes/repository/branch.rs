@@ -119,7 +119,7 @@ impl Repository {
             known = self.known(search.closure, search.reach).await;
         }
         let mut meaning = Box::pin(self.choose(&counting(&known), wanted, search)).await?;
-        meaning.may_be_outdated |= !self.takes_notes();
+        meaning.may_be_outdated |= !self.takes_notes() || self.topic.is_of_pins();
         Some(meaning)
     }
 

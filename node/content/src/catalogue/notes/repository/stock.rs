@@ -111,7 +111,7 @@ impl Repository {
     }
 
     /// Whether a pin has the file at the place.
-    async fn is_pinned(&self, commit: &str) -> bool {
+    pub(super) async fn is_pinned(&self, commit: &str) -> bool {
         let folders: Vec<_> = folders_of(&self.place.path).collect();
         for (folder, rest) in folders {
             let name = format!("{FILES} {commit} {folder}");
