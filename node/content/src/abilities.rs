@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use dfnode_base::ambient;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, FlockOperation, Mode, OFlags, flock, linkat, open};
+use rustix::io::Errno;
 
 /// A time that every file system can hold, with nanoseconds that only a fine one keeps.
 const ODD_TIME: Duration = Duration::new(1_700_000_000, 123_456_789);
@@ -85,10 +86,26 @@ impl Abilities {
 
 /// Some file systems refuse every lock, and others grant every one.
 fn honours_locks(path: &Path) -> bool {
-    let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let files = [(); 2].map(|()| open(path, flags, Mode::empty()));
-    let lock = |file| flock(file, FlockOperation::NonBlockingLockExclusive).is_ok();
-    matches!(&files, [Ok(first), Ok(second)] if lock(first) && !lock(second))
+    let tries = [(); 2].map(|()| open_and_lock(path));
+    matches!(tries, [Ok((_, Ok(()))), Ok((_, Err(_)))])
+}
+
+/// Opens the file at `path`, and tries to lock it. It is opened for writing only if the lock needs that, as on NFS,
+/// because a mounted bucket creates a removed file again when its last writer closes it.
+///
+/// # Errors
+/// If it cannot be opened.
+pub fn open_and_lock(path: &Path) -> io::Result<(File, Result<(), Errno>)> {
+    let attempt = |flags: OFlags| -> io::Result<(File, Result<(), Errno>)> {
+        let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = File::from(open(path, flags, Mode::empty())?);
+        let locked = flock(&file, FlockOperation::NonBlockingLockExclusive);
+        Ok((file, locked))
+    };
+    match attempt(OFlags::RDONLY)? {
+        (_, Err(Errno::BADF)) => attempt(OFlags::RDWR),
+        tried => Ok(tried),
+    }
 }
 
 /// File systems refuse with many different codes. Only these say nothing about an ability.

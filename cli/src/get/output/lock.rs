@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use dfnode_content::abilities::Abilities;
+use dfnode_content::abilities::{Abilities, open_and_lock};
 use dfnode_content::replaced;
 use dfnode_content::stamp::Mark;
 use dfnode_gossip::Now;
@@ -127,43 +127,39 @@ impl Waiter {
 
     /// Returns whether the other writer's file is gone, or `None` if that file is no reason to wait.
     fn remove_if_dead(&mut self, can: Abilities) -> Option<bool> {
-        let path = self.path();
-        let open = |flags| {
-            let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-            open(&path, flags, Mode::empty()).map(File::from)
+        // Opening also refreshes the time that a network file system has cached.
+        let Ok((file, locked)) = open_and_lock(&self.path()) else {
+            return self.judge(None);
         };
-        // NFS locks only a file that is open for writing. Opening also refreshes the cached time.
-        self.watched = open(OFlags::RDWR).ok();
+        let outcome = if can.locks && locked == Err(Errno::WOULDBLOCK) {
+            // A network file system may have forgotten a file that has just been removed.
+            let is_planted = |it: Metadata| !replaced::is_of_a_writer(&self.path(), &it);
+            (!file.metadata().is_ok_and(is_planted)).then_some(false)
+        } else {
+            self.judge(Some(&file).filter(|_| can.locks))
+        };
+        let _ = flock(&file, FlockOperation::Unlock);
+        self.watched = Some(file);
+        outcome
+    }
+
+    /// The same if no lock shows a writer. `locked` is the writer's file, if this process has locked it.
+    fn judge(&mut self, locked: Option<&File>) -> Option<bool> {
+        let path = self.path();
         let Ok(found) = fs::symlink_metadata(&path) else {
             return Some(true);
         };
         if !found.is_file() || !replaced::is_of_a_writer(&path, &found) {
             return None;
         }
-        let is_silent = self.is_silent(&found);
-        let Some(file) = self.watched.as_ref().filter(|_| can.locks) else {
-            return if is_silent {
-                self.remove()
-            } else {
-                Some(false)
-            };
-        };
-        if flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
-            return Some(false);
+        let mut is_dead = self.is_silent(&found);
+        if let Some(file) = locked {
+            let mut kernel = [0; 32];
+            is_dead |= file.read_exact_at(&mut kernel, 0).is_ok() && kernel == *KERNEL;
+            // The writer may have finished meanwhile, and another may have begun.
+            is_dead &= file.metadata().is_ok_and(|it| it.ino() == found.ino());
         }
-        let mut kernel = [0; 32];
-        // Some mounted buckets cannot read a file that is open for writing.
-        let read = open(OFlags::RDONLY).map(|it| it.read_exact_at(&mut kernel, 0));
-        let is_dead = is_silent || matches!(read, Ok(Ok(()))) && kernel == *KERNEL;
-        // The writer may have finished meanwhile, and another may have begun.
-        let inodes = [file.metadata(), fs::symlink_metadata(&path)].map(|it| Some(it.ok()?.ino()));
-        let outcome = if is_dead && inodes == [Some(found.ino()); 2] {
-            self.remove()
-        } else {
-            Some(false)
-        };
-        let _ = flock(file, FlockOperation::Unlock);
-        outcome
+        if is_dead { self.remove() } else { Some(false) }
     }
 
     fn is_silent(&mut self, found: &Metadata) -> bool {
