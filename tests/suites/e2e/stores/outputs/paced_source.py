@@ -6,6 +6,7 @@ import json
 import multiprocessing
 import random
 import re
+import socket
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, unquote, urlsplit
@@ -58,6 +59,8 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
     def handle(self) -> None:
+        # Otherwise a response that nobody reads fits into the kernel's buffers, and seems complete.
+        self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, CHUNK)
         try:
             super().handle()
         except OSError:
