@@ -1,7 +1,8 @@
 //! Measures reads from a store that limits each connection, compared with aria2 and s5cmd.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use dfnode_node::limits::ByteSize;
 use dfnode_tests::cluster::Cluster;
@@ -50,6 +51,20 @@ impl Confinement {
     }
 }
 
+/// Moves a process of the lab into `group`. Its host has a `/sys` of its own, in which it must be able to read its limit.
+fn confine(pid: &str, group: &Path) {
+    fs::write(group.join("cgroup.procs"), pid).unwrap();
+    let mount = if group.starts_with("/sys/fs/cgroup/memory") {
+        "mount -t tmpfs none $0; mkdir $0/memory; mount -t cgroup -o memory none $0/memory"
+    } else {
+        "mount -t cgroup2 none $0"
+    };
+    let script = format!("if [ -z \"$(ls $0)\" ]; then {mount}; fi");
+    let mut shell = Command::new("nsenter");
+    shell.args(["-m", "-t", pid, "sh", "-ec", &script, "/sys/fs/cgroup"]);
+    assert!(shell.status().unwrap().success());
+}
+
 impl Drop for Confinement {
     fn drop(&mut self) {
         drop(fs::remove_dir(&self.0));
@@ -68,7 +83,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     let (store, mut cluster) = (Store::start(&lab, Kind::PacedS3), Cluster::start(&lab));
     if let Some(Confinement(group)) = &confinement {
         let daemon = cluster.node_mut(0).process().pid().as_raw_nonzero();
-        fs::write(group.join("cgroup.procs"), daemon.to_string()).unwrap();
+        confine(&daemon.to_string(), group);
     }
     let node = &cluster.nodes()[0];
     store.put(&[("file", &noise(0, length(plan.file)))]);
