@@ -15,6 +15,7 @@ mod meeting;
 mod name;
 mod netrc;
 mod node;
+mod offer;
 pub(crate) mod opener;
 mod output;
 mod plan;

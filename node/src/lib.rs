@@ -1,5 +1,6 @@
 //! The node: runs the gossip and tracker state machines with sockets, disk, clock and keys.
 
+mod adoption;
 pub mod checkup;
 pub mod config;
 pub mod control;

@@ -192,6 +192,7 @@ impl Node {
         let ops = Arc::new(Operations {
             layers,
             offering: tokio::sync::Mutex::default(),
+            output_offers: crate::adoption::OutputOffers::new(context.about.role),
             table: ops::Table::default(),
             commands,
             checker: Checker::new(&config, settings.subscribe()),
@@ -354,6 +355,9 @@ impl Resources {
         let sign = |bytes: &[u8]| identity.sign(bytes);
         store.adopt_previous(&mut stored, |task| previous_id(me, task), me, sign);
         store.begin_evicting();
+        if config.role == Role::Embedded {
+            store.write_once();
+        }
         let path = config.data.join(GENERATION_FILE);
         let generation = next_generation(&path).map_err(unusable(path))?;
         let source = Source::with_routes(&config.source, &options.routes)?;

@@ -50,6 +50,8 @@ pub(super) async fn fetch<'a>(
 ) -> (&'a Path, Report, Result<Exit, Failure>) {
     let (listed, request) = Listed::new(plan, item);
     let mut session = Session::new(shared, plan.bound(item, request), path, progress);
+    session.listed_digest = item.entry.tag.clone().filter(|_| item.is_pinned);
+    session.report.unconfirmed = plan.unconfirmed.contains(&item.base);
     let destination = destination_of(path, item);
     let outcome = if keeps_files && path.is_file() {
         Err(anyhow!("it exists; use --overwrite to replace it").into())

@@ -248,6 +248,14 @@ impl NodeFinder {
         reply.ok_or_else(|| GetError::Cancelled.into())
     }
 
+    /// Whether a node runs, or the command line asks for one that joins other hosts.
+    pub(super) async fn has_node(&self) -> bool {
+        self.embedded.is_some()
+            || self.running.is_some()
+            || cluster_flags(&self.args).is_some()
+            || matches!(self.connect().await, Ok(Ok(_)))
+    }
+
     /// Sends `errand` to the node at `data_dir`.
     ///
     /// If another user may have planted the socket, a request with credentials is refused: naming a folder implies

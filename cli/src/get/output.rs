@@ -7,6 +7,7 @@ mod basics;
 mod copy;
 mod draft;
 mod hidden;
+mod leftover;
 mod lock;
 mod pipe_reader;
 mod stream;
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use basics::QUICK_BYTES;
 pub(super) use basics::folder_of;
 use draft::Draft;
+use leftover::Leftover;
 pub(super) use lock::{Lock, Turn, Waiter};
 pub(super) use pipe_reader::PipeReader;
 use stream::{Stream, StreamError};
@@ -65,6 +67,8 @@ pub(super) struct Output {
     sink: Sink,
     /// The stamp for a regular file. Set it before [`Self::start`].
     pub(super) stamp: Option<Stamp>,
+    /// The verified draft in which the next start goes on.
+    leftover: Option<Leftover>,
     /// Keeps `path` valid. It comes after `sink`, whose draft uses that path when it is dropped.
     _held: Option<HeldPath>,
 }
@@ -129,6 +133,7 @@ impl Output {
             part: (first, end),
             sink,
             stamp: None,
+            leftover: None,
             _held: None,
         };
         output.check_folder()?;
@@ -154,6 +159,7 @@ impl Output {
             part: part_of(range),
             sink: Sink::File(None),
             stamp: None,
+            leftover: None,
             _held: Some(held),
         })
     }
@@ -182,6 +188,7 @@ impl Output {
             part: (0, u64::MAX),
             sink: Sink::Pack(Box::new(unpacker), None),
             stamp: None,
+            leftover: None,
             _held: None,
         }
     }
@@ -189,8 +196,13 @@ impl Output {
     /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
         let outcome = match &mut self.sink {
-            Sink::File(draft) => Draft::new(&self.path, started, self.part, self.stamp)
-                .map(|made| *draft = Some(made)),
+            Sink::File(draft) => Draft::new(
+                &self.path,
+                started,
+                (self.part, self.stamp),
+                self.leftover.take(),
+            )
+            .map(|made| *draft = Some(made)),
             Sink::Stream(stream) => {
                 if !stream.start(started) {
                     return Err(OutputError::Changed);
@@ -212,6 +224,22 @@ impl Output {
             Sink::File(draft) => draft.as_mut(),
             Sink::Stream(_) | Sink::Pack(..) => None,
         }
+    }
+
+    /// Takes the draft that the node has written in an earlier attempt, if it has a name.
+    pub(super) fn take_leftover(&mut self) -> Option<Leftover> {
+        let Sink::File(draft) = &mut self.sink else {
+            return None;
+        };
+        let begun = draft.take_if(|it| it.is_lasting());
+        begun
+            .and_then(Draft::into_leftover)
+            .or_else(|| self.leftover.take())
+    }
+
+    /// Has the next start go on in `leftover`.
+    pub(super) fn resume_in(&mut self, leftover: Leftover) {
+        self.leftover = Some(leftover);
     }
 
     /// Whether writing up to byte `end` should run on a blocking thread.

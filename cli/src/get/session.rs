@@ -1,6 +1,7 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
 mod checks;
+mod resume;
 mod small_files;
 mod turn;
 
@@ -46,6 +47,8 @@ pub(super) struct Session<'a> {
     pub(super) sums: Option<SumsPlace>,
     /// The expected digest. This process checks it unless `request` names it.
     pub(super) checksum: Option<Checksum>,
+    /// The digest that a hub lists, in hexadecimal.
+    pub(super) listed_digest: Option<String>,
     pub(super) keep: Option<Keep>,
     output: Option<Output>,
     /// It comes after `output`, so that a draft is removed before the next writer begins.
@@ -85,6 +88,7 @@ impl<'a> Session<'a> {
             request,
             sums: None,
             checksum: None,
+            listed_digest: None,
             keep: None,
             output: None,
             lock: None,
@@ -149,6 +153,7 @@ impl<'a> Session<'a> {
                 request.range = Some((0, Some(0)));
             }
             let opened = self.open(request).await?;
+            self.prepare_resuming(&opened.request).await?;
             let download = self.unless_stopped_begin(&opened.request).await?;
             match self.follow(download, &mut retries).await {
                 Ok(()) => return Ok(Exit::Ok),
@@ -342,6 +347,8 @@ impl<'a> Session<'a> {
                 Some(Err(error)) => return Err(error.into()),
             }
         }
+        // The node takes no file for a task that has callers.
+        drop(download);
         if let Some(path) = self.keep.as_ref().map(|it| it.destination.path.clone()) {
             self.found_right(&path, length).await;
         }
@@ -352,6 +359,15 @@ impl<'a> Session<'a> {
         self.reached = self.reached.max(progress.done_bytes);
         self.report.progress(&progress);
         self.progress.show(&progress);
+        // Only the next owner of the lock would remove a draft that has a name.
+        if let Some(draft) = self
+            .lock
+            .as_ref()
+            .and(self.output.as_mut())
+            .and_then(Output::draft)
+        {
+            draft.make_lasting();
+        }
         let readable = progress.contiguous;
         self.write(readable, move |output| output.advance(&progress))
             .await

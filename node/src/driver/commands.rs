@@ -9,7 +9,7 @@ use dfnode_api::get::{
 use dfnode_api::names::Confidential;
 use dfnode_api::principal::Principal;
 use dfnode_gossip::{EventKind, Member, Now, PeerId, PublishError, Subject};
-use dfnode_store::outside::{HashedFile, OfferError};
+use dfnode_store::outside::{HashedFile, OfferError, Refusal};
 use dfnode_store::version_id;
 use dfnode_tracker::{Detour, TaskId, VersionId};
 use dfnode_transport::Transport;
@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use super::views::Views;
 use super::{DownloadJob, Driver, compat};
 use crate::Warning;
+use crate::adoption::Adoption;
 use crate::checkup::ClusterView;
 use crate::replica::Replica;
 use crate::sparse::Supply;
@@ -74,6 +75,8 @@ pub(crate) enum Command {
     MaySee(Principal, Vec<TaskId>, oneshot::Sender<bool>),
     /// Make a file of this host a task.
     Offer(Box<HashedFile>, oneshot::Sender<Result<(), OfferError>>),
+    /// Make a caller's verified file the content of its task.
+    Adopt(Box<Adoption>, oneshot::Sender<Result<(), Refusal>>),
     /// Apply the live settings.
     SettingsChanged,
     /// Forget a task.
@@ -134,6 +137,9 @@ impl Driver {
             }
             Command::Offer(file, reply) => {
                 drop(reply.send(self.tasks.offer(now, &mut self.machines, *file)));
+            }
+            Command::Adopt(file, reply) => {
+                let _ = reply.send(self.tasks.adopt(now, &mut self.machines, *file));
             }
             Command::OfferVersion(task, version, reply) => {
                 let _ =

@@ -121,13 +121,9 @@ impl DriverContext {
         self.news.names.host(peer)
     }
 
-    /// Whether the node writes a caller's output. An embedded node's next process could not resume from a nameless draft,
-    /// so it does that only for a file that lacks room in the cache, and only if it has or expects peers.
-    pub(super) fn writes_output(&self, lacks_room: bool) -> bool {
-        let settings = self.settings.borrow();
-        let is_in_cluster = || self.joined.is_cancelled() || !settings.join().is_empty();
-        settings.writes_outputs()
-            && (self.about.role == Role::Daemon || (lacks_room && is_in_cluster()))
+    /// Whether the node writes a caller's output.
+    pub(super) fn writes_output(&self) -> bool {
+        self.settings.borrow().writes_outputs()
     }
 
     /// Counts a download that goes past the cluster.

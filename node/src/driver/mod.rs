@@ -47,7 +47,7 @@ use tokio::time::sleep_until;
 
 pub(crate) use self::activity::Activity;
 use self::callers::Callers;
-pub(crate) use self::callers::DownloadJob;
+pub(crate) use self::callers::{DownloadJob, has_host};
 pub(crate) use self::commands::Command;
 use self::context::{Context, Machines};
 pub(crate) use self::context::{DriverContext, Limits, NodeInfo};

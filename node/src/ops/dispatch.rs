@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::operation::{OpError, Operation};
 use super::table::Table;
 use crate::Warning;
+use crate::adoption::OutputOffers;
 use crate::checkup::Checker;
 use crate::driver::{Command, Stats};
 use crate::here::HostLocal;
@@ -33,6 +34,7 @@ type Warnings = Box<dyn Fn(Principal) -> Vec<Warning> + Send + Sync>;
 pub(crate) struct Operations {
     /// Held while a shared file becomes a task, so that an equal file joins it and does not replace it.
     pub(crate) offering: tokio::sync::Mutex<()>,
+    pub(crate) output_offers: OutputOffers,
     pub(crate) table: Table,
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) checker: Checker,

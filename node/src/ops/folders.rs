@@ -36,7 +36,7 @@ pub struct Inspect {
     pub request: Fetch,
 }
 
-fn uid_of(who: Principal) -> u32 {
+pub(super) fn uid_of(who: Principal) -> u32 {
     if let Principal::Owner(caller) | Principal::User(caller) = who {
         caller.uid
     } else {

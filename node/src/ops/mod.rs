@@ -12,6 +12,7 @@ mod layers;
 mod local;
 mod notes;
 mod operation;
+mod outputs;
 mod ranges;
 mod reasons;
 mod removal;
@@ -46,6 +47,8 @@ pub use self::notes::Sought;
 use self::notes::{FindFiles, FindNotes, KeepNotes, SentNote};
 pub(crate) use self::notes::{Silent, Topic};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
+#[doc(hidden)]
+pub use self::outputs::OfferOutput;
 use self::ranges::FindRanges;
 #[doc(hidden)]
 pub use self::reasons::{ShowReason, ShowUpstreamHub};
@@ -84,6 +87,7 @@ crate::operations! {
         "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
         "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
         "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
+        "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
         "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    reasons::upstream_hub;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
@@ -173,6 +177,7 @@ mod tests {
                     "list-folder",
                     "recall",
                     "inspect",
+                    "offer-output",
                     "reason",
                     "upstream-hub",
                     "layers"

@@ -20,6 +20,7 @@ mod holds;
 mod keeping;
 mod mixed;
 mod names;
+mod offers;
 mod outages;
 mod pins;
 mod preheat;

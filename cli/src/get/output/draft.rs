@@ -5,9 +5,12 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use dfnode_content::abilities::{Abilities, create_nameless, give_name};
 use dfnode_content::stamp::Stamp;
+use dfnode_gossip::Now;
+use dfnode_node::ambient::Clock;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::{CacheFile, Started};
 use dfnode_store::outside::fill_holes;
@@ -18,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::basics::{QUICK_BYTES, folder_of};
 use super::copy::copy;
 use super::hidden::{self, HiddenName};
+use super::leftover::Leftover;
 use super::pipe_reader::{PipeReader, ended_early};
 use super::replaced;
 use super::writeback::Writeback;
@@ -27,6 +31,10 @@ const WORTH_RESERVING_BYTES: u64 = 1024 * 1024;
 
 /// A smaller file is synced quickly enough at its end.
 const WORTH_WRITEBACK_BYTES: u64 = 32 * 1024 * 1024;
+
+/// A draft that the node writes gets a hidden name after this long. A node of release 0.4.0 or older must have seen it
+/// without one.
+const NAMELESS_TIME: Duration = Duration::from_millis(200);
 
 /// The range that covers the whole content.
 const ALL: (u64, u64) = (0, u64::MAX);
@@ -60,6 +68,10 @@ pub(in crate::get) struct Draft {
     is_first: bool,
     /// It is put on the file before that gets its name.
     stamp: Option<Stamp>,
+    /// When it was offered to the node.
+    offered: Option<Now>,
+    /// Whether it began with the bytes of an earlier download.
+    is_resumed: bool,
 }
 
 /// Where a draft is stored.
@@ -81,8 +93,8 @@ impl Draft {
     pub(super) fn new(
         path: &Path,
         started: &Started,
-        part: (u64, u64),
-        stamp: Option<Stamp>,
+        (part, stamp): ((u64, u64), Option<Stamp>),
+        leftover: Option<Leftover>,
     ) -> io::Result<Self> {
         let (can, is_pipe) = (Abilities::of(folder_of(path)), started.file.is_pipe());
         let mut old = fs::symlink_metadata(path).ok();
@@ -104,7 +116,16 @@ impl Draft {
             abilities: can,
             is_first: old.is_none(),
             stamp,
+            offered: None,
+            is_resumed: false,
         };
+        if let Some(Leftover { file, name }) = leftover.filter(|it| it.suits(started))
+            && replaced::copy_permissions(&file, path).is_ok()
+        {
+            let mut draft = begin((file, DraftLocation::Beside(name)));
+            draft.is_resumed = true;
+            return Ok(draft);
+        }
         let over = || begin((open_old(path)?, DraftLocation::Old)).prepare_old();
         // A pipe cannot be read again later, so its bytes wait in a nameless file if there is one.
         if old.is_some() && !(can.renames || can.nameless_files && is_pipe) {
@@ -156,8 +177,37 @@ impl Draft {
 
     /// Returns the file if the node may write it. Copying then pauses until [`Self::set_placed`].
     pub(in crate::get) fn offer(&mut self) -> Option<&File> {
-        let is_fit = matches!(self.location, DraftLocation::Nameless) && !self.is_deferred;
-        self.placed.take_if(|_| is_fit).map(|_| &self.file)
+        let is_new = matches!(self.location, DraftLocation::Nameless) && !self.is_deferred;
+        self.placed.take_if(|_| is_new || self.is_resumed)?;
+        self.offered = Some(Clock::now());
+        Some(&self.file)
+    }
+
+    /// Gives a draft that the node is writing a hidden name, so that it outlasts a crash. The cache has no copy of it.
+    pub(in crate::get) fn make_lasting(&mut self) {
+        let is_due = |since| Clock::now().saturating_since(since) >= NAMELESS_TIME;
+        if matches!(self.location, DraftLocation::Nameless)
+            && (self.placed.is_none() && self.abilities.renames)
+            && self.offered.is_some_and(is_due)
+            && let Ok(name) = hidden::name(&self.file, &self.path)
+        {
+            self.location = DraftLocation::Beside(name);
+        }
+    }
+
+    /// Whether it has a name, and may have bytes that only the node knows of.
+    pub(super) const fn is_lasting(&self) -> bool {
+        self.offered.is_some() && matches!(self.location, DraftLocation::Beside(_))
+    }
+
+    pub(super) fn into_leftover(self) -> Option<Leftover> {
+        let DraftLocation::Beside(name) = self.location else {
+            return None;
+        };
+        Some(Leftover {
+            file: self.file,
+            name,
+        })
     }
 
     /// Resumes copying, except for the ranges that the node has written.
@@ -233,8 +283,8 @@ impl Draft {
             // Another command has written the same file meanwhile.
             return Ok(());
         }
-        if replaces {
-            // Otherwise a power failure could replace a complete old file with a truncated one.
+        if replaces || self.is_resumed {
+            // Otherwise a power failure could replace a complete old file with a truncated one, or bring back a gap.
             self.file.sync_data()?;
         } else if is_placed {
             fill_holes(&self.file)?;

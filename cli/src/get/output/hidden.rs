@@ -11,6 +11,7 @@ use dfnode_content::replaced;
 use dfnode_node::ambient;
 
 use super::basics::folder_of;
+use super::leftover::Leftover;
 
 /// How a draft's name ends, after its random digits.
 const ENDING: &str = ".dfnode-part";
@@ -28,6 +29,10 @@ impl HiddenName {
         self.0.iter().try_for_each(|it| fs::rename(it, path))?;
         self.keep();
         Ok(())
+    }
+
+    pub(super) fn path(&self) -> Option<&Path> {
+        self.0.as_deref()
     }
 
     /// Leaves the file where it is.
@@ -61,26 +66,28 @@ pub(super) fn create_at(path: &Path) -> io::Result<(File, HiddenName)> {
     Ok((file, HiddenName(Some(path.to_owned()))))
 }
 
-/// Removes the drafts that killed writers of `path` have left. The caller has its lock.
-pub(super) fn remove_drafts(path: &Path) {
+/// Removes the drafts that killed writers of `path` have left, except for one in which a download may go on. The caller
+/// has its lock.
+pub(super) fn remove_drafts(path: &Path) -> Option<Leftover> {
     let stem = stem_of(path);
     let is_draft = |name: &str| {
         let digits = name.strip_prefix(&stem)?.strip_suffix(ENDING)?;
         (digits.len() == DIGITS).then_some(())
     };
-    for entry in fs::read_dir(folder_of(path))
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        if entry.file_name().to_str().and_then(is_draft).is_some()
-            && let (draft, Ok(found)) = (entry.path(), entry.metadata())
+    let entries = fs::read_dir(folder_of(path)).ok()?.flatten();
+    let drafts = entries.filter(|it| it.file_name().to_str().and_then(is_draft).is_some());
+    // The list is complete before the leftover gets its new name.
+    let (drafts, mut leftover): (Vec<_>, _) = (drafts.collect(), None);
+    for entry in drafts {
+        if let (draft, Ok(found)) = (entry.path(), entry.metadata())
             && replaced::is_of_a_writer(&draft, &found)
         {
+            leftover = leftover.or_else(|| Leftover::claim(&draft, path));
             // A draft that stays costs only space.
             let _ = fs::remove_file(draft);
         }
     }
+    leftover
 }
 
 /// How the hidden names beside `path` begin.

@@ -24,6 +24,7 @@ use tokio::task::AbortHandle;
 
 use super::basics::folder_of;
 use super::hidden;
+use super::leftover::Leftover;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A writer that no lock shows is dead if it has not touched its file while we watched for this long.
@@ -46,6 +47,8 @@ pub(in crate::get) struct Lock {
     name: String,
     file: Arc<File>,
     heartbeat: AbortHandle,
+    /// The draft of the dead writer from which it was taken over.
+    pub(in crate::get) leftover: Option<Leftover>,
 }
 
 /// The outcome of asking for a lock.
@@ -67,6 +70,7 @@ pub(in crate::get) struct Waiter {
     last_seen: Option<((u64, i64, i64), Now)>,
     /// What the last writer has said of its finished output.
     pub(in crate::get) mark: Option<Mark>,
+    leftover: Option<Leftover>,
 }
 
 impl Waiter {
@@ -82,6 +86,7 @@ impl Waiter {
             watched: None,
             last_seen: None,
             mark: None,
+            leftover: None,
         }
     }
 
@@ -118,8 +123,13 @@ impl Waiter {
         if matches!(created, Err(Errno::EXIST)) && self.remove_if_dead(can)? {
             created = create(&folder, &self.name);
         }
+        let leftover = self.leftover.take();
         match created {
-            Ok(file) => Some(Turn::Ours(Some(Lock::new(folder, &self.name, file)))),
+            Ok(file) => {
+                let mut lock = Lock::new(folder, &self.name, file);
+                lock.leftover = leftover;
+                Some(Turn::Ours(Some(lock)))
+            }
             Err(Errno::EXIST) => Some(Turn::Theirs),
             Err(_) => None,
         }
@@ -152,14 +162,20 @@ impl Waiter {
         if !found.is_file() || !replaced::is_of_a_writer(&path, &found) {
             return None;
         }
-        let mut is_dead = self.is_silent(&found);
+        let (mut is_dead, is_locked) = (self.is_silent(&found), locked.is_some());
         if let Some(file) = locked {
             let mut kernel = [0; 32];
             is_dead |= file.read_exact_at(&mut kernel, 0).is_ok() && kernel == *KERNEL;
             // The writer may have finished meanwhile, and another may have begun.
             is_dead &= file.metadata().is_ok_and(|it| it.ino() == found.ino());
         }
-        if is_dead { self.remove() } else { Some(false) }
+        if !is_dead {
+            return Some(false);
+        }
+        let (outcome, leftover) = self.remove();
+        // A writer that is only silent may wake up, and write into its draft.
+        self.leftover = leftover.filter(|_| is_locked);
+        outcome
     }
 
     fn is_silent(&mut self, found: &Metadata) -> bool {
@@ -175,11 +191,11 @@ impl Waiter {
     }
 
     /// The drafts go first, so that none stays if this process is killed too.
-    fn remove(&self) -> Option<bool> {
-        hidden::remove_drafts(&self.output);
+    fn remove(&self) -> (Option<bool>, Option<Leftover>) {
+        let leftover = hidden::remove_drafts(&self.output);
         match fs::remove_file(self.path()) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => None,
-            Ok(()) | Err(_) => Some(true),
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => (None, None),
+            Ok(()) | Err(_) => (Some(true), leftover),
         }
     }
 }
@@ -201,6 +217,7 @@ impl Lock {
             name: name.to_owned(),
             heartbeat: tokio::spawn(beat(Arc::clone(&file))).abort_handle(),
             file,
+            leftover: None,
         }
     }
 
@@ -214,6 +231,7 @@ impl Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         self.heartbeat.abort();
+        self.leftover = None;
         // Another writer may have taken this one for dead.
         let found = statat(&self.folder, &self.name, AtFlags::SYMLINK_NOFOLLOW);
         if matches!((found, fstat(&*self.file)), (Ok(found), Ok(own)) if found.st_ino == own.st_ino)

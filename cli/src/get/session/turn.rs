@@ -20,7 +20,7 @@ use crate::get::name::unescape;
 use crate::get::output::{Output, Turn, Waiter, folder_of, hold, lacks_space};
 use crate::get::plan::lasting_name;
 use crate::get::right::Wanted;
-use crate::get::{listing, request};
+use crate::get::{listing, offer, request};
 use crate::interrupt::interrupted;
 
 /// The first and the longest pause before asking for a lock again.
@@ -77,7 +77,7 @@ impl Session<'_> {
     }
 
     /// What the hub lists for a large single file that may be there already.
-    async fn ask_hub(&self, path: &Path) -> Option<Wanted> {
+    async fn ask_hub(&mut self, path: &Path) -> Option<Wanted> {
         let url = &self.request.url;
         if self.request.source != SourcePolicy::Auto
             || Place::of(url).is_none()
@@ -92,6 +92,7 @@ impl Session<'_> {
         let page = self.stop.run_until_cancelled(limited).await?.ok()?.ok()?;
         let name = unescape(name);
         let entry = page.entries.iter().find(|it| it.path == name)?;
+        self.listed_digest.clone_from(&entry.tag);
         (!page.is_unconfirmed()).then(|| Wanted::of_hub(entry))
     }
 
@@ -128,9 +129,16 @@ impl Session<'_> {
     }
 
     /// Every output that is left as it is passes here.
-    #[expect(clippy::unused_async, reason = "a node may be told")]
-    pub(super) async fn found_right(&mut self, _path: &Path, length: Option<u64>) {
+    pub(super) async fn found_right(&mut self, path: &Path, length: Option<u64>) {
         self.report.set_unchanged(length);
+        if self.report.unconfirmed {
+            return;
+        }
+        let listed = self.listed_digest.as_ref().map(|it| format!("sha256:{it}"));
+        let digest = listed.or_else(|| self.request.digest.as_ref().map(ToString::to_string));
+        let offering = offer::output(self.shared, &self.request, path, digest);
+        // The output is right, even if the user does not wait for this.
+        let _ = self.unless_stopped(Box::pin(offering)).await;
     }
 
     /// Downloads as the only writer of `output`, unless an earlier one has made it right. `length` is the listed one.

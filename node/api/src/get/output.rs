@@ -122,6 +122,11 @@ impl OutputSlot {
         self.0.lock().has_started
     }
 
+    /// Whether the caller has yet to offer its draft, or to decline.
+    pub fn is_invited(&self) -> bool {
+        self.0.lock().invitation.is_some()
+    }
+
     /// Whether the caller has blocks in its draft, or will get some.
     pub fn is_in_use(&self) -> bool {
         self.0.lock().placement.is_some()

@@ -43,6 +43,7 @@ pub(crate) use self::job::DownloadJob;
 use self::patience::Patience;
 use self::report::Context;
 pub(super) use self::report::Report;
+pub(crate) use self::route::has_host;
 use self::session::Admission;
 use self::wait_reason::Stall;
 use super::context::Machines;

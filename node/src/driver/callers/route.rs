@@ -218,7 +218,7 @@ impl Callers {
     }
 }
 
-fn has_host(request: &GetRequest) -> bool {
+pub(crate) fn has_host(request: &GetRequest) -> bool {
     let mut names = request.headers.iter().map(|(name, _)| name.trim());
     names.any(|name| name.eq_ignore_ascii_case("host"))
 }

@@ -257,9 +257,9 @@ impl Session {
             self.reported.next_progress = Some(Instant::now() + SMALL_FILE_DELAY);
         }
         if self.request.range.is_none() {
-            let lacks_room = self.context.store.is_unreserved(self.caller.task);
-            let is_enabled = self.context.writes_output(lacks_room);
-            let invitation = self.reader.invite(&ready.meta, is_enabled);
+            let invitation = self
+                .reader
+                .invite(&ready.meta, self.context.writes_output());
             self.sender
                 .output()
                 .invite(invitation, &self.context.metrics);
@@ -318,7 +318,9 @@ impl Session {
         }
         let length = ready.meta.layout.length();
         let wanted = wanted(self.request.range, length);
-        if !self.sender.output().is_in_use() {
+        // The outside blocks may be in the draft that the caller is about to offer.
+        let may_resume = self.request.may_offer_draft() && self.sender.output().is_invited();
+        if !may_resume && !self.sender.output().is_in_use() {
             self.reader.recall(&wanted);
         }
         let runs = ready.written.borrow().byte_runs();

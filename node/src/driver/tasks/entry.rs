@@ -32,8 +32,6 @@ pub(super) struct Entry {
     pub(super) requests: BTreeMap<u64, Arc<Fetch>>,
     pub(super) meta: Option<Meta>,
     pub(super) file: FileState,
-    /// Whether the running reservation follows one that found no room.
-    pub(super) lacks_room: bool,
     /// Takes the blocks while the store cannot.
     pub(super) window: Option<Box<OpenWindow>>,
     /// Protects the task from eviction while it has callers.
@@ -85,7 +83,6 @@ impl Entry {
             requests: BTreeMap::new(),
             meta: None,
             file: FileState::Absent,
-            lacks_room: false,
             window: None,
             in_use: None,
             state: watch::Sender::new(TaskState::default()),

@@ -11,8 +11,7 @@ use dfnode_source::authority;
 use dfnode_store::{About, Against, PutError, ReserveError, UnsavedHold, Wanted};
 use dfnode_tracker::eviction::is_keeper;
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, BlockSet, LocalTracker, MAX_SMALL_FILE_BYTES, Meta, SignedBatch,
-    TaskId, Verdict,
+    BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
 };
 use tracing::{debug, warn};
 
@@ -107,9 +106,8 @@ impl Tasks {
             .values()
             .any(|it| it.is_to_keep() || it.is_background());
         let kept = is_to_keep.then(|| UnsavedHold::of(&self.context.store, task, Against::Removal));
-        let lacks_room = entry.lacks_room;
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
-        let needed = self.needed_space(task, &meta, lacks_room);
+        let needed = self.needed_space(task, &meta);
         let reserved = self.context.store.reserve_for(task, &meta, about, needed);
         let context = self.context.clone();
         self.context.spawn(async move {
@@ -123,7 +121,7 @@ impl Tasks {
     }
 
     /// What the callers of a task need in the cache. A window gives way only to room for the whole file.
-    fn needed_space(&self, task: TaskId, meta: &Meta, lacks_room: bool) -> Wanted {
+    fn needed_space(&self, task: TaskId, meta: &Meta) -> Wanted {
         let Some(entry) = self
             .entries
             .get(&task)
@@ -139,7 +137,7 @@ impl Tasks {
         };
         if entry.requests.values().any(offers_draft)
             && entry.requests.values().all(|request| takes_stream(request))
-            && self.context.writes_output(lacks_room)
+            && self.context.writes_output()
         {
             return Wanted::Output;
         }
@@ -181,7 +179,7 @@ impl Tasks {
         let is_too_small = self.context.store.is_part(task)
             && !self.context.store.is_unreserved(task)
             && !self.context.store.has_outside(task)
-            && self.needed_space(task, meta, false) == Wanted::Whole;
+            && self.needed_space(task, meta) == Wanted::Whole;
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };
@@ -193,7 +191,6 @@ impl Tasks {
             return;
         }
         entry.file = FileState::Absent;
-        let is_retry = std::mem::take(&mut entry.lacks_room);
         if entry.meta.as_ref() != Some(meta) {
             // The length became known during the reservation.
             return self.ensure_file(now, machines, task);
@@ -229,13 +226,6 @@ impl Tasks {
                 self.choose_base(now, machines, task);
             }
             Err(failure) => {
-                let is_full = matches!(
-                    failure,
-                    ReserveError::NoRoom { .. } | ReserveError::DiskFull { .. }
-                );
-                if is_full && !is_retry && self.retry_with_draft(now, machines, task, meta) {
-                    return;
-                }
                 if self.stream_instead(now, machines, task, &failure.clone().into()) {
                     debug!(error = %failure, task = %task.short(), "cannot reserve space for a file");
                     return;
@@ -250,34 +240,6 @@ impl Tasks {
                 machines.tracker.forget(now, &task);
             }
         }
-    }
-
-    /// Reserves again, for the caller's draft, if only the lack of room lets this node write that. Returns whether it does.
-    fn retry_with_draft(
-        &mut self,
-        now: Now,
-        machines: &mut Machines,
-        task: TaskId,
-        meta: &Meta,
-    ) -> bool {
-        // A single response cannot be read again: each attempt would make a new version, and restart every host.
-        let may_help = !self.context.writes_output(false)
-            && !meta.single
-            && meta.layout.length() > Some(MAX_SMALL_FILE_BYTES)
-            && self.context.store.progress(task).is_none()
-            && self.needed_space(task, meta, true) == Wanted::Output;
-        // The failed reservation has lost its blocks and digests. After a window, the tracker supplies both again.
-        if !may_help || !machines.tracker.open_window(now, &task, &BlockSet::new()) {
-            return false;
-        }
-        machines.tracker.close_window(now, &task);
-        // A read that has just been stopped may have been about to authorize a caller.
-        self.matched.push_back(task);
-        let entry = self.entry(task);
-        entry.completion = Completion::Partial;
-        entry.lacks_room = true;
-        self.ensure_file(now, machines, task);
-        true
     }
 
     /// Stores a good block, which makes it available to callers and peers. `sender` is `None` for the source.

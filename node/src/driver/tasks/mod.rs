@@ -1,5 +1,6 @@
 //! The tasks that this node holds or wants: their versions, files and completion.
 
+mod adoption;
 mod bases;
 mod completion;
 mod earlier;

@@ -1,7 +1,7 @@
 //! The state of a task's [outside file](crate::outside).
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -26,7 +26,11 @@ pub(crate) struct OutsideFile {
     pub(crate) file: Arc<File>,
     /// Whether one of its blocks has failed verification.
     pub(crate) is_changed: bool,
-    /// The path in its record, once that and the file are synced.
+    /// Whether the node has failed to open it by its path.
+    pub(crate) is_unreachable: bool,
+    /// Whether it was opened by the cache's own hard link, because it has lost its name.
+    pub(crate) is_only_linked: bool,
+    /// The path in its record. For a reference, that and the file are synced.
     pub(crate) synced_as: Option<PathBuf>,
     /// How it looked when its content was last known to be right, and at the last check.
     pub(crate) verified: Option<Look>,
@@ -36,13 +40,28 @@ pub(crate) struct OutsideFile {
 }
 
 /// A file's length and time of modification. A new name or mode changes neither.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Look(u64, i64, i64);
 
 impl Look {
     pub(crate) fn of(file: &File) -> Option<Self> {
-        let found = file.metadata().ok()?;
-        Some(Self(found.len(), found.mtime(), found.mtime_nsec()))
+        Some(Self::from(&file.metadata().ok()?))
+    }
+}
+
+impl From<&Metadata> for Look {
+    fn from(found: &Metadata) -> Self {
+        Self(found.len(), found.mtime(), found.mtime_nsec())
+    }
+}
+
+/// Tells that a file is the same one, and that nobody has written to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Untouched(u64, u64, Look);
+
+impl Untouched {
+    pub(crate) fn of(found: &Metadata) -> Self {
+        Self(found.dev(), found.ino(), Look::from(found))
     }
 }
 
@@ -54,6 +73,8 @@ impl OutsideFile {
             doubted: 0..0,
             file: Arc::new(file),
             is_changed: false,
+            is_unreachable: false,
+            is_only_linked: false,
             synced_as: None,
         }
     }
@@ -63,7 +84,8 @@ impl OutsideFile {
         let is_unlinked = |path: PathBuf| {
             path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)") && !path.exists()
         };
-        self.file.metadata().is_ok_and(|found| found.nlink() == 0)
+        self.is_only_linked
+            || self.file.metadata().is_ok_and(|found| found.nlink() == 0)
             || current_path(&self.file).is_ok_and(is_unlinked)
     }
 }
@@ -93,7 +115,7 @@ impl Custody {
 
 #[derive(Clone)]
 pub(super) struct Outside {
-    /// Never empty. Only a reference has more than one.
+    /// Empty while an output is parked. Only a reference has more than one.
     pub(super) files: Vec<OutsideFile>,
     pub(super) custody: Custody,
     /// The blocks that are in this file and not in the task's own.
@@ -107,6 +129,8 @@ pub(super) struct Outside {
     /// Whether the file is a new output that also has all blocks of the task's own file, and no other reader has used
     /// the task's own file.
     has_early_blocks: bool,
+    /// Set while the file is a draft whose blocks have been verified, and whose caller has yet to offer it.
+    pub(super) resumable: Option<Untouched>,
 }
 
 impl Outside {
@@ -119,11 +143,19 @@ impl Outside {
             placed: BlockSet::new(),
             fallback: None,
             has_early_blocks: false,
+            resumable: None,
         }
     }
 
-    fn file(&self) -> &Arc<File> {
-        &self.files[0].file
+    fn file(&self) -> Option<&Arc<File>> {
+        self.files.first().map(|it| &it.file)
+    }
+
+    /// Goes on writing into `draft`, which has the blocks.
+    pub(super) fn resume(&mut self, draft: File) {
+        self.files = vec![OutsideFile::new(draft)];
+        (self.custody, self.placed) = (Custody::Placing, self.blocks.clone());
+        self.has_early_blocks = true;
     }
 
     /// Whether the file holds none of the task's blocks, and will receive none.
@@ -181,7 +213,7 @@ impl Entry {
     }
 
     pub(crate) fn outside_file(&self) -> Option<Arc<File>> {
-        Some(Arc::clone(self.lock().outside.as_ref()?.file()))
+        self.lock().outside.as_ref()?.file().cloned()
     }
 
     /// The device of the outside file. Blocks briefly.
@@ -368,11 +400,13 @@ impl Entry {
                 .outside
                 .as_ref()
                 .filter(|_| state.is_for_draft(first))?;
-            (Arc::clone(outside.file()), state.run_from(first)?)
+            (Arc::clone(outside.file()?), state.run_from(first)?)
         };
         let written = run.write_to(&file);
         let state = &mut *self.lock();
-        let is_open = |it: &&mut Box<Outside>| it.is_placing() && Arc::ptr_eq(it.file(), &file);
+        let is_open = |it: &&mut Box<Outside>| {
+            it.is_placing() && it.file().is_some_and(|it| Arc::ptr_eq(it, &file))
+        };
         let outside = state.outside.as_mut().filter(is_open)?;
         if let Err(error) = written {
             debug!(task = %self.task, %error, "cannot write to an output; writing to the cache");

@@ -3,7 +3,7 @@
 //! If users share equal files, the task refers to up to 16 of them, and reads each block from one in which it is
 //! intact. They all stay open for as long as the task is a reference. The log names a changed file once. When one of
 //! them is deleted, the cache takes the content, and a node that stops finishes that first, unless its service manager
-//! kills it. If the cache has no room, the deleted file stays open until the node stops. One that is larger than the
+//! kills it. If the cache has no room, the deleted file stays open, or stays as the cache's hard link. One that is larger than the
 //! cache gives way to an equal file that only its own owner can write to. A held task never gives up its copy in the
 //! cache for a reference.
 
@@ -138,14 +138,22 @@ impl Entry {
         read_resident(&file, &range).filter(|bytes| BlockDigest::of(bytes) == digest)
     }
 
-    /// Reads an outside block from a file in which it matches its digest. Blocking.
-    pub(crate) fn read_outside(&self, block: BlockIndex) -> Option<Bytes> {
+    /// Reads an outside block from a file in which it matches its digest. `reopen` opens a parked output. Blocking.
+    pub(crate) fn read_outside(
+        &self,
+        block: BlockIndex,
+        reopen: impl FnOnce() -> Option<File>,
+    ) -> Option<Bytes> {
         let (mut files, digest, range) = {
             let state = self.lock();
             let outside = state.outside.as_ref().filter(|it| it.holds(block))?;
             let range = state.meta.layout.range_of(block);
             (outside.files.clone(), *outside.digests.get(&block)?, range)
         };
+        if files.is_empty() {
+            files.push(OutsideFile::new(reopen()?));
+            self.unpark(&files[0]);
+        }
         files.sort_by_key(|it| it.is_changed);
         files.iter().find_map(|OutsideFile { file, .. }| {
             let what = match read_range(file, &range, true) {

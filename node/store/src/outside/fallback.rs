@@ -12,7 +12,7 @@ pub enum Fallback {
     NotOffered,
     /// The draft's file system is of an unsupported kind, or is not that of a cache that has room.
     FileSystem,
-    /// The draft is not an empty, nameless and preallocated file, or cannot be written.
+    /// The draft is not an empty or verified file that is preallocated, or cannot be written.
     Unsuitable,
     /// Another caller wants the file too.
     SecondCaller,

@@ -4,12 +4,15 @@
 //! one, and gives the descriptor to nobody. Readers by descriptor get the task's own file, and
 //! [`crate::Progress`] lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
 //!
-//! The file is a caller's output. The store writes it while it is a nameless draft ([`Placement`]), and then only reads.
-//! Or it is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
+//! The file is a caller's output. The store writes it while it is a draft ([`Placement`]), and then only reads.
+//! A caller may also bring an output or a draft that it has already (`adoption.rs`).
+//! Or the file is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
 
+mod adoption;
 mod fallback;
 mod holes;
 mod identity;
+mod parking;
 mod placement;
 mod reader;
 pub(crate) mod record;
@@ -18,22 +21,37 @@ mod unreserved;
 mod upkeep;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use dfnode_base::descriptor::Descriptor;
 use dfnode_tracker::{BlockIndex, TaskId};
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
+pub use self::adoption::{Matched, Refusal, Whole};
 pub use self::fallback::Fallback;
 pub use self::holes::fill_holes;
-pub use self::placement::{Invitation, Placement};
+pub use self::placement::{Invitation, Placement, is_local};
 pub use self::reader::Reader;
 pub use self::reference::{HashedFile, OfferError, ShareName};
 use crate::entry::{Custody, Entry};
 
-/// The limit on outputs. Each takes a descriptor.
+/// The limit on outputs. Each is looked at every second, and its digests stay in memory.
 /// `get` copies further ones from the cache, and the metric `large_outputs` counts them as `too-many`.
-pub(crate) const MAX_OUTSIDE_FILES: usize = 128;
+const MAX_OUTPUTS: usize = 4096;
+/// Outputs and references each take at most one in this many of the process's descriptors.
+const DESCRIPTOR_SHARE: u64 = 4;
+
+/// `most`, or less if the process may open few files.
+fn within_descriptors(most: usize) -> usize {
+    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    most.min(usize::try_from(descriptors / DESCRIPTOR_SHARE).unwrap_or(usize::MAX))
+}
+
+pub(crate) fn output_limit() -> usize {
+    within_descriptors(MAX_OUTPUTS)
+}
 
 /// The tasks that have an outside file.
 #[derive(Default)]
@@ -44,6 +62,10 @@ pub(crate) struct Registry {
     /// Blocks that failed verification and are not reported yet. No other lock is taken while this one is held.
     lost: Mutex<VecDeque<(Arc<Entry>, BlockIndex)>>,
     has_lost: Notify,
+    /// Whether outputs get no second copy even if the cache has room.
+    writes_once: AtomicBool,
+    /// How often the outside files have been looked at.
+    checks: AtomicU32,
 }
 
 #[derive(Default)]
@@ -64,11 +86,16 @@ impl Lists {
     }
 
     fn has_most_outputs(&self) -> bool {
-        self.entries.len() - self.references().count() >= MAX_OUTSIDE_FILES
+        let limit = output_limit();
+        self.entries.len() >= limit && self.entries.len() - self.references().count() >= limit
     }
 }
 
 impl Registry {
+    fn writes_once(&self) -> bool {
+        self.writes_once.load(Ordering::Relaxed)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Lists> {
         self.lists.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,38 +1,45 @@
 //! Writes a task's blocks into a caller's draft instead of the cache.
 //!
-//! A daemon writes a whole file of at least 64 MiB straight into the nameless draft of its only caller, if that is on
+//! A daemon writes a whole file of at least 64 MiB straight into the draft of its only caller, if that is on
 //! the cache's file system (ext4, XFS or tmpfs). `large_outputs` counts why it did not. `node/api/src/get/output.rs`
 //! describes the exchange. Before `get` names the draft, it flushes any holes that the kernel has left on disk.
 //!
-//! A draft on another ext4, XFS or tmpfs is written only if the cache cannot make room, and the file is smaller than
-//! the free space of the cache's disk. The store forgets such an output five minutes after its last use, and at a
-//! restart.
+//! A daemon writes a draft on another ext4, XFS or tmpfs only if the cache cannot make room, and the file is smaller
+//! than the free space of the cache's disk. `parking.rs` keeps that disk free to be unmounted.
+//!
+//! The node of a single command [writes once](Store::write_once): every file of at least 1 MiB, on any local disk.
 //!
 //! | event | the store |
 //! |---|---|
-//! | `get` succeeds | releases the reservation, and within a second the blocks that arrived before the draft; holds at most 128 outputs, and evicts the least recently used |
+//! | `get` succeeds | releases the reservation, and within a second the blocks that arrived before the draft; evicts the least recently used output at their limit |
 //! | another local caller comes | copies the blocks that it wants into the cache |
 //! | the output is deleted, or `get` fails | copies all blocks, within the quota, and closes the file |
 //! | the node stops | copies from drafts for at most 10 s |
-//! | the node is killed | loses the blocks in drafts |
-//! | the node starts | opens the outputs that its user can read, and forgets the others |
+//! | the node is killed | keeps the digests of the blocks in drafts, by which it verifies a draft that is offered again |
+//! | the node starts | opens the outputs that its user can read, and keeps only the digests of the others |
 
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fmt, io, thread};
 
-use rustix::fs::{OFlags, fcntl_getfl, statfs};
+use rustix::fs::{OFlags, fcntl_getfl, fstatfs, statfs};
 
 use super::fallback::Fallback;
 use super::{Descriptor, record};
+use crate::Store;
 use crate::entry::Entry;
 use crate::inner::Inner;
 
 /// The types of ext4, XFS and tmpfs: they are local, and [`fill_holes`](super::fill_holes) holds for them.
 const FILE_SYSTEMS: [i128; 3] = [0xEF53, 0x5846_5342, 0x0102_1994];
+/// The types of overlayfs and ZFS, which take writes in any order too. Only a node of the draft's own user asks for them.
+const OWN_FILE_SYSTEMS: [i128; 2] = [0x794C_7630, 0x2FC1_2FC1];
+/// A write of root's would keep these bits.
+const SET_ID_BITS: u32 = 0o6000;
 /// The unit of [`MetadataExt::blocks`](std::os::unix::fs::MetadataExt::blocks).
 const SECTOR_BYTES: u64 = 512;
 /// How many milliseconds to wait for running reads of the draft.
@@ -57,6 +64,16 @@ impl fmt::Debug for Invitation {
 impl Drop for Invitation {
     fn drop(&mut self) {
         self.entry.note_draft_answer();
+        self.entry.wake_readers();
+    }
+}
+
+impl Store {
+    /// Keeps no second copy of an output, even if the cache has room. All callers must be of this process's user.
+    #[doc(hidden)]
+    pub fn write_once(&self) {
+        let registry = &self.inner().outside;
+        registry.writes_once.store(true, Ordering::Relaxed);
     }
 }
 
@@ -69,28 +86,41 @@ impl Invitation {
         let (inner, entry) = (&self.inner, &self.entry);
         let is_supported = statfs(&inner.folder)
             .is_ok_and(|found| FILE_SYSTEMS.contains(&i128::from(found.f_type)));
-        let draft = match draft.local_device() {
-            Some(device) if entry.awaits_draft() => draft.on_device(device),
+        let is_resumed = entry.resumable().is_some();
+        let device = if inner.outside.writes_once() {
+            let found = draft.device_and_type().filter(|_| is_local(draft.file()));
+            found.map(|(device, _)| device)
+        } else {
+            draft.local_device()
+        };
+        let draft = match device {
+            Some(device) if entry.awaits_draft() || is_resumed => draft.on_device(device),
             _ => draft.beside(&inner.folder).filter(|_| is_supported),
         };
         let draft = draft.ok_or(Fallback::FileSystem)?;
-        if !is_suitable(&draft, entry.whole_bytes()).unwrap_or(false) {
+        if !is_suitable(&draft, entry.whole_bytes(), is_resumed).unwrap_or(false) {
             return Err(Fallback::Unsuitable);
         }
         let mut lists = inner.outside.lock();
         if lists.readers.get(&entry.task) != Some(&1) && !entry.is_unreserved() {
             return Err(Fallback::SecondCaller);
         }
-        if lists.has_most_outputs() {
+        if !is_resumed && lists.has_most_outputs() {
             return Err(Fallback::TooMany);
         }
-        if !entry.begin_placing(draft) {
+        let is_placing = if is_resumed {
+            entry.resume_placing(draft)
+        } else {
+            entry.begin_placing(draft)
+        };
+        if !is_placing {
             return Err(Fallback::Unfinished);
         }
         lists.entries.insert(entry.task, Arc::clone(entry));
         drop(lists);
         inner.outside.added.notify_one();
         entry.note_draft_answer();
+        entry.wake_readers();
         Ok(Placement(self))
     }
 }
@@ -105,12 +135,21 @@ impl Inner {
     }
 }
 
+/// Whether a file of this process's own user is on a local file system that takes writes in any order.
+pub fn is_local(file: &File) -> bool {
+    fstatfs(file).is_ok_and(|found| {
+        let kind = i128::from(found.f_type);
+        FILE_SYSTEMS.contains(&kind) || OWN_FILE_SYSTEMS.contains(&kind)
+    })
+}
+
 /// Whether the node's writes can neither damage a file nor use space that the caller could not get by itself.
-fn is_suitable(draft: &File, length: u64) -> io::Result<bool> {
+fn is_suitable(draft: &File, length: u64, is_resumed: bool) -> io::Result<bool> {
     let (found, flags) = (draft.metadata()?, fcntl_getfl(draft)?);
     let is_plain = !flags.intersects(OFlags::APPEND | OFlags::DIRECT | OFlags::SYNC);
     Ok(found.is_file()
-        && (found.nlink(), found.len()) == (0, 0)
+        && (is_resumed || found.len() == 0)
+        && found.mode() & SET_ID_BITS == 0
         && found.blocks().saturating_mul(SECTOR_BYTES) >= length
         && flags.contains(OFlags::RDWR)
         && is_plain)
@@ -144,6 +183,7 @@ impl Placement {
         let output = output.on_device(device).ok_or(Fallback::Unfinished)?;
         let (draft, fallback) = entry.keep_outside(output).ok_or(Fallback::Unfinished)?;
         record::update(entry);
+        self.0.inner.park(entry);
         for _ in 0..MAX_CLOSE_WAITS {
             if Arc::strong_count(&draft) == 1 {
                 break;

@@ -115,9 +115,9 @@ impl Inner {
     /// Whether a task's further blocks may go into a draft. Held content must not depend on a user's file.
     pub(super) fn takes_draft(&self, entry: &Entry) -> bool {
         let is_held = self.catalog().is_held(entry.task);
-        !is_held
-            && !entry.has_outside()
-            && entry.written_bytes() <= entry.whole_bytes() / MAX_CACHED_SHARE
+        let is_new =
+            !entry.has_outside() && entry.written_bytes() <= entry.whole_bytes() / MAX_CACHED_SHARE;
+        !is_held && (is_new || entry.resumable().is_some())
     }
 }
 
@@ -135,7 +135,7 @@ impl Reader {
     /// Returns `None` for a small file that has room in the cache, and one of unknown length.
     pub fn invite(&self, meta: &Meta, is_enabled: bool) -> Option<Result<Invitation, Fallback>> {
         let entry = self.store.inner().entry(self.task);
-        let needs_draft = entry.is_some_and(|entry| entry.awaits_draft());
+        let needs_draft = entry.is_some_and(|it| it.awaits_draft() || it.resumable().is_some());
         (meta.layout.length()? >= MIN_OUTPUT_BYTES || needs_draft).then(|| {
             is_enabled.then_some(()).ok_or(Fallback::Disabled)?;
             self.invitation(meta.version)

@@ -3,19 +3,23 @@
 //! The path and the file's [`Identity`] are in two files beside the task's own. Older releases remove those that they do
 //! not know, and keep the blocks that the index lists. Each further file of a reference has a numbered pair. Only the
 //! records of held references are synced, and every block is verified.
+//!
+//! The record of a shared file also has a hard link to it, where the node may make one. The content then outlasts the
+//! file's deletion while no node runs.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
 use dfnode_base::private_file::write_in_place;
-use rustix::fs::{Mode, OFlags, open};
+use dfnode_tracker::TaskId;
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 use tracing::{debug, info, warn};
 
 use super::identity::{Identity, may_be_planted};
@@ -30,16 +34,19 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// What precedes the path of a reference. That of an output stands alone.
 const REFERENCE_MARK: &[u8] = b"reference:";
 
-/// The files of a record that belongs to the cache file at `path`: that of the path, and that of the identity.
-fn files_of(path: &Path, number: usize) -> [PathBuf; 2] {
+/// The files of a record: that of the path, that of the identity, and the hard link.
+type Record = [PathBuf; 3];
+
+/// A record that belongs to the cache file at `path`.
+fn files_of(path: &Path, number: usize) -> Record {
     let generation = path.extension().unwrap_or_default().display();
-    ["outside", "identity"].map(|kind| match number {
+    ["outside", "identity", "link"].map(|kind| match number {
         0 => path.with_extension(format!("{kind}.{generation}")),
         _ => path.with_extension(format!("{kind}-{number}.{generation}")),
     })
 }
 
-fn all_of(path: &Path) -> impl Iterator<Item = [PathBuf; 2]> {
+fn all_of(path: &Path) -> impl Iterator<Item = Record> {
     (0..MAX_TWINS).map(move |number| files_of(path, number))
 }
 
@@ -70,13 +77,18 @@ fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
     write_in_place(&options.open(path)?, bytes)
 }
 
-fn write(entry: &Entry, file: &File, [record, of_identity]: &[PathBuf; 2]) -> io::Result<()> {
+fn write(entry: &Entry, file: &File, [record, of_identity, link]: &Record) -> io::Result<()> {
+    let path = current_path(file)?;
+    if path.file_name() == link.file_name() {
+        // The record keeps the path that the file has lost.
+        return Ok(());
+    }
     // The identity comes first, because a path without one is checked less strictly.
     let identity = Identity::of(file)?.encode();
     if !fs::read(of_identity).is_ok_and(|known| known == identity) {
         save(of_identity, &identity)?;
     }
-    let mut path = current_path(file)?.into_os_string().into_vec();
+    let mut path = path.into_os_string().into_vec();
     if entry.custody().is_some_and(Custody::is_reference) {
         path = [REFERENCE_MARK, &path].concat();
     }
@@ -100,13 +112,53 @@ pub(super) fn update(entry: &Entry) {
     }
 }
 
+/// Like [`update`], if an output has been renamed since the last call. Blocking.
+pub(super) fn follow(entry: &Entry) {
+    for output in entry.outside_files() {
+        let path = current_path(&output.file).ok();
+        if path != output.synced_as || !exists(&entry.path) {
+            update(entry);
+            entry.update_outside(&output.file, |it| it.synced_as = path);
+        }
+    }
+}
+
+/// Whether the task lies in shared files. A layer of containerd has a registry, and needs no link.
+pub(super) fn wants_link(entry: &Entry) -> bool {
+    let is_layer = (entry.meta().digest).is_some_and(|it| TaskId::of_digest(&it) == entry.task);
+    entry.reference_count() > 0 && !is_layer
+}
+
+fn leads_to(link: &Path, file: &File) -> bool {
+    let both = fs::symlink_metadata(link).ok().zip(file.metadata().ok());
+    both.is_some_and(|(link, file)| (link.dev(), link.ino()) == (file.dev(), file.ino()))
+}
+
+/// Whether the cache has a hard link to each of the task's files. Blocks briefly.
+pub(super) fn is_linked(entry: &Entry) -> bool {
+    let files = entry.outside_files();
+    let mut pairs = files.iter().zip(all_of(&entry.path));
+    pairs.all(|(outside, [.., link])| leads_to(&link, &outside.file))
+}
+
+/// Deletes the task's hard links. Blocking.
+pub(super) fn remove_links(entry: &Entry) {
+    all_of(&entry.path).for_each(|[.., link]| unlink(&link));
+}
+
 /// Syncs the referenced files that are new or were renamed, with their records. Blocking.
 pub(crate) fn sync(entry: &Entry) -> io::Result<()> {
     if entry.reference_count() == 0 {
         return Ok(());
     }
-    let sync_one = |file: &File, record: &[PathBuf; 2]| {
+    let sync_one = |file: &File, record: &Record| {
         write(entry, file, record)?;
+        let [.., link] = record;
+        if wants_link(entry) && !leads_to(link, file) {
+            unlink(link);
+            // This fails on another mount, and mostly for another user's file. A node that stops copies such files.
+            let _ = linkat(CWD, own_path(file), CWD, link, AtFlags::SYMLINK_FOLLOW);
+        }
         match file.sync_all() {
             // A read-only file system has nothing to sync.
             Err(error)
@@ -116,7 +168,7 @@ pub(crate) fn sync(entry: &Entry) -> io::Result<()> {
                 ) => {}
             synced => synced?,
         }
-        let mut paths = record
+        let mut paths = record[..2]
             .iter()
             .map(PathBuf::as_path)
             .chain(entry.path.parent());
@@ -146,24 +198,38 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
     };
     let (mut is_reference, mut is_modified, mut failure) = (false, false, None);
     for record in all_of(&entry.path).take_while(|it| it[0].exists()) {
-        let text = fs::read(&record[0]).unwrap_or_default();
-        let (path, custody, beside) = match text.strip_prefix(REFERENCE_MARK) {
-            Some(path) => (path, Custody::Referenced, None),
-            None => (&text[..], Custody::Kept, Some(inner.folder.clone())),
-        };
+        let ((_, custody), link) = (path_of(&record), record[2].clone());
         is_reference |= custody.is_reference();
-        let (path, length) = (OsString::from_vec(path.to_vec()), entry.whole_bytes());
         let known = Identity::decode(&fs::read(&record[1]).unwrap_or_default());
-        let opened =
-            in_time(move || open_regular(path.as_ref(), beside.as_deref(), length, &record));
+        let opened = if !custody.is_reference() && inner.outside.lock().has_most_outputs() {
+            Err(io::Error::other("the node may open too few files"))
+        } else {
+            open_recorded(record, entry.whole_bytes())
+        };
         let now = opened.as_ref().ok().and_then(|it| Identity::of(it).ok());
         is_modified |= known.zip(now).is_some_and(|(known, now)| known != now);
+        let is_whole = |it: fs::Metadata| it.len() == entry.whole_bytes();
+        let is_only_linked = opened.is_err() && link.metadata().is_ok_and(is_whole);
+        let opened = if is_only_linked {
+            open_for_reading(&link)
+        } else {
+            opened
+        };
+        let is_open = opened.is_ok();
         match opened {
             Ok(file) if entry.has_outside() => _ = entry.add_twin(file, true, false),
             Ok(file) => {
                 _ = entry.adopt_outside(file, Digests::of(&found.batches).undisputed(), custody);
             }
             Err(error) => failure = Some(error),
+        }
+        if let Some(last) = entry
+            .outside_files()
+            .pop()
+            .filter(|_| is_open && is_only_linked)
+        {
+            entry.update_outside(&last.file, |it| it.is_only_linked = true);
+            is_modified = true;
         }
     }
     if is_modified {
@@ -193,7 +259,39 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
     true
 }
 
-fn in_time(open: impl FnOnce() -> io::Result<File> + Send + 'static) -> io::Result<File> {
+/// The path in a record, and what the store does with that file.
+fn path_of(record: &Record) -> (PathBuf, Custody) {
+    let text = fs::read(&record[0]).unwrap_or_default();
+    let (path, custody) = match text.strip_prefix(REFERENCE_MARK) {
+        Some(path) => (path, Custody::Referenced),
+        None => (&text[..], Custody::Kept),
+    };
+    (OsString::from_vec(path.to_vec()).into(), custody)
+}
+
+/// Opens the file of a record. Blocking.
+fn open_recorded(record: Record, length: u64) -> io::Result<File> {
+    in_time(move || open_for_reading(own_path(&find(&record, length)?).as_ref()))
+}
+
+/// Opens a task's output by its recorded path. Blocking.
+pub(super) fn open_output(entry: &Entry) -> io::Result<File> {
+    open_recorded(files_of(&entry.path, 0), entry.whole_bytes())
+}
+
+/// Those of `outputs` that are not at their recorded paths, or all if a path hangs. Blocking.
+pub(super) fn missing(outputs: &[Arc<Entry>]) -> Vec<Arc<Entry>> {
+    let mut missing = outputs.to_vec();
+    let look = move || {
+        missing.retain(|it| find(&files_of(&it.path, 0), it.whole_bytes()).is_err());
+        Ok(missing)
+    };
+    in_time(look).unwrap_or_else(|_| outputs.to_vec())
+}
+
+fn in_time<T: Send + 'static>(
+    open: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let (send, opened) = mpsc::sync_channel(1);
     if !Descriptor::is_welcome() {
         return Err(io::ErrorKind::TimedOut.into());
@@ -204,7 +302,7 @@ fn in_time(open: impl FnOnce() -> io::Result<File> + Send + 'static) -> io::Resu
 }
 
 /// Whether `file`, which was found at `path`, is the one that the record means.
-fn is_recorded(file: &File, path: &Path, [record, of_identity]: &[PathBuf; 2]) -> io::Result<bool> {
+fn is_recorded(file: &File, path: &Path, [record, of_identity, _]: &Record) -> io::Result<bool> {
     // A user's own file system can claim any identity.
     if is_on_fuse(file)? {
         return Ok(false);
@@ -217,27 +315,23 @@ fn is_recorded(file: &File, path: &Path, [record, of_identity]: &[PathBuf; 2]) -
         && !may_be_planted(&file.metadata()?, path, &fs::metadata(record)?))
 }
 
-/// Opens `path` only if it is the file of `record`, has `length` bytes, and is on the file system of any folder `beside`.
-fn open_regular(
-    path: &Path,
-    beside: Option<&Path>,
-    length: u64,
-    record: &[PathBuf; 2],
-) -> io::Result<File> {
+/// Finds the file of `record` without opening it for reading. It must have `length` bytes.
+fn find(record: &Record, length: u64) -> io::Result<File> {
+    let (path, _) = path_of(record);
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let found = open(path, flags, Mode::empty())?;
-    let found = match beside {
-        Some(folder) => Descriptor::from(found).beside(folder),
-        None => Some(File::from(found)),
-    };
-    let is_it = |file: &File| {
-        file.metadata()
-            .is_ok_and(|it| it.is_file() && it.len() == length)
-            && is_recorded(file, path, record).unwrap_or(false)
-    };
-    let found = found.filter(is_it);
-    let found = found.ok_or_else(|| io::Error::other("it was changed or replaced"))?;
+    let found = File::from(open(&path, flags, Mode::empty())?);
+    let is_whole = found
+        .metadata()
+        .is_ok_and(|it| it.is_file() && it.len() == length);
+    if is_whole && is_recorded(&found, &path, record).unwrap_or(false) {
+        Ok(found)
+    } else {
+        Err(io::Error::other("it was changed or replaced"))
+    }
+}
+
+fn open_for_reading(path: &Path) -> io::Result<File> {
     // The owner could block a normal `open` with a file lease.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(open(own_path(&found), flags, Mode::empty())?.into())
+    Ok(open(path, flags, Mode::empty())?.into())
 }

@@ -29,9 +29,8 @@ use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, Digest, Layout, MAX_BATCH_DIGESTS, Meta, SignedBatch,
     TaskId, VersionId,
 };
-use rustix::process::{Resource, getrlimit};
 
-use super::record;
+use super::{record, within_descriptors};
 use crate::entry::{Custody, Entry};
 use crate::files::{current_path, read_range, unlink};
 use crate::inner::Inner;
@@ -40,8 +39,6 @@ use crate::{About, ReserveError, Store, StoredTask};
 
 /// The limit on references. Each takes a descriptor, and its digests stay in memory.
 pub(crate) const MAX_REFERENCES: usize = 1024;
-/// References take at most one in this many of the process's descriptors.
-const DESCRIPTOR_SHARE: u64 = 4;
 /// Bytes that are hashed between two waits for the rate limit.
 const SLICE_BYTES: u32 = 8 * 1024 * 1024;
 /// If a reference ends this soon after its last use, the cache evicts other files to take its content.
@@ -50,9 +47,9 @@ const RECENT_USE_MS: u64 = 3_600_000;
 /// An open file, with the digests of its content and of each block.
 #[derive(Debug)]
 pub struct HashedFile {
-    file: File,
+    pub(super) file: File,
     digest: Digest,
-    layout: Layout,
+    pub(super) layout: Layout,
     blocks: Vec<BlockDigest>,
     share: Option<Box<ShareName>>,
 }
@@ -186,18 +183,19 @@ impl HashedFile {
         (meta, about)
     }
 
-    fn digests(&self) -> BTreeMap<BlockIndex, BlockDigest> {
+    pub(super) fn digests(&self) -> BTreeMap<BlockIndex, BlockDigest> {
         let indexes = (0..).map(BlockIndex);
         indexes.zip(self.blocks.iter().copied()).collect()
     }
 
-    fn batches(
+    pub(super) fn batches(
         &self,
+        task: TaskId,
         meta: &Meta,
         signer: PeerId,
         sign: impl Fn(&[u8]) -> [u8; 64],
     ) -> Vec<SignedBatch> {
-        let (task, version) = (self.task(), meta.version);
+        let version = meta.version;
         let firsts = (0..).step_by(MAX_BATCH_DIGESTS).map(BlockIndex);
         let batch = |(digests, first): (&[BlockDigest], _)| SignedBatch {
             version,
@@ -259,18 +257,8 @@ impl Store {
             return Err(OfferError::TooMany);
         }
         let (meta, about) = file.describe();
-        let (entry, _) = inner.enter(task, &meta, about.clone());
-        let (batches, digests) = (file.batches(&meta, signer, sign), file.digests());
-        let create = || {
-            entry.create_file()?;
-            let mut all = batches.iter().cloned();
-            all.try_for_each(|batch| entry.put_batch(batch).map_err(io::Error::other))
-        };
-        if let Err(error) = create() {
-            inner.remove_generation(task, Some(entry.generation), ReserveError::Gone);
-            return Err(error.into());
-        }
-        entry.announce();
+        let (batches, digests) = (file.batches(task, &meta, signer, sign), file.digests());
+        let entry = inner.enter_signed(task, &meta, about.clone(), &batches)?;
         inner.catalog().exempt(task);
         inner.catalog().set_used_at_ms(task, 0);
         inner.refer(&entry, file.file, digests);
@@ -360,11 +348,32 @@ impl Store {
 }
 
 fn reference_limit() -> usize {
-    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    MAX_REFERENCES.min(usize::try_from(descriptors / DESCRIPTOR_SHARE).unwrap_or(usize::MAX))
+    within_descriptors(MAX_REFERENCES)
 }
 
 impl Inner {
+    /// Creates a task that has its digests and no block. Blocks briefly.
+    pub(super) fn enter_signed(
+        &self,
+        task: TaskId,
+        meta: &Meta,
+        about: About,
+        batches: &[SignedBatch],
+    ) -> io::Result<Arc<Entry>> {
+        let (entry, _) = self.enter(task, meta, about);
+        let create = || {
+            entry.create_file()?;
+            let mut all = batches.iter().cloned();
+            all.try_for_each(|batch| entry.put_batch(batch).map_err(io::Error::other))
+        };
+        if let Err(error) = create() {
+            self.remove_generation(task, Some(entry.generation), ReserveError::Gone);
+            return Err(error);
+        }
+        entry.announce();
+        Ok(entry)
+    }
+
     fn refer(&self, entry: &Arc<Entry>, file: File, digests: BTreeMap<BlockIndex, BlockDigest>) {
         if entry.adopt_outside(file, digests, Custody::Referenced) {
             record::update(entry);

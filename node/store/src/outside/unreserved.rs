@@ -48,7 +48,8 @@ impl Inner {
         // A second copy beyond the quota could take the room of the caller's next output.
         let is_small = length < MIN_OUTPUT_BYTES && length <= self.limits_for(entry).cache_bytes;
         let wants_copy = (is_small || self.has_unused(length)) && !self.is_short_for_many(length);
-        if wants_copy && self.admit(entry, None).is_ok() {
+        let is_optional = self.outside.writes_once() || entry.resumable().is_some();
+        if wants_copy && !is_optional && self.admit(entry, None).is_ok() {
             return Ok(());
         }
         let answered = entry.await_draft();
@@ -103,8 +104,8 @@ impl Inner {
 
     /// Hands the blocks that have waited for the draft to the writers. Blocking.
     fn resume_writing(&self, entry: &Arc<Entry>) {
-        if entry.awaits_draft() && self.is_on_other_disk(entry) {
-            // An open output keeps its disk from unmounting, so the cache is preferred. A reservation seals the draft.
+        if entry.awaits_draft() && !self.outside.writes_once() && self.is_on_other_disk(entry) {
+            // An output on another disk may leave with that disk, so the cache is preferred. A reservation seals the draft.
             let _ = self.admit(entry, None);
         }
         let waiting = entry.end_draft_wait();

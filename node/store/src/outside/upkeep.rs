@@ -1,12 +1,12 @@
 //! Takes the content of deleted outside files and abandoned drafts into the cache, and lets go of their descriptors.
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_base::ambient;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::{BlockIndex, TaskId};
 use rustix::io::Errno;
@@ -24,8 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const BLOCKS_PER_CHECK: u32 = 256;
 /// How long a stopping node copies from drafts. `get` waits only 20 s for its successor.
 const MAX_STOP_TIME: Duration = Duration::from_secs(10);
-/// How long an unused output stays open on another file system than the cache's, which cannot be unmounted meanwhile.
-const OTHER_DISK_IDLE_MS: u64 = 5 * 60 * 1000;
+/// Parked outputs are looked for at every such check. Each look uses their disk for a moment.
+const CHECKS_PER_PARKED: u32 = 5;
 
 impl Store {
     /// Looks after the outside files. Never returns.
@@ -58,7 +58,7 @@ impl Store {
                 info!(task = %entry.task.short(), "an outside file is gone; the cache takes its content");
             } else if !is_taken && !is_protected {
                 let inner = Arc::clone(self.inner());
-                let _ = spawn_blocking(move || inner.evict_outside(&entry)).await;
+                let _ = spawn_blocking(move || inner.give_up(&entry)).await;
             }
         }
     }
@@ -100,27 +100,36 @@ impl Store {
         has_room
     }
 
-    /// Copies the held files that are deleted. This has no time limit, because a descriptor may be all that is left of
-    /// the content.
+    /// Copies the held files that would not outlast a stop: the deleted ones, and shared ones to which the cache has no
+    /// hard link. This has no time limit, because a descriptor may be all that is left of the content.
     #[doc(hidden)]
     #[dfnode_base::compiled_once(Sync)]
-    pub async fn copy_deleted(&self) {
+    pub async fn copy_endangered(&self) {
         for entry in self.inner().outside_entries() {
-            if self.is_held(entry.task) && entry.is_outside_deleted() {
-                info!(task = %entry.task.short(), "copying a deleted shared or pinned file into the cache before the node stops");
-                if !self.copy_outside(entry.task).await {
-                    warn!(task = %entry.task.short(), url = entry.about().url, "the cache has no room for the deleted file; this host loses its content, unless an equal file is shared too");
-                }
+            let (is_deleted, is_linked) = (entry.is_outside_deleted(), record::is_linked(&entry));
+            let is_exposed = record::wants_link(&entry) && !is_linked;
+            if !self.is_held(entry.task) || !is_deleted && !is_exposed {
+                continue;
+            }
+            let (task, url) = (entry.task.short(), entry.about().url);
+            info!(%task, "copying a shared or pinned file into the cache before the node stops");
+            if self.copy_outside(entry.task).await || is_linked {
+                continue;
+            }
+            if is_deleted {
+                warn!(%task, url, "the cache has no room for the deleted file; this host loses its content, unless an equal file is shared too");
+            } else {
+                warn!(%task, url, "the cache has no room for a shared file; do not delete or replace it while the node is stopped");
             }
         }
     }
 
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
-    /// Also records where referenced files are, which may have been renamed, and copies the held ones that are deleted.
+    /// Also records where referenced files are, which may have been renamed, and copies the endangered ones.
     #[doc(hidden)]
     #[dfnode_base::compiled_once(Sync)]
     pub async fn recall_drafts(&self) {
-        self.copy_deleted().await;
+        self.copy_endangered().await;
         let entries = self.inner().outside_entries();
         let is_draft = |custody: Custody| custody != Custody::Kept && !custody.is_reference();
         let drafts = entries
@@ -152,7 +161,14 @@ fn is_shortage(failure: &WriteFailure) -> bool {
 impl Inner {
     /// Reads and verifies an outside block. One that fails is dropped and reported. Blocking.
     pub(crate) fn read_outside(&self, entry: &Arc<Entry>, block: BlockIndex) -> Option<Bytes> {
-        let bytes = entry.read_outside(block);
+        let reopen = || {
+            let opened = record::open_output(entry).ok();
+            if opened.is_none() {
+                self.forget_output(entry);
+            }
+            opened
+        };
+        let bytes = entry.read_outside(block, reopen);
         if bytes.is_none() && entry.lose_outside(block) {
             self.outside.report_lost(entry, block);
         }
@@ -227,11 +243,12 @@ impl Inner {
             }
         }
         for entry in &kept {
-            record::update(entry);
-            let idle_ms = ambient::unix_millis().saturating_sub(entry.used_at_ms());
-            if idle_ms >= OTHER_DISK_IDLE_MS && self.is_on_other_disk(entry) {
-                self.evict_outside(entry);
-            }
+            record::follow(entry);
+            self.leave_other_disk(entry);
+        }
+        let checks = self.outside.checks.fetch_add(1, Ordering::Relaxed);
+        if checks.is_multiple_of(CHECKS_PER_PARKED) {
+            self.check_parked(&kept);
         }
         let is_full = self.outside.lock().has_most_outputs();
         kept.retain(|entry| !self.catalog().is_protected(entry.task));
@@ -243,16 +260,19 @@ impl Inner {
     }
 
     /// Closes and forgets the outside files of a task if they have no block to give. Blocking.
-    fn let_go(&self, entry: &Arc<Entry>) {
+    pub(super) fn let_go(&self, entry: &Arc<Entry>) {
         let is_spoilt = entry.reference_count() > 0
             && !entry.is_complete()
             && self.catalog().is_held(entry.task);
         if entry.release_empty_outside() {
             // The record of a spoilt reference stays for the next start, because a read may have failed only once.
-            if !is_spoilt {
+            if is_spoilt {
+                record::remove_links(entry);
+                if !self.catalog().is_pinned(entry.task) {
+                    self.release_reservation(entry);
+                }
+            } else {
                 record::remove(entry);
-            } else if !self.catalog().is_pinned(entry.task) {
-                self.release_reservation(entry);
             }
             self.committer.touch(entry, 0);
         }
@@ -294,6 +314,18 @@ impl Inner {
             || entry.custody() == Some(Custody::Abandoned);
         let is_writable = entry.progress.borrow().failure.is_none();
         is_writable && fits && (!entry.is_part() || self.admit(entry, None).is_ok())
+    }
+
+    /// Ends an outside file whose content the cache cannot take. A draft that has a name may be offered again, so its
+    /// digests stay. Blocking.
+    fn give_up(&self, entry: &Arc<Entry>) {
+        let has_name = entry.outside_file().and_then(|it| it.metadata().ok());
+        if entry.custody() == Some(Custody::Abandoned) && has_name.is_some_and(|it| it.nlink() > 0)
+        {
+            self.forget_output(entry);
+        } else {
+            self.evict_outside(entry);
+        }
     }
 
     fn evict_outside(&self, entry: &Entry) {

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
-use crate::outside::HashedFile;
+use crate::outside::{HashedFile, ShareName};
 use crate::{Opened, version_id};
 
 struct Scene {
@@ -56,7 +56,13 @@ impl Scene {
         fs::write(self.path(name), blocks.concat()).unwrap();
         let file = File::open(self.path(name)).unwrap();
         let file = HashedFile::of(file, &Limiter::unlimited()).await.unwrap();
-        let task = file.task();
+        let task = TaskId::from_bytes(blake3::derive_key("share", file.task().as_bytes()));
+        let file = file.shared_as(ShareName {
+            task,
+            version: meta(Some(SIXTEEN), "share").version,
+            url: "dfnode://share".to_owned(),
+            is_public: true,
+        });
         if !self.store.add_twin(&file) {
             let signer = PeerId::from_bytes([7; 32]);
             self.store.add_reference(file, signer, |_| [2; 64]).unwrap();
@@ -210,13 +216,39 @@ async fn only_its_owners_twin_replaces_a_deleted_file() {
 async fn a_reference_returns_with_its_file() {
     let scene = Scene::new();
     let task = scene.share("a", 1, Keeping::MayRefer).await;
-    let scene = scene.restart("mv a away").await;
+    let scene = scene.restart("mv a away; rm cache/*.link.*").await;
     assert!(scene.store.summary(task).is_none());
     scene
         .restart("mv away a")
         .await
         .assert_serves(task, 1)
         .await;
+}
+
+#[tokio::test]
+async fn a_share_outlasts_its_deletion_between_two_starts() {
+    for script in ["rm a", "echo other >b; mv b a"] {
+        let scene = Scene::new();
+        let task = scene.share("a", 1, Keeping::MayRefer).await;
+        // The cache has no room for a copy, so the link must last through further starts.
+        let scene = scene.restart(script).await.restart("").await;
+        scene.assert_serves(task, 1).await;
+        scene.end("a").await;
+        scene.store.tend_outside_once().await;
+        assert!(scene.store.list().is_empty());
+        let mut files = fs::read_dir(scene.path("cache")).unwrap().flatten();
+        assert!(!files.any(|it| it.file_name().to_string_lossy().contains(".link")));
+    }
+}
+
+#[tokio::test]
+async fn a_stop_copies_a_share_without_a_link() {
+    let scene = Scene::new();
+    let task = scene.share("a", 1, Keeping::MayRefer).await;
+    let files = fs::read_dir(scene.path("cache")).unwrap().flatten();
+    let mut links = files.filter(|it| it.file_name().to_string_lossy().contains(".link"));
+    fs::remove_file(links.next().unwrap().path()).unwrap();
+    scene.restart("rm a").await.assert_serves(task, 1).await;
 }
 
 #[tokio::test]

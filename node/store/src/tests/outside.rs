@@ -1,5 +1,7 @@
 //! Blocks that lie in a caller's file.
 
+mod adoption;
+
 use std::fs::{self, File};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::FileExt as _;
@@ -9,10 +11,11 @@ use dfnode_tracker::Digest;
 use rustix::fs::{
     AtFlags, CWD, FallocateFlags, MemfdFlags, Mode, OFlags, fallocate, linkat, memfd_create,
 };
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
 use super::*;
-use crate::outside::{Descriptor, Fallback, MAX_OUTSIDE_FILES, Placement, Reader};
+use crate::outside::{Descriptor, Fallback, Placement, Reader, output_limit};
 
 const ALL: std::ops::Range<u64> = 0..SIXTEEN;
 
@@ -199,14 +202,14 @@ async fn another_disk_is_written_only_without_a_reservation() {
 async fn unfit_drafts_are_refused() {
     let scene = Scene::new();
     let (reader, here) = (scene.reader(task(1)).await, scene.folder.path());
-    let named = File::create_new(here.join("named")).unwrap();
-    fallocate(&named, FallocateFlags::KEEP_SIZE, 0, SIXTEEN).unwrap();
+    let set_uid = scene.draft();
+    rustix::fs::fchmod(&set_uid, Mode::RWXU | Mode::SUID).unwrap();
     let filled = scene.draft();
     filled.write_all_at(b"mine", 0).unwrap();
     let appending = draft_in(here, OFlags::RDWR | OFlags::APPEND, SIXTEEN);
     let unreadable = draft_in(here, OFlags::WRONLY, SIXTEEN);
     let small = draft_in(here, OFlags::RDWR, SIXTEEN / 2);
-    for draft in [named, filled, appending, unreadable, small] {
+    for draft in [set_uid, filled, appending, unreadable, small] {
         let refusal = scene.offer(&reader, &draft).err();
         assert_eq!(refusal, Some(Fallback::Unsuitable), "{draft:?}");
     }
@@ -359,11 +362,18 @@ async fn the_number_of_outside_files_is_bounded() {
     });
     scene.meta = meta(Some(100), "tiny");
     let mut readers = Vec::new();
-    for number in 0..=u8::try_from(MAX_OUTSIDE_FILES).unwrap() {
+    let files = Rlimit {
+        current: Some(600),
+        ..getrlimit(Resource::Nofile)
+    };
+    // Each test has a process of its own, unless the suite is started by hand.
+    setrlimit(Resource::Nofile, files).unwrap();
+    assert_eq!(output_limit(), 150);
+    for number in 0..=150 {
         let reader = scene.reader(task(number)).await;
         let draft = draft_in(scene.folder.path(), OFlags::RDWR, 100);
         let offered = scene.offer(&reader, &draft);
-        let is_too_many = usize::from(number) == MAX_OUTSIDE_FILES;
+        let is_too_many = number == 150;
         assert_eq!(
             offered.as_ref().err(),
             is_too_many.then_some(&Fallback::TooMany)

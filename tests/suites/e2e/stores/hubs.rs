@@ -116,6 +116,47 @@ fn a_model_costs_one_copy_and_loads_offline() {
 }
 
 #[test]
+fn a_model_from_hf_download_is_shared_after_one_get() {
+    let Some((lab, _turn)) = super::lab(4) else {
+        return;
+    };
+    let (hub, cluster) = (
+        Store::start(&lab, Kind::StandIn("hf")),
+        Cluster::start(&lab),
+    );
+    let (nodes, weights) = (cluster.nodes(), [3, 4].map(|seed| noise(seed, 8_000_000)));
+    hub.put(&[
+        ("config.json", b"{}"),
+        ("a.safetensors", &weights[0]),
+        ("b.safetensors", &weights[1]),
+    ]);
+    let hf = tool("hub/bin/hf");
+    let download = format!(
+        "HF_HUB_DISABLE_XET=1 {} download owner/gated --local-dir model",
+        hf.display()
+    );
+    hub.run(&nodes[0], &download);
+    let seen = hub.log().len();
+    hub.run(&nodes[0], "dfnode get $URL -o model");
+    let get = |node| Job::new(hub.shell(node, "dfnode get $URL -o model"));
+    for (node, done) in nodes[1..]
+        .iter()
+        .zip(run_all(nodes[1..].iter().map(get).collect()))
+    {
+        done.expect_success("get");
+        let read = |name| fs::read(node.host().dir().join("model").join(name)).unwrap();
+        assert!([read("a.safetensors"), read("b.safetensors")] == weights);
+    }
+    let (requests, bytes) = file_requests(&hub.log()[seen..]);
+    eprintln!("{requests} requests for files, {bytes} bytes");
+    assert!(bytes < 100, "{}", &hub.log()[seen..]);
+    hub.run(
+        &nodes[1],
+        "exits 3 wrong_key dfnode get hf://owner/gated/a.safetensors -o stolen",
+    );
+}
+
+#[test]
 fn a_listed_digest_authorizes_nothing() {
     let Some((lab, _turn)) = super::lab(2) else {
         return;

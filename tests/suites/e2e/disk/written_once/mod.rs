@@ -14,6 +14,7 @@ use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
+use rustix::process::Signal;
 
 /// Runs `test` with a node on an ext4 of its own.
 fn on_one_disk(test: impl FnOnce(&mut OneDisk<'_>)) {
@@ -157,6 +158,43 @@ fn a_download_resumes_without_its_draft() {
             let kept = summary(&done)["from_cache"].as_u64().unwrap();
             assert!(kept >= scene.content.len() as u64 / 3, "{done:#?}");
             assert!(fs::read(scene.path("out")).unwrap() == scene.content);
+        }
+    });
+}
+
+#[test]
+fn a_download_goes_on_in_its_draft_after_a_crash() {
+    on_one_disk(|scene| {
+        for is_get_killed in [true, false] {
+            scene.reset();
+            scene.origin.forget();
+            let mut get = begin(scene, "out");
+            // The index takes the digests within a second.
+            let done = || scene.node.json("tasks").unwrap()[0]["done"].as_u64();
+            wait_until("two thirds", || {
+                done() > Some(scene.content.len() as u64 * 2 / 3)
+            });
+            get.signal(Signal::STOP);
+            scene.node.kill();
+            scene.node.start_and_wait();
+            if is_get_killed {
+                get.kill();
+                scene.get("out");
+            } else {
+                get.signal(Signal::CONT);
+                assert!(get.wait().success(), "{}", get.log());
+                assert!(fs::read(scene.path("out")).unwrap() == scene.content);
+            }
+            let read = scene.node.status().unwrap()["from_source"]
+                .as_u64()
+                .unwrap();
+            assert!(
+                read < scene.content.len() as u64 * 2 / 3,
+                "{read}\n{}",
+                metrics(&scene.node)
+            );
+            assert_eq!(fs::read_dir(scene.path("")).unwrap().count(), 1);
+            assert!(cache_bytes(&scene.node) < scene.content.len() / 3);
         }
     });
 }
