@@ -64,6 +64,8 @@ pub(crate) struct Registration {
     /// The id of the last request, or 0 if a new one is to be sent at `next`.
     request: u64,
     asked: Option<u32>,
+    /// Whether the answer was `NotYet`. The request is repeated at `next`, unless a `Welcome` comes unasked.
+    is_put_off: bool,
     /// When the last request was sent.
     sent: Now,
     /// The id of that request, until it is answered or repeated. Only such an answer shows the response time.
@@ -104,6 +106,7 @@ impl Registration {
             unanswered: Vec::new(),
             request: 0,
             asked: None,
+            is_put_off: false,
             sent: now,
             timed: None,
             stretch: Stretch::CALM,
@@ -226,6 +229,7 @@ impl Registration {
             .map_or_else(|| cx.stretch(), |it| cx.stretch_for(&it));
         if self.asked.is_none()
             && self.request != 0
+            && !self.is_put_off
             && self.coordinator.is_some()
             && let Some(gained) = gained
         {
@@ -253,6 +257,7 @@ impl Registration {
         } else {
             self.request = request_id(cx.rng.draw(), self.offers_relay);
             self.timed = Some(self.request);
+            self.is_put_off = false;
             self.polls = self.polls.saturating_add(1);
         }
         let coordinator = self.target(cx)?;
@@ -441,7 +446,7 @@ impl Registration {
 
     /// Handles `Welcome`, which may also be unsolicited, such as the acknowledgement of a lease report.
     pub(crate) fn welcomed(&mut self, now: Now, wants: bool) {
-        self.was_redirected = false;
+        (self.was_redirected, self.is_put_off) = (false, false);
         // Once a real coordinator responds, allow another retry of the ranks.
         self.retried_ranks &= self.acting;
         self.answered = now;
@@ -476,7 +481,7 @@ impl Registration {
 
     pub(crate) fn not_yet(&mut self, now: Now) {
         self.asked = None;
-        self.request = 0;
+        self.is_put_off = true;
         if !self.was_redirected {
             self.unanswered_since = None;
         }
