@@ -8,7 +8,8 @@
 //! kernel still accepts TCP connections on its port, so the driver makes a *host check*: it connects to the peer. A
 //! suspended virtual machine, or a node without TCP, counts as dead.
 //!
-//! The answers also give each peer's response time, and the host's [`Stretch`].
+//! The answers also give each peer's response time, and the host's [`Stretch`]. So do small files, which may be all that
+//! a host receives while the queues fill.
 
 mod estimate;
 #[cfg(test)]
@@ -46,6 +47,8 @@ const FULL_QUEUE_TIME: Duration = Duration::from_secs(1);
 const MAX_REFUSED_SILENCE: Duration = Duration::from_secs(1);
 /// A request and its answer wait about this often for a processor of this host.
 const WAITS_PER_ANSWER: u32 = 6;
+/// A small file takes about as long as this many answers, because its supplier waits for it too.
+const ANSWERS_PER_FILE: u32 = 2;
 /// An answer that a timer sends may follow the answer to a later request by a response time, up to this limit.
 const MAX_OVERTAKING: Duration = Duration::from_millis(500);
 /// The pause between unanswered pings doubles up to this.
@@ -105,6 +108,8 @@ struct Peer {
     quickest: Option<Duration>,
     /// When the latest request that it has answered was sent.
     answered: Option<Now>,
+    /// When its latest answer came. A peer that is working through its queue needs no ping.
+    last_answer: Now,
     /// An earlier value of `answered`, and when that becomes `caught_up`.
     settling: (Option<Now>, Now),
     /// No request up to this time will be answered any more.
@@ -145,7 +150,7 @@ impl Peer {
         }
         let pings = Pings {
             watched: Duration::ZERO,
-            next: self.pinged + answer_time,
+            next: self.pinged.max(self.last_answer).max(since) + answer_time,
         };
         let silence = Silence {
             length: (now - since.max(self.heard)).min(PAUSED_AFTER.saturating_sub(CHECK_TIME)),
@@ -167,6 +172,10 @@ pub(crate) struct Responses {
     delay: Estimate,
     /// How late this host's own timers are. That shows an overload before any answer does.
     lateness: Estimate,
+    /// How long small files take from more than one peer.
+    file_time: Estimate,
+    /// The sender of the last small file, and how long that took.
+    last_file: Option<(PeerId, Duration)>,
     to_ping: BTreeSet<PeerId>,
     to_check: BTreeSet<PeerId>,
 }
@@ -176,11 +185,21 @@ impl Responses {
         self.delay
             .at(now)
             .max(self.lateness.at(now) * WAITS_PER_ANSWER)
+            .max(self.file_time.at(now) / ANSWERS_PER_FILE)
     }
 
     pub(crate) fn note_lateness(&mut self, now: Now, late: Duration) {
         if self.lateness.age(now) >= SAMPLE_PERIOD {
             self.lateness.lean(now, late);
+        }
+    }
+
+    /// Records how long a small file took. One slow peer says nothing about the queues, so two must agree.
+    pub(crate) fn note_file(&mut self, now: Now, from: PeerId, took: Duration) {
+        let last = self.last_file.replace((from, took));
+        if let Some((_, before)) = last.filter(|(other, _)| *other != from) {
+            self.file_time
+                .follow(now, took.min(before).min(MAX_PATIENCE));
         }
     }
 
@@ -294,7 +313,7 @@ impl Responses {
             known.response.follow(now, took);
             self.delay.lean(now, took.saturating_sub(known.distance()));
         }
-        known.heard = now;
+        (known.heard, known.last_answer) = (now, now);
         known.pings = None;
         known.answered = known.answered.max(Some(sent));
         known.settle(now);

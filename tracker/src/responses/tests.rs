@@ -94,6 +94,34 @@ fn only_queues_at_most_peers_stretch_the_host() {
 }
 
 #[test]
+fn only_slow_files_of_several_peers_stretch_the_host() {
+    let factor = |peers: u8, took: fn(u8) -> u64| {
+        let mut responses = Responses::default();
+        for peer in (0..peers).cycle().take(50) {
+            let id = PeerId::from_bytes([peer; 32]);
+            responses.note_file(at(5000), id, Duration::from_millis(took(peer)));
+        }
+        responses.stretch(at(5000)).factor()
+    };
+    assert_eq!(factor(1, |_| 2010), 1);
+    assert_eq!(factor(2, |peer| if peer == 0 { 2010 } else { 5 }), 1);
+    assert_eq!(factor(2, |_| 2010), 20);
+}
+
+#[test]
+fn a_peer_that_answers_in_order_gets_no_ping() {
+    let mut responses = Responses::default();
+    for number in 0..20 {
+        let now = 150 + number * 50;
+        responses.note_answer(at(now), PEER, at(1 + number));
+        assert_eq!(look(&mut responses, now + 10, 30), Standing::Behind);
+    }
+    assert_eq!(responses.poll_ping(at(1200)), None);
+    look(&mut responses, 4000, 30);
+    assert!(responses.poll_ping(at(4000)).is_some());
+}
+
+#[test]
 fn records_and_checks_are_bounded() {
     let mut responses = Responses::default();
     let mut look = |now, number: usize| {

@@ -188,6 +188,9 @@ impl Task {
         let Ok(Some(Message::Batches(signed))) = wire::decode(trailer) else {
             return None;
         };
+        if let Some(request) = self.file_request.as_ref().filter(|it| it.holder == from) {
+            cx.responses.note_file(cx.now, from, cx.now - request.began);
+        }
         let batches = signed.batches;
         self.session
             .handle_batches(cx, from, batches.clone())
