@@ -15,6 +15,7 @@ use mimalloc::MiMalloc;
 use crate::command::day::DayArgs;
 use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
+use crate::command::join::JoinArgs;
 use crate::command::overload::OverloadArgs;
 use crate::command::preheat::PreheatArgs;
 use crate::command::record::RecordArgs;
@@ -53,6 +54,8 @@ enum Command {
     Record(RecordArgs),
     /// Measure what the overview of the whole cluster costs the node that asks for it.
     View(ViewArgs),
+    /// Measure the processor time that a join and a departure cost a node with many cached files.
+    Join(JoinArgs),
     /// Run and check one scenario of the catalogue, or list them all if no name is given.
     Run(Run),
     /// Run the catalogue over many seeds.
@@ -77,6 +80,7 @@ fn main() -> anyhow::Result<()> {
             command.run();
             Ok(())
         }
+        Command::Join(command) => command.run(),
         Command::Run(command) => command.run(),
         Command::Sweep(command) => command.run(),
     }

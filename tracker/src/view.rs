@@ -126,6 +126,13 @@ impl View {
         self.ranked(task, COORDINATOR_RANKS, excluded)
     }
 
+    /// The members that upload, which rank before all others. This node may be one of them.
+    pub(crate) fn uploaders(&self) -> impl Iterator<Item = PeerId> + '_ {
+        let others = self.members.iter().filter(|(_, known)| !known.leech);
+        let others = others.map(|(peer, _)| *peer);
+        others.chain((!self.leech).then_some(self.me))
+    }
+
     /// The `count` best ranks of a task.
     pub(crate) fn ranked(
         &self,
@@ -178,7 +185,10 @@ fn best_of(
 ///
 /// Both ids are already uniform (hashes and public keys), so cheap mixing is enough. A cryptographic hash over 10,000
 /// members would cost milliseconds per task.
+#[inline]
 pub(crate) fn score(task: &TaskId, peer: &PeerId) -> u64 {
+    #[cfg(test)]
+    SCORES.set(SCORES.get() + 1);
     let word = |bytes: &[u8; 32], at: usize| {
         let mut word = [0; 8];
         word.copy_from_slice(&bytes[at..at + 8]);
@@ -194,6 +204,12 @@ pub(crate) fn score(task: &TaskId, peer: &PeerId) -> u64 {
         mixed ^= mixed >> 32;
     }
     mixed
+}
+
+#[cfg(test)]
+thread_local! {
+    /// How many scores this thread has computed.
+    pub(crate) static SCORES: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
 #[cfg(test)]

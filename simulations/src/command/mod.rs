@@ -3,6 +3,7 @@
 pub(crate) mod day;
 pub(crate) mod flash_crowd;
 pub(crate) mod growth;
+pub(crate) mod join;
 pub(crate) mod overload;
 mod plot;
 pub(crate) mod preheat;

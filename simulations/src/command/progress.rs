@@ -32,9 +32,9 @@ pub(super) struct Line {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "progress output uses real time, which the simulation never sees"
+    reason = "progress output and `join` use real time, which the simulation never sees"
 )]
-fn now() -> Instant {
+pub(super) fn now() -> Instant {
     Instant::now()
 }
 

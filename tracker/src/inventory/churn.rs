@@ -35,7 +35,7 @@ impl Changes {
         self.0.push_back((now, peer));
     }
 
-    fn recent(&self, now: Now) -> impl Iterator<Item = &PeerId> {
+    pub(crate) fn recent(&self, now: Now) -> impl Iterator<Item = &PeerId> {
         let newest_first = self.0.iter().rev();
         newest_first.map_while(move |(at, peer)| (now < *at + SETTLING_TIME).then_some(peer))
     }

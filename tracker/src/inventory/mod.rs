@@ -4,9 +4,10 @@
 //! periodically and when their ranks change (`rounds`, `churn`). Coordinators index the holders (`index`), so that a
 //! host that wants such a file is directed to a holder instead of the source.
 //!
-//! Every five minutes a node lists each idle file to its first two ranks, one `Inventory` at a time; a new or restarted
-//! rank gets them within 5 s. Entries last 10 to 20 minutes. A coordinator that does not acknowledge them, like the
-//! first 0.1.0, gets one `Register` per file.
+//! Every five minutes a node lists each idle file to its first two ranks, one `Inventory` at a time. In a large cluster
+//! it spreads those messages over the period. A new or restarted rank gets them within 5 s, and finding its files does
+//! not take a ranking of each (`sieve`). Entries last 10 to 20 minutes. A coordinator that does not acknowledge them,
+//! like the first 0.1.0, gets one `Register` per file.
 //!
 //! After a node has used one or two thousand other files, it packs an idle one, and sends its neighbours `Bye`.
 //!
@@ -18,11 +19,13 @@ mod churn;
 mod index;
 mod outbox;
 mod rounds;
+mod sieve;
 
 pub(crate) use self::churn::Churn;
 pub(crate) use self::index::Index;
 pub(crate) use self::outbox::{MAX_LISTED, Outbox};
-pub(crate) use self::rounds::{Rounds, SCAN_BATCH};
+pub(crate) use self::rounds::{Round, Rounds, SCAN_BATCH, SCAN_SCORES};
+pub(crate) use self::sieve::Sieve;
 
 /// The number of coordinators to which each file is listed. The second covers a restart of the first.
 pub(crate) const TOLD_COORDINATORS: usize = 2;

@@ -27,6 +27,8 @@ pub(crate) struct Outbox {
     ready: BTreeSet<PeerId>,
     /// When each pending message is retried or abandoned.
     deadlines: BTreeSet<(Now, PeerId)>,
+    /// Files that enter a coordinator's queue later.
+    delayed: BTreeMap<(Now, PeerId), Vec<TaskId>>,
     /// Files that must be registered one by one.
     unlisted: Vec<(PeerId, TaskId)>,
 }
@@ -90,6 +92,28 @@ impl Outbox {
         }
     }
 
+    /// Queues a file for `coordinator` once it is `at`.
+    pub(crate) fn add_later(&mut self, at: Now, coordinator: PeerId, file: TaskId) {
+        self.delayed
+            .entry((at, coordinator))
+            .or_default()
+            .push(file);
+    }
+
+    /// Queues the delayed files that are due, if this node `still_has` them.
+    pub(crate) fn release(&mut self, now: Now, still_has: impl Fn(&TaskId) -> bool) {
+        while let Some(entry) = self.delayed.first_entry()
+            && entry.key().0 <= now
+        {
+            let ((_, peer), files) = entry.remove_entry();
+            let queue = self.queues.entry(peer).or_default();
+            queue.files.extend(files.into_iter().filter(&still_has));
+            if queue.sent.is_none() && !queue.files.is_empty() {
+                self.ready.insert(peer);
+            }
+        }
+    }
+
     /// Also schedules partly filled messages.
     pub(crate) fn flush(&mut self) {
         let waiting = self
@@ -117,6 +141,7 @@ impl Outbox {
     /// Drops the queue of a departed member.
     pub(crate) fn forget(&mut self, peer: &PeerId) {
         self.ready.remove(peer);
+        self.delayed.retain(|(_, other), _| other != peer);
         if let Some(sent) = self.queues.remove(peer).and_then(|queue| queue.sent) {
             self.deadlines.remove(&(sent.deadline, *peer));
         }
@@ -126,7 +151,8 @@ impl Outbox {
         if !self.ready.is_empty() || !self.unlisted.is_empty() {
             return Some(Now::from_micros(0));
         }
-        self.deadlines.first().map(|(at, _)| *at)
+        let due = [self.deadlines.first(), self.delayed.keys().next()];
+        due.into_iter().flatten().map(|(at, _)| *at).min()
     }
 
     /// Handles timeouts and returns the work that is due.

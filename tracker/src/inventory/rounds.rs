@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+use super::Sieve;
 use crate::ids::TaskId;
+use crate::view::{View, score};
 
 /// How often all files are listed to all their coordinators, so that none forgets them.
 const PERIOD: Duration = Duration::from_mins(5);
@@ -15,6 +17,15 @@ const JOIN_DELAY: Duration = Duration::from_millis(200);
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of files scanned per call, to avoid blocking the event loop.
 pub(crate) const SCAN_BATCH: usize = 1024;
+/// A call also ends after this many scores, which take about half a millisecond, because ranking a file takes one for
+/// each member.
+pub(crate) const SCAN_SCORES: usize = 128 * 1024;
+/// A periodic round reaches the members in waves of about this many. Linux keeps a neighbour entry for each host of the
+/// subnet for 30 s, has room for 1,024 by default, and a full table affects every program on the host.
+const WAVE_MEMBERS: usize = 64;
+const WAVE_INTERVAL: Duration = Duration::from_secs(15);
+/// With this many waves, two lists for one coordinator are less than the ten minutes apart for which its index lasts.
+const MAX_WAVES: usize = 16;
 
 /// The schedule of inventory rounds. At most one runs at a time.
 #[derive(Debug, Default)]
@@ -35,20 +46,46 @@ pub(crate) struct Rounds {
 pub(crate) struct Round {
     /// The last file scanned.
     pub(crate) after: Option<TaskId>,
-    /// The recipients, or `None` for all coordinators.
-    recipients: Option<BTreeSet<PeerId>>,
+    /// Selects the files of a round that is not for all coordinators.
+    pub(crate) sieve: Option<Sieve>,
+    /// The members that joined or restarted before this round.
+    pub(crate) newcomers: BTreeSet<PeerId>,
+    cause: Cause,
+    began: Now,
+}
+
+/// Why a round runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// This node has become ready, so no coordinator may know its files.
+    Start,
+    /// The coordinators know the files, and must not forget them.
+    Period,
+    /// Members have joined, restarted or left.
+    Change,
 }
 
 impl Round {
     /// Whether `coordinator` is a recipient of this round.
     pub(crate) fn is_for(&self, coordinator: &PeerId) -> bool {
-        let recipients = self.recipients.as_ref();
-        recipients.is_none_or(|recipients| recipients.contains(coordinator))
+        self.is_for_all() || self.newcomers.contains(coordinator)
     }
 
     /// Whether this round is for all coordinators.
     pub(crate) const fn is_for_all(&self) -> bool {
-        self.recipients.is_none()
+        !matches!(self.cause, Cause::Change)
+    }
+
+    /// When to list the files that `coordinator` already knows, unless that is at once. Each pair of nodes has its own
+    /// wave, so a coordinator does not hear from all nodes that started together either.
+    pub(crate) fn wave_of(&self, view: &View, coordinator: &PeerId) -> Option<Now> {
+        if self.cause != Cause::Period || self.newcomers.contains(coordinator) {
+            return None;
+        }
+        let waves = (view.others() / WAVE_MEMBERS + 1).min(MAX_WAVES);
+        let pair = score(&TaskId::from_bytes(*view.me().as_bytes()), coordinator);
+        let wave = u32::try_from(pair % waves as u64).ok()?;
+        (wave > 0).then(|| self.began + WAVE_INTERVAL * wave)
     }
 }
 
@@ -90,12 +127,11 @@ impl Rounds {
             return Some((round, false));
         }
         let next = self.next?;
-        let recipients = if now >= next {
+        let cause = if now >= next {
             self.next = Some(now + PERIOD);
-            self.newcomers.clear();
-            None
+            self.began.map_or(Cause::Start, |_| Cause::Period)
         } else if self.partial_at.is_some_and(|at| now >= at) {
-            Some(std::mem::take(&mut self.newcomers))
+            Cause::Change
         } else {
             return None;
         };
@@ -103,7 +139,10 @@ impl Rounds {
         self.began = Some(now);
         let round = Round {
             after: None,
-            recipients,
+            sieve: None,
+            newcomers: std::mem::take(&mut self.newcomers),
+            cause,
+            began: now,
         };
         Some((round, true))
     }

@@ -5,7 +5,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::{LocalTracker, context};
 use crate::holds::Holds;
 use crate::ids::TaskId;
-use crate::inventory::{SCAN_BATCH, TOLD_COORDINATORS};
+use crate::inventory::{Round, SCAN_BATCH, SCAN_SCORES, Sieve, TOLD_COORDINATORS};
 use crate::message::{Inventory, Message, Outcome, Register, Registered};
 
 /// How many holders are referred to a new coordinator.
@@ -32,41 +32,63 @@ impl LocalTracker {
         if let Some((mut round, begins)) = self.rounds.take(now) {
             if begins && round.is_for_all() {
                 self.outbox.begin_round();
+            } else if begins {
+                round.sieve = Some(self.sieve(now, &round));
             }
-            let me = self.view.me();
-            let mut cx = context!(self, now);
-            let mut looked_at = 0;
             // A leech never uploads, so it lists nothing.
-            let count = if cx.view.leech() { 0 } else { SCAN_BATCH };
-            for (id, is_at_rest) in self.tasks.after(round.after, count) {
-                looked_at += 1;
-                round.after = Some(id);
-                if !is_at_rest {
-                    continue;
-                }
-                let coordinators = cx.coordinators(&id);
-                let has_moved = cx.churn.has_lost_rank(now, &id, &coordinators);
-                for coordinator in coordinators.iter().take(TOLD_COORDINATORS) {
-                    if *coordinator == me || !has_moved && !round.is_for(coordinator) {
-                        continue;
-                    }
-                    if !self.outbox.is_unanswered(coordinator) {
-                        self.outbox.add(*coordinator, id);
-                    } else if coordinators.first() == Some(coordinator)
-                        && let Some(task) = self.tasks.get(&id)
-                    {
-                        let request = cx.rng.draw() | 1;
-                        task.register_at(&mut cx, *coordinator, request);
-                    }
-                }
-            }
-            if looked_at == SCAN_BATCH {
+            if !self.view.leech() && self.scan(now, &mut round) {
                 self.rounds.put_back(round);
             } else {
                 self.outbox.flush();
             }
         }
+        self.outbox.release(now, |id| self.tasks.is_at_rest(id));
         self.send_inventories(now);
+    }
+
+    fn sieve(&self, now: Now, round: &Round) -> Sieve {
+        let changed = round.newcomers.iter().chain(self.churn.left.recent(now));
+        let uploaders = self.view.uploaders();
+        let eligible = uploaders.filter(|peer| !self.isolated.contains_key(peer));
+        Sieve::new(changed.copied().collect(), eligible)
+    }
+
+    /// Queues the next batch of a round's files. Returns whether more may follow.
+    fn scan(&mut self, now: Now, round: &mut Round) -> bool {
+        let me = self.view.me();
+        let mut cx = context!(self, now);
+        let (mut looked_at, mut scores) = (0, 0);
+        for (id, is_at_rest) in self.tasks.after(round.after, SCAN_BATCH) {
+            if scores >= SCAN_SCORES {
+                return true;
+            }
+            looked_at += 1;
+            round.after = Some(id);
+            let sieve = round.sieve.as_ref();
+            if !is_at_rest || sieve.is_some_and(|sieve| !sieve.passes(&id, &mut scores)) {
+                continue;
+            }
+            scores += cx.view.others();
+            let coordinators = cx.coordinators(&id);
+            let has_moved = cx.churn.has_lost_rank(now, &id, &coordinators);
+            for coordinator in coordinators.iter().take(TOLD_COORDINATORS) {
+                if *coordinator == me || !has_moved && !round.is_for(coordinator) {
+                    continue;
+                }
+                if !self.outbox.is_unanswered(coordinator) {
+                    match round.wave_of(cx.view, coordinator).filter(|_| !has_moved) {
+                        Some(at) => self.outbox.add_later(at, *coordinator, id),
+                        None => self.outbox.add(*coordinator, id),
+                    }
+                } else if coordinators.first() == Some(coordinator)
+                    && let Some(task) = self.tasks.get(&id)
+                {
+                    let request = cx.rng.draw() | 1;
+                    task.register_at(&mut cx, *coordinator, request);
+                }
+            }
+        }
+        looked_at == SCAN_BATCH
     }
 
     fn send_inventories(&mut self, now: Now) {

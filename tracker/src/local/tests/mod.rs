@@ -12,6 +12,7 @@ mod disputes;
 mod failures;
 mod freshness;
 mod inventories;
+mod large_cluster;
 mod leases;
 mod losses;
 mod offers;
