@@ -241,6 +241,8 @@ impl Node {
         let joining = Joining::new(now, &config, options.awaits_card, options.join_patience);
         let discovery = start_discovery(&config, &joining, &resources.transport);
         let transport = resources.transport;
+        let lanes = transport.lane_budget();
+        context.metrics.add_rows(move || lanes.rows());
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         tasks.spawn(Arc::clone(&handle.ops.notes).save_changes(stop.clone()));
         let root = options.containerd_root.clone();

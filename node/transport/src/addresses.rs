@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 
-use if_addrs::Interface;
+use if_addrs::{IfAddr, Interface};
 
 use super::private_net::is_private;
 
@@ -25,6 +25,22 @@ pub(crate) fn advertised(local: SocketAddr, private_only: bool) -> Vec<SocketAdd
         Vec::new()
     });
     choose(&interfaces, local, private_only)
+}
+
+/// Those of `ips` that this host reaches without a router. Each takes an entry of the kernel's neighbour table.
+pub fn in_own_subnets(ips: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    let is_near = |ip: &IpAddr| interfaces.iter().any(|it| has_neighbour(&it.addr, *ip));
+    ips.filter(is_near).collect()
+}
+
+fn has_neighbour(own: &IfAddr, ip: IpAddr) -> bool {
+    let is_inside = match (own, ip) {
+        (IfAddr::V4(own), IpAddr::V4(ip)) => own.ip & own.netmask == ip & own.netmask,
+        (IfAddr::V6(own), IpAddr::V6(ip)) => own.ip & own.netmask == ip & own.netmask,
+        (IfAddr::V4(_), IpAddr::V6(_)) | (IfAddr::V6(_), IpAddr::V4(_)) => false,
+    };
+    is_inside && !own.is_loopback()
 }
 
 fn choose(interfaces: &[Interface], local: SocketAddr, private_only: bool) -> Vec<SocketAddr> {
@@ -153,5 +169,22 @@ mod tests {
     fn a_bound_address_is_the_only_one() {
         let local: SocketAddr = "127.0.0.1:7".parse().unwrap();
         assert_eq!(advertised(local, false), [local]);
+    }
+
+    #[test]
+    fn only_hosts_of_the_subnet_are_neighbours() {
+        let own = IfAddr::V4(Ifv4Addr {
+            ip: [10, 0, 17, 5].into(),
+            netmask: [255, 255, 240, 0].into(),
+            prefixlen: 20,
+            broadcast: None,
+        });
+        for (ip, expected) in [
+            ("10.0.31.9", true),
+            ("10.0.32.9", false),
+            ("fd00::1", false),
+        ] {
+            assert_eq!(has_neighbour(&own, ip.parse().unwrap()), expected, "{ip}");
+        }
     }
 }

@@ -59,6 +59,7 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use quinn::{Endpoint, Runtime, TokioRuntime};
 use tokio_util::sync::CancellationToken;
 
+pub use self::addresses::in_own_subnets;
 use self::admission::{LocalPeer, StartId};
 use self::arrival::Arrivals;
 pub use self::arrival::{Arrival, BlockPermit, Incoming};
@@ -69,6 +70,7 @@ pub use self::control::SendMessageError;
 use self::demux::{Demux, PacketSink};
 pub use self::dial::ConnectError;
 use self::handshakes::HandshakeLimiter;
+pub use self::lane::{LaneBudget, MAX_LANES};
 pub use self::link::Link;
 use self::links::Links;
 pub use self::private_net::is_private;
@@ -77,7 +79,7 @@ pub use self::probe::{PathProbe, Reach, Visit};
 use self::refused::Refused;
 use self::seal::Seal;
 pub use self::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
-pub use self::socket::is_lost;
+pub use self::socket::{SOCKET_BUFFER_BYTES, is_lost};
 pub use self::sync_stream::{SyncAnswer, SyncError, SyncReply};
 pub use self::throttle::Throttle;
 use self::tls::TlsConfigs;
@@ -137,6 +139,7 @@ struct Shared {
     start: StartId,
     keys: ClusterKeys,
     local: SocketAddr,
+    udp_buffer_bytes: usize,
     advertise: Vec<SocketAddr>,
     endpoint: Endpoint,
     lanes: lane::Opener,
@@ -244,6 +247,7 @@ impl Transport {
             arrivals: arrivals.clone(),
         });
         let (socket, listener) = socket::bind_both(listen).map_err(listen_error)?;
+        let udp_buffer_bytes = socket::granted_buffer_bytes(&socket).map_err(listen_error)?;
         let packets = socket.try_clone().map_err(listen_error)?;
         let socket = TokioRuntime.wrap_udp_socket(socket).map_err(listen_error)?;
         let local = socket.local_addr().map_err(listen_error)?;
@@ -261,6 +265,7 @@ impl Transport {
             start: ambient::random_bytes(),
             keys,
             local,
+            udp_buffer_bytes,
             advertise,
             endpoint,
             lanes,
@@ -294,6 +299,17 @@ impl Transport {
     #[doc(hidden)]
     pub fn twins(&self) -> &Twins {
         &self.0.twins
+    }
+
+    #[doc(hidden)]
+    pub fn lane_budget(&self) -> Arc<LaneBudget> {
+        Arc::clone(&self.0.lanes.budget)
+    }
+
+    /// The size of the UDP socket's smaller buffer.
+    #[doc(hidden)]
+    pub fn udp_buffer_bytes(&self) -> usize {
+        self.0.udp_buffer_bytes
     }
 
     /// Where the socket is bound.

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, listen, socket_with, sockopt};
 
 /// The kernel buffer size: 300 ms at 100 Mbit/s, 30 ms at 1 Gbit/s.
-const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// The limit on TCP connections that wait to be accepted.
 const TCP_BACKLOG: i32 = 1024;
 /// How many further ports are tried in search of one that is free for UDP and TCP.
@@ -118,9 +118,25 @@ fn enlarge_buffers(socket: impl AsFd) {
     }
 }
 
+/// The smaller of the two buffers that the kernel has granted, in the unit of `net.core.rmem_max`.
+pub(crate) fn granted_buffer_bytes(socket: impl AsFd) -> io::Result<usize> {
+    let receive = sockopt::socket_recv_buffer_size(&socket)?;
+    // Linux reports twice the size, because it also charges its own records to the buffer.
+    Ok(receive.min(sockopt::socket_send_buffer_size(&socket)?) / 2)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_smaller_granted_buffer_is_reported() {
+        let socket = bind_udp("127.0.0.1:0".parse().unwrap()).unwrap();
+        sockopt::set_socket_recv_buffer_size(&socket, 100_000).unwrap();
+        assert_eq!(granted_buffer_bytes(&socket).unwrap(), 100_000);
+        sockopt::set_socket_send_buffer_size(&socket, 50_000).unwrap();
+        assert_eq!(granted_buffer_bytes(&socket).unwrap(), 50_000);
+    }
 
     #[test]
     fn the_unspecified_address_hears_ipv4() {

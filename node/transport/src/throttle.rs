@@ -84,6 +84,10 @@ impl Backlog {
         Queued(count)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.iter().all(|it| it.load(Ordering::Relaxed) == 0)
+    }
+
     pub(crate) fn has_larger_than(&self, header: &BlockHeader) -> bool {
         let larger = &self.0[size_index(header) + 1..];
         larger.iter().any(|count| count.load(Ordering::Relaxed) > 0)

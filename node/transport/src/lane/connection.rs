@@ -9,8 +9,9 @@ use dfnode_gossip::PeerId;
 use rustix::net::sockopt;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
+use super::budget::LaneBudget;
 use super::cipher::Suite;
 use super::framed;
 use super::protocol::Stream;
@@ -20,9 +21,6 @@ use crate::tls::{self, LANE_5_AEGIS, LANE_5_GCM, LaneTls};
 
 /// The read buffer of an incoming lane. Without it, rustls reads the socket 4 KiB at a time.
 const READ_BYTES: usize = 64 * 1024;
-/// The limit on all lanes in both directions. Each needs a file descriptor, and a process often has only 1024. Further
-/// blocks use the links.
-const MAX_LANES: usize = 256;
 /// The TCP keep-alive interval, which detects dead peers.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// A lane ends if data stays unacknowledged or the peer's window stays closed for this long. Rate-limited peers need a
@@ -34,7 +32,7 @@ const USER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Opener {
     pub(crate) tls: LaneTls,
     pub(super) spread: Spread,
-    permits: Arc<Semaphore>,
+    pub(crate) budget: Arc<LaneBudget>,
 }
 
 /// An authenticated TCP connection.
@@ -76,13 +74,13 @@ impl Opener {
         Self {
             tls,
             spread,
-            permits: Arc::new(Semaphore::new(MAX_LANES)),
+            budget: Arc::new(LaneBudget::of_process()),
         }
     }
 
     /// Opens a lane to `addr` and checks that it leads to `peer`.
     pub(super) async fn connect(&self, addr: SocketAddr, peer: PeerId) -> io::Result<Lane> {
-        let permit = self.permit()?;
+        let permit = self.budget.permit()?;
         let stream = dfnode_base::simulated::connect(addr).await?;
         prepare(&stream)?;
         // This end reads only one byte for each block.
@@ -103,19 +101,14 @@ impl Opener {
         let peer = tls::peer_behind(stream.get_ref().1);
         let peer = peer.ok_or_else(|| io::Error::other("it shows no peer's certificate"))?;
         // Take the permit last, so that unfinished handshakes cannot exhaust the lanes.
-        let permit = self.permit()?;
+        let permit = self.budget.permit()?;
         Ok((peer, Lane::start(stream, permit).await?))
     }
 
     /// The number of this node's lanes, in both directions.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
-        MAX_LANES - self.permits.available_permits()
-    }
-
-    fn permit(&self) -> io::Result<OwnedSemaphorePermit> {
-        let permit = Arc::clone(&self.permits).try_acquire_owned();
-        permit.map_err(|_| io::Error::other("there are too many lanes"))
+        self.budget.taken()
     }
 }
 

@@ -3,7 +3,7 @@
 //! TCP needs at most half of QUIC's CPU time per byte, because the kernel or network card segments and reassembles the
 //! data. Blocks therefore use lanes, and fall back to QUIC streams where TCP is blocked. Each end opens a lane for the
 //! blocks that it sends, and [further ones](spread) on a fast path. The certificate must name a linked peer, so a lane
-//! needs no admission of its own. A lane ends with its link.
+//! needs no admission of its own. A lane ends with its link, or when it has been idle for 10 to 20 s.
 //!
 //! The TLS handshake selects the protocol: [`framed`], or [`v1`] with the first release and for standard TLS.
 //!
@@ -11,6 +11,7 @@
 //! keep-alive. A link's first blocks wait 300 ms for a lane. QUIC streams carry the blocks in flight on a broken lane,
 //! and all for a minute after a lane fails.
 
+mod budget;
 mod cipher;
 mod connection;
 mod framed;
@@ -25,6 +26,7 @@ mod send;
 mod spread;
 mod v1;
 
+pub use self::budget::{LaneBudget, MAX_LANES};
 pub(super) use self::cipher::has_fast_aegis;
 pub(super) use self::connection::{Lane, Opener};
 pub(super) use self::listen::listen;

@@ -1,5 +1,7 @@
 //! The queues between a link and the tasks that serve its lanes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -15,6 +17,10 @@ use crate::throttle::{Backlog, Throttle};
 pub(super) enum Outgoing {
     /// No block has needed a lane yet.
     Unused,
+    /// The lane was closed for lack of blocks, and the next one opens another.
+    Idle {
+        carries_compressed: bool,
+    },
     /// Blocks wait for it.
     Opening,
     /// Blocks use the link instead.
@@ -29,6 +35,8 @@ pub(crate) struct Lanes {
     /// Passes incoming lanes to the task that reads them.
     entered: mpsc::Sender<Lane>,
     pub(crate) backlog: Backlog,
+    /// Whether a block has asked for the lane since the last [`Lanes::close_if_idle`].
+    is_used: AtomicBool,
 }
 
 impl Lanes {
@@ -38,6 +46,7 @@ impl Lanes {
             outgoing: watch::Sender::new(Outgoing::Unused),
             entered,
             backlog: Backlog::default(),
+            is_used: AtomicBool::new(false),
         };
         (lanes, lanes_of_peer)
     }
@@ -62,9 +71,30 @@ impl Lanes {
         outcome.await
     }
 
-    /// Whether the outgoing lane is open and carries compressed blocks.
+    /// Whether the outgoing lane is open or idle, and carries compressed blocks.
     pub(crate) fn carries_compressed(&self) -> bool {
-        matches!(&*self.outgoing.borrow(), Outgoing::Open(jobs) if jobs.carries_compressed)
+        match &*self.outgoing.borrow() {
+            Outgoing::Open(jobs) => jobs.carries_compressed,
+            Outgoing::Idle { carries_compressed } => *carries_compressed,
+            Outgoing::Unused | Outgoing::Opening | Outgoing::Closed => false,
+        }
+    }
+
+    /// Gives the open lane no more blocks if it has had none since the last call. It ends after those that it still gets
+    /// from senders who hold its queue. Returns whether it does.
+    pub(super) fn close_if_idle(&self) -> bool {
+        self.outgoing.send_if_modified(|outgoing| {
+            let was_used = self.is_used.swap(false, Ordering::Relaxed);
+            let Outgoing::Open(jobs) = outgoing else {
+                return false;
+            };
+            let is_idle = !was_used && self.backlog.is_empty();
+            if is_idle {
+                let carries_compressed = jobs.carries_compressed;
+                *outgoing = Outgoing::Idle { carries_compressed };
+            }
+            is_idle
+        })
     }
 
     /// Like [`Self::carries_compressed`], but opens the lane and waits for it.
@@ -72,6 +102,11 @@ impl Lanes {
         self.jobs()
             .await
             .is_some_and(|jobs| jobs.carries_compressed)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
+        matches!(*self.outgoing.borrow(), Outgoing::Idle { .. })
     }
 
     /// Queues an incoming lane, or drops it if one is already queued.
@@ -86,7 +121,8 @@ impl Lanes {
 
     async fn jobs(&self) -> Option<Jobs> {
         self.outgoing.send_if_modified(|outgoing| {
-            let is_first = matches!(outgoing, Outgoing::Unused);
+            self.is_used.store(true, Ordering::Relaxed);
+            let is_first = matches!(outgoing, Outgoing::Unused | Outgoing::Idle { .. });
             if is_first {
                 *outgoing = Outgoing::Opening;
             }
@@ -99,7 +135,7 @@ impl Lanes {
             .ok()?
         {
             Outgoing::Open(jobs) => Some(jobs.clone()),
-            Outgoing::Unused | Outgoing::Opening | Outgoing::Closed => None,
+            Outgoing::Unused | Outgoing::Idle { .. } | Outgoing::Opening | Outgoing::Closed => None,
         }
     }
 }

@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_mins(1);
 /// The lane is closed if a cancelled block gets no response for this long.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Opens a lane on demand, and reopens it after failures, until the link ends.
+/// Opens a lane on demand, and reopens it after failures and idle times, until the link ends.
 pub(crate) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
     let outgoing = &link.lanes().outgoing;
     let lanes = async {
@@ -38,8 +38,12 @@ pub(crate) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
             .await
             .is_ok()
         {
-            if let Err(error) = serve(&link, &opener).await {
+            let Err(error) = serve(&link, &opener).await else {
+                continue;
+            };
+            if !link.is_closed() {
                 tracing::debug!(peer = %link.peer().short(), %error, "TCP failed; sending blocks over QUIC");
+                opener.budget.count_fallback();
             }
             outgoing.send_replace(Outgoing::Closed);
             sleep(RETRY_DELAY).await;
@@ -53,7 +57,7 @@ pub(crate) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
     Ok(())
 }
 
-/// Opens the first lane and sends blocks until it fails. Any further lanes end with it.
+/// Opens the first lane and sends blocks until it is idle or fails. Any further lanes end with it.
 async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
     let outgoing = &link.lanes().outgoing;
     let mut connecting = Box::pin(opener.connect(link.remote(), link.peer()));
@@ -82,7 +86,16 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
             ));
         }
     };
-    send_blocks(lane, Feed::new(&jobs, None, on_sample)).await
+    let closing = async {
+        while !link.lanes().close_if_idle() {
+            sleep(opener.spread.idle).await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        sent = send_blocks(lane, Feed::new(&jobs, None, on_sample)) => sent,
+        never = closing => never,
+    }
 }
 
 /// Opens a lane beside the first, and sends blocks until it is slow or fails.

@@ -21,7 +21,7 @@ const PROCESSORS_PER_LANE: usize = 4;
 /// hold.
 const SAMPLE_BYTES: usize = 16 * 1024 * 1024;
 
-/// The limits for a link's further lanes.
+/// When a link gets further lanes, and when it gives lanes up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spread {
     /// The limit on the lanes, including the first.
@@ -30,6 +30,9 @@ pub(crate) struct Spread {
     pub(crate) fast: Duration,
     /// A further lane that does not carry a sample within this time is closed.
     pub(crate) slow: Duration,
+    /// The first lane is closed after one to two times this long without a block. A link may last much longer, and its
+    /// idle lanes would take the places of busy ones.
+    pub(crate) idle: Duration,
 }
 
 impl Spread {
@@ -40,6 +43,7 @@ impl Spread {
             most: (processors / PROCESSORS_PER_LANE).clamp(1, MAX_LANES_PER_LINK),
             fast: Duration::from_millis(32),
             slow: Duration::from_millis(250),
+            idle: Duration::from_secs(10),
         }
     }
 }

@@ -281,6 +281,7 @@ async fn spreading_pair(protocols: &tls::Protocols, slow: Duration) -> Pair {
             most: 4,
             fast,
             slow,
+            idle: Duration::from_hours(1),
         },
         &keys,
     );
@@ -335,4 +336,55 @@ async fn further_lanes_close_when_they_are_slow() {
         .await
         .unwrap();
     assert!(pair.send_sample(&body).await > 0);
+}
+
+/// Starts a node that closes idle lanes soon.
+fn impatient(keys: &ClusterKeys) -> Node {
+    let spread = lane::Spread {
+        idle: Duration::from_millis(50),
+        ..lane::Spread::of_host()
+    };
+    Node::spreading(&tls::SUPPORTED, spread, keys)
+}
+
+fn counters(node: &Node) -> Vec<u64> {
+    let rows = node.transport.lane_budget().rows();
+    rows.into_iter().map(|(.., value)| value).collect()
+}
+
+impl Pair {
+    async fn send_one(&mut self, number: u32) {
+        let (header, body) = block(number, 1000);
+        let link = self.link.clone();
+        let (sent, ()) = tokio::join!(link.send_block(header, body), self.hears_of(header, true));
+        assert_eq!(sent, Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn an_idle_lane_closes_and_opens_again() {
+    let keys = keys();
+    for protocols in [&tls::SUPPORTED, &tls::SECOND_RELEASE, &tls::RELEASED] {
+        let mut pair = linked(impatient(&keys), Node::speaking(protocols, &keys)).await;
+        for number in 0..3 {
+            pair.send_one(number).await;
+            let ends = [&pair.alice, &pair.bob].map(|node| &node.transport.0.lanes);
+            let closing = async {
+                while !pair.link.lanes().is_idle() || ends.iter().any(|end| end.count() > 0) {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            };
+            tokio::time::timeout(TIMEOUT, closing).await.unwrap();
+        }
+        assert_eq!(counters(&pair.alice), [0, 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_block_beyond_the_limit_is_counted() {
+    let mut pair = pair().await;
+    let budget = pair.alice.transport.lane_budget();
+    let _taken: Vec<_> = (0..budget.limit()).map(|_| budget.permit()).collect();
+    pair.send_one(0).await;
+    assert_eq!(counters(&pair.alice), [1, 1]);
 }
