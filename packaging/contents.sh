@@ -46,7 +46,8 @@ install_licences() { install -Dm644 -t "$1" "$repository/LICENSE" "$notices"; }
 install_service() {
     install -Dm644 -t "$1/$2" "$here/systemd/dfnode.service"
     install -Dm644 "$here/systemd/sysusers.conf" "$1/usr/lib/sysusers.d/dfnode.conf"
-    install -D -t "$1/usr/libexec/dfnode" "$here"/systemd/{prepare,release-engines}
+    install -Dm644 "$here/systemd/sysctl.conf" "$1/usr/lib/sysctl.d/30-dfnode.conf"
+    install -D -t "$1/usr/libexec/dfnode" "$here"/systemd/{prepare,raise-limits,release-engines}
     install -Dm644 -t "$1/etc/dfnode" "$here/systemd/dfnode.toml"
 }
 

@@ -8,6 +8,7 @@ mod clock;
 mod cluster;
 mod disk;
 mod engines;
+mod kernel;
 mod key;
 mod layers;
 mod node;
@@ -48,6 +49,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
         paths = paths::all(status, checkup);
         checks.extend(cluster::check(checkup));
         checks.extend(paths::check(&paths));
+        checks.extend(kernel::check(checkup));
     }
     checks.extend(key::check(&subject));
     checks.extend((!subject.has(ProblemKind::WrongClock)).then(|| clock::check(subject.checkup())));

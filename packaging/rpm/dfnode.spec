@@ -44,6 +44,7 @@ if posix.access("/usr/bin/systemctl", "x") then
     os.execute("/usr/libexec/dfnode/prepare --release-outputs")
     if is_first then os.execute("systemctl --quiet enable dfnode.service") end
     if posix.access("/run/systemd/system") then
+        os.execute("/usr/libexec/dfnode/raise-limits")
         os.execute("systemctl daemon-reload")
         os.execute("systemctl " .. (is_first and "start" or "try-restart") .. " dfnode.service")
     end
@@ -63,6 +64,7 @@ if posix.access("/run/systemd/system") then os.execute("systemctl daemon-reload"
 %dir /etc/dfnode
 %config(noreplace) /etc/dfnode/dfnode.toml
 /usr/bin/dfnode
+/usr/lib/sysctl.d/30-dfnode.conf
 /usr/lib/systemd/system/dfnode.service
 /usr/lib/sysusers.d/dfnode.conf
 /usr/libexec/dfnode

@@ -1,6 +1,7 @@
 //! The node's side of `dfnode doctor`: it probes other hosts and its own disk when a local caller asks.
 
 mod hosts;
+mod kernel;
 mod report;
 
 use std::path::{Path, PathBuf};
@@ -15,6 +16,8 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 pub(crate) use self::hosts::ClusterView;
+#[doc(hidden)]
+pub use self::kernel::{KernelLimits, NeighbourTable};
 pub use self::report::{Checkup, Disk, DownMember, Host, ProxyState, Relation};
 use crate::{Config, Settings};
 
@@ -81,6 +84,7 @@ impl Checker {
             members: view.members.len(),
             hosts,
             unresolved,
+            kernel: Some(KernelLimits::of(&view)),
             down: view.down,
         };
         *latest = Some((Instant::now(), checkup.clone()));

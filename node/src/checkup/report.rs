@@ -10,6 +10,8 @@ use dfnode_store::disk_bytes;
 use dfnode_transport::Visit;
 use serde::{Deserialize, Serialize};
 
+use super::KernelLimits;
+
 /// The measurements from which `dfnode doctor` draws its conclusions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -31,6 +33,10 @@ pub struct Checkup {
     /// The members that stopped answering within 15 minutes and have not come back, the most recent first.
     #[serde(default)]
     pub down: Vec<DownMember>,
+    /// What the kernel grants the node. An older node does not say.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub kernel: Option<KernelLimits>,
 }
 
 /// A member that has stopped answering, without saying that it leaves.
