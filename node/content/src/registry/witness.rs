@@ -31,9 +31,10 @@ use crate::upstream::{head, redirect};
 const MAX_QUESTIONS: usize = 4;
 /// How many responses are noted together. Each takes a few KiB meanwhile.
 const MAX_BATCH: usize = 256;
-/// In a large cluster a host waits at random, so that one asks the registry and the others find its notes.
+/// A host waits at random before each batch, so that one asks the registry and the others find its notes. The wait grows
+/// with the cluster, so a registry's keepers get about 200 batches a second from any number of hosts.
 const SPREAD_MS_PER_PEER: u64 = 10;
-const MAX_SPREAD_MS: u64 = 3000;
+const MAX_SPREAD_MS: u64 = 100_000;
 /// A host that is behind collects responses this much longer for each step of its stretch, because every batch costs
 /// handshakes with the same few keepers.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
@@ -117,9 +118,11 @@ pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<(
 
 async fn note_all(registries: Arc<Registries>, origin: Origin) {
     let peers = u64::from(registries.client.node.status().await.peers);
-    let spread = (peers * SPREAD_MS_PER_PEER).min(MAX_SPREAD_MS);
-    sleep(Duration::from_millis(ambient::seed() % (spread + 1))).await;
-    while let Some(sightings) = registries.images.take(&origin) {
+    let next_batch = || async {
+        sleep(pause(peers, ambient::seed())).await;
+        registries.images.take(&origin)
+    };
+    while let Some(sightings) = next_batch().await {
         let mut rest = sightings.into_iter();
         while !rest.as_slice().is_empty() {
             note(
@@ -134,6 +137,11 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
             sleep(BATCH_PAUSE * (stretch - 1)).await;
         }
     }
+}
+
+fn pause(peers: u64, random: u64) -> Duration {
+    let spread = (peers * SPREAD_MS_PER_PEER).min(MAX_SPREAD_MS);
+    Duration::from_millis(random % (spread + 1))
 }
 
 async fn note(registries: &Arc<Registries>, origin: &Origin, sightings: Vec<Sighting>) {
@@ -330,6 +338,23 @@ async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_keepers_load_does_not_grow_with_the_cluster() {
+        let mut rng = dfnode_tracker::Rng::new(1);
+        for hosts in [300, 1000, 10_000] {
+            let mut batches = BTreeMap::<u64, u32>::new();
+            for _ in 0..hosts {
+                let mut at = pause(hosts, rng.draw());
+                while at < Duration::from_mins(2) {
+                    *batches.entry(at.as_secs()).or_default() += 1;
+                    at += pause(hosts, rng.draw());
+                }
+            }
+            let most = batches.into_values().max().unwrap();
+            assert!(most <= 350, "{most} batches a second from {hosts} hosts");
+        }
+    }
 
     #[test]
     fn a_sighting_frees_the_clients_buffer() {
