@@ -236,7 +236,7 @@ impl Embedded {
                 EmbeddedError::Failed(failure)
             }
         })?;
-        let places = meeting::places(&settings).await;
+        let places = Box::pin(meeting::places(&mut settings)).await;
         let own_port = meeting::own_port(&places);
         let mut config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
         if let Some(port) = own_port.filter(|_| settings.values.listen.is_none()) {

@@ -4,10 +4,12 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use dfnode_daemon::settings::Endpoint;
 use futures::future::join_all;
+use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::config::{DEFAULT_PATH, Origin, Settings};
@@ -16,6 +18,8 @@ use crate::config::{DEFAULT_PATH, Origin, Settings};
 pub(super) const START_SPREAD: Duration = Duration::from_secs(10);
 /// How long the start waits for a name. The node looks it up again, with more patience.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long Slurm's controller may take to give an address. All hosts of a step ask it at once.
+const SCONTROL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit on the members that are looked up.
 const MAX_LOOKUPS: usize = 8;
 /// The magic numbers of the file systems that hosts share.
@@ -30,12 +34,28 @@ const NETWORK_FILE_SYSTEMS: [i128; 7] = [
 ];
 
 /// The addresses at which another command may be about to listen. The host's own file names only daemons.
-pub(super) async fn places(settings: &Settings) -> Vec<SocketAddr> {
+///
+/// Slurm's name for a host need not resolve. Then the address that Slurm itself uses replaces it in `settings`.
+pub(super) async fn places(settings: &mut Settings) -> Vec<SocketAddr> {
     if matches!(settings.origin("join"), Origin::File(file) if file == Path::new(DEFAULT_PATH)) {
         return Vec::new();
     }
+    let join = &mut settings.values.join;
+    let found = resolve(join).await;
+    if found.is_empty()
+        && let Some(first) = first_slurm_host().filter(|first| join.contains(first))
+        && let Some(address) = slurm_address(&first).await.filter(|it| *it != first)
+    {
+        join.retain(|member| *member != first);
+        join.insert(0, address);
+        return resolve(join).await;
+    }
+    found
+}
+
+async fn resolve(members: &[Endpoint]) -> Vec<SocketAddr> {
     let mut lookups = Vec::new();
-    for member in settings.values.join.iter().take(MAX_LOOKUPS) {
+    for member in members.iter().take(MAX_LOOKUPS) {
         lookups.push(timeout(LOOKUP_TIMEOUT, member.target.resolve()));
     }
     let found = join_all(lookups).await;
@@ -61,6 +81,17 @@ pub(super) fn first_slurm_host() -> Option<Endpoint> {
     first_of_several(&std::env::var("SLURM_STEP_NODELIST").ok()?)?
         .parse()
         .ok()
+}
+
+/// Asks Slurm for the `NodeAddr` of a host.
+async fn slurm_address(host: &Endpoint) -> Option<Endpoint> {
+    let mut scontrol = Command::new("scontrol");
+    scontrol.args(["show", "node", &host.to_string()]);
+    let running = scontrol.stdin(Stdio::null()).kill_on_drop(true).output();
+    let printed = timeout(SCONTROL_TIMEOUT, running).await.ok()?.ok()?.stdout;
+    let mut fields = str::from_utf8(&printed).ok()?.split_whitespace();
+    let address = fields.find_map(|field| field.strip_prefix("NodeAddr="))?;
+    address.parse().ok()
 }
 
 /// Reads a list such as `gpu[01-04,07],login`.

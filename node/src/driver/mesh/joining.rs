@@ -45,7 +45,7 @@ pub(crate) struct Joining {
     pub(super) awaits_card: bool,
     /// The deadline for pending name lookups.
     names_until: Now,
-    /// Replaces a longer wait once a join address has answered without giving a link.
+    /// Replaces a longer wait once a join address has given an answer that another attempt would not change.
     give_up_early_at: Option<Now>,
 }
 
@@ -75,6 +75,20 @@ impl Joining {
             awaits_card,
             names_until: give_up_at.unwrap_or(now) + LOOKUP_TIMEOUT,
             give_up_early_at: (patience > JOIN_TIMEOUT).then(|| now + JOIN_TIMEOUT),
+        }
+    }
+
+    /// Shortens the wait after a definite answer. A host that all others join at once refuses some of them at first.
+    fn note_failure(&mut self, candidate: Candidate, error: &ConnectError) {
+        let may_pass = matches!(
+            error,
+            ConnectError::Unreachable(_) | ConnectError::Refused(_)
+        );
+        if candidate.found_by != FoundBy::Mdns
+            && !may_pass
+            && let Some(early) = self.give_up_early_at.take()
+        {
+            self.give_up_at = self.give_up_at.map(|at| at.min(early));
         }
     }
 
@@ -164,12 +178,7 @@ impl Mesh {
                 discovery.tried(candidate, Tried::Member);
             }
             Err(error) => {
-                if candidate.found_by != FoundBy::Mdns
-                    && !matches!(error, ConnectError::Unreachable(_))
-                    && let Some(early) = self.joining.give_up_early_at.take()
-                {
-                    self.joining.give_up_at = self.joining.give_up_at.map(|at| at.min(early));
-                }
+                self.joining.note_failure(candidate, &error);
                 discovery.failed(candidate, &error);
             }
         }
@@ -245,5 +254,31 @@ impl Mesh {
         self.joining.give_up_at = None;
         info!(members = self.gossip.members().count(), "ready");
         tracker.set_ready(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dfnode_transport::cluster_key::{ClusterKeys, Token};
+
+    use super::*;
+
+    #[test]
+    fn a_busy_host_gets_the_whole_patience() {
+        let (now, patience) = (Now::from_micros(1), Duration::from_secs(10));
+        let data = tempfile::tempdir().unwrap();
+        let mut config = Config::new(data.path().into(), ClusterKeys::new(Token::generate()));
+        config.join = vec!["first".parse().unwrap()];
+        let (addr, found_by) = (([127, 0, 0, 1], 9).into(), FoundBy::Join);
+        for (error, wait) in [
+            (ConnectError::Refused(addr), patience),
+            (ConnectError::Unreachable(addr), patience),
+            (ConnectError::WrongClusterKey(addr), JOIN_TIMEOUT),
+            (ConnectError::Myself(addr), JOIN_TIMEOUT),
+        ] {
+            let mut joining = Joining::new(now, &config, false, patience);
+            joining.note_failure(Candidate { addr, found_by }, &error);
+            assert_eq!(joining.give_up_at, Some(now + wait), "{error}");
+        }
     }
 }

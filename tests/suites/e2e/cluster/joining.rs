@@ -1,6 +1,7 @@
 //! Which cluster a host is in, and what it says when it cannot join.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use dfnode_tests::checks::{expect_right, output};
 use dfnode_tests::cluster::{NO_WARNINGS, Node, Options, started, summary, write_key};
@@ -185,4 +186,34 @@ fn gets_share_although_the_first_host_starts_last() {
         from_peers += summary(done)["from_peers"].as_u64().unwrap();
     }
     assert_eq!(from_peers, 1_000_000, "{done:#?}");
+}
+
+#[test]
+fn slurm_gives_the_address_of_an_unknown_name() {
+    let Some(_turn) = share_turn(&["nginx"]) else {
+        return;
+    };
+    let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let origin = Origin::start(lab.source());
+    let content = noise(353, 100_000);
+    origin.publish("file", &content);
+    let key = key_file(&lab, "cluster.key");
+    let first = started(&lab.hosts()[0], &["--cluster-key", &key]);
+    let done = first.get(&origin.url("file"), &output(&first)).run();
+    expect_right(&first, &done, &sha256(&content));
+
+    let (scontrol, addr) = (lab.dir().join("scontrol"), first.host().v4());
+    let script = format!(
+        "#!/bin/sh\n[ \"$*\" = 'show node Gpu1' ] && printf 'NodeName=Gpu1\\n   NodeAddr={addr} NodeHostName=x\\n'"
+    );
+    fs::write(&scontrol, script).unwrap();
+    fs::set_permissions(&scontrol, fs::Permissions::from_mode(0o755)).unwrap();
+    let second = Node::new(&lab.hosts()[1], Options::default());
+    let mut get = second.get_command(&origin.url("file"), &output(&second));
+    let path = format!("{}:{}", lab.dir().display(), std::env::var("PATH").unwrap());
+    get.args(["--cluster-key", &key, "--linger", "0s"])
+        .envs([("PATH", path.as_str()), ("SLURM_STEP_NODELIST", "Gpu[1-2]")]);
+    let done = Job::new(get).run();
+    expect_right(&second, &done, &sha256(&content));
+    assert_eq!(summary(&done)["from_peers"], content.len(), "{done:#?}");
 }
