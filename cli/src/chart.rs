@@ -3,6 +3,7 @@
 mod lists;
 mod untaint;
 mod volumes;
+mod watch;
 
 use dfnode_daemon::kubernetes::Api;
 

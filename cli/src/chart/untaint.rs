@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::lists::{MAX_REPLY_BYTES, REQUEST_TIMEOUT, SILENT, items, metadata, page};
+use super::watch::Position;
 use crate::args::UntaintArgs;
 use crate::signals;
 
@@ -66,8 +67,9 @@ pub(super) async fn run(api: &Api, args: &UntaintArgs) {
 
 impl Remover<'_> {
     async fn keep_watching(&self) {
+        let mut position = Position::default();
         loop {
-            let ended = timeout(WATCH_TIME + REQUEST_TIMEOUT, self.watch()).await;
+            let ended = timeout(WATCH_TIME + REQUEST_TIMEOUT, self.watch(&mut position)).await;
             if let Err(error) | Ok(Err(error)) = ended.context(SILENT) {
                 warn!("cannot watch the hosts: {error:#}; trying again");
             }
@@ -75,11 +77,12 @@ impl Remover<'_> {
         }
     }
 
-    /// A watch has one event on each line, and begins with one for every host.
-    async fn watch(&self) -> anyhow::Result<()> {
-        let seconds = WATCH_TIME.as_secs();
-        let path = format!("nodes?watch=true&resourceVersion=0&timeoutSeconds={seconds}");
-        let mut body = self.api.open(&path, JSON).await?;
+    /// A watch has one event on each line.
+    async fn watch(&self, position: &mut Position) -> anyhow::Result<()> {
+        let path = format!("nodes?{}", position.query(WATCH_TIME.as_secs()));
+        let opened = self.api.open(&path, JSON).await;
+        // The version may be what the API refuses.
+        let mut body = opened.inspect_err(|_| *position = Position::default())?;
         let mut line = Vec::new();
         while let Some(frame) = body.frame().await {
             let bytes = frame?.into_data().unwrap_or_default();
@@ -88,7 +91,9 @@ impl Remover<'_> {
                 ensure!(line.len() <= MAX_REPLY_BYTES, "an event is too large");
                 if line.ends_with(b"\n") {
                     let event: Value = serde_json::from_slice(&line)?;
-                    self.handle_event(&event);
+                    if position.advance(&event) {
+                        self.handle_event(&event);
+                    }
                     line.clear();
                 }
             }
@@ -154,7 +159,10 @@ impl Remover<'_> {
         if !is_due {
             return Ok(());
         }
-        if self.patch(name, &host.patch).await? {
+        let exists = self.patch(name, &host.patch).await?;
+        // If the host has been tainted again meanwhile, the annotation's removal brings an event that shows it.
+        self.hosts.lock().remove(name);
+        if exists {
             if is_late {
                 warn!(
                     "removed the taint of {name}, because the deadline has passed; its first pulls may not use dfnode"
@@ -164,7 +172,6 @@ impl Remover<'_> {
             }
             self.annotate(name, None).await;
         }
-        self.hosts.lock().remove(name);
         Ok(())
     }
 
