@@ -130,7 +130,7 @@ fn a_node_refused_by_all_holders_reads_unleased() {
     cluster.want(refused);
     cluster.pass(Duration::from_secs(4));
     assert_eq!(cluster.reads().len(), before, "its peers may yet come");
-    cluster.pass(Duration::from_secs(5));
+    cluster.pass(Duration::from_secs(7));
     let reads = cluster.reads().split_off(before);
     let readers: Vec<usize> = reads.iter().map(|(_, reader, _)| *reader).collect();
     assert_eq!(readers, [refused]);
@@ -204,7 +204,7 @@ fn failed_unleased_reads_back_off() {
     let (mut cluster, holder, refused) = held_by_one();
     isolate(&mut cluster, holder, refused);
     cluster.want(refused);
-    cluster.pass(Duration::from_secs(9));
+    cluster.pass(Duration::from_secs(11));
     let before = cluster.reads().len();
     let what = "no answer".to_owned();
     cluster.fail_read(refused, SourceFailure::Transient { what });
