@@ -3,6 +3,7 @@
 mod caches;
 mod crowds;
 mod deaths;
+mod events;
 mod lies;
 mod limits;
 mod overload;

@@ -25,3 +25,17 @@ fn a_stopped_coordinator_stops_no_download() {
         assert_eq!(run_rollout(&plan).abort, None, "{plan:?}");
     }
 }
+
+#[test]
+fn the_layers_of_an_image_share_few_links() {
+    let plan = Rollout {
+        source_mbit: 1000,
+        ..Rollout::new(100, vec![Work::layers(30, 3_000_000, 3)], seed(1))
+    };
+    let report = run_rollout(&plan);
+    assert!(
+        report.abort.is_none() && report.copies <= 1.02,
+        "{report:?}"
+    );
+    assert!(report.links[plan.hosts / 2] <= 32, "{:?}", report.links);
+}

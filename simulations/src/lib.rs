@@ -44,7 +44,7 @@ mod world;
 
 pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
-pub use day::{Day, DayProgress, DayReport, Snapshot, run_day};
+pub use day::{BusyReport, Day, DayProgress, DayReport, Snapshot, run_busy, run_day};
 pub use overload::{Measure, Overload};
 #[cfg(feature = "plots")]
 pub use plot::{PlotError, plot_crowd, plot_growth};

@@ -13,6 +13,7 @@ use clap::{Parser, Subcommand};
 use mimalloc::MiMalloc;
 
 use crate::command::day::DayArgs;
+use crate::command::events::EventsArgs;
 use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
 use crate::command::join::JoinArgs;
@@ -44,6 +45,8 @@ enum Command {
     Growth(Growth),
     /// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
     Day(DayArgs),
+    /// Measure what gossip events cost a member while the others start many large downloads.
+    Events(EventsArgs),
     /// Every host downloads the same files, with processors and queues that can be overloaded.
     Rollout(RolloutArgs),
     /// Check that slow processors and links cost a rollout only time.
@@ -69,6 +72,7 @@ fn main() -> anyhow::Result<()> {
         Command::FlashCrowd(command) => command.run(),
         Command::Growth(command) => command.run(),
         Command::Day(command) => command.run(|| HEAP.allocated()),
+        Command::Events(command) => command.run(),
         Command::Rollout(command) => command.run(),
         Command::Overload(command) => command.run(),
         Command::Preheat(command) => command.run(),

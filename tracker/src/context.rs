@@ -7,6 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use crate::announced::Announced;
 use crate::detours::{Detour, Detours};
+use crate::holders::Holders;
 use crate::ids::TaskId;
 use crate::inventory::Churn;
 use crate::ledger::Verify;
@@ -50,6 +51,7 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) view: &'a View,
     pub(crate) churn: &'a Churn,
+    pub(crate) holders: &'a Holders,
     pub(crate) links: &'a BTreeMap<PeerId, LinkActivity>,
     pub(crate) isolated: &'a BTreeMap<PeerId, BlameReason>,
     /// Whether this node knows the cluster well enough to act as a coordinator or to read a source.
@@ -123,6 +125,11 @@ impl Context<'_> {
     /// The coordinators of a task, best first, excluding isolated peers. See [`View::coordinators`].
     pub(crate) fn coordinators(&self, task: &TaskId) -> Vec<PeerId> {
         self.view.coordinators(task, |peer| self.is_isolated(peer))
+    }
+
+    /// Whether `peer` has a link or is in this host's [circle](crate::circle), so that other tasks share the link's cost.
+    pub(crate) fn is_familiar(&self, peer: &PeerId) -> bool {
+        self.links.contains_key(peer) || self.view.are_close(&self.view.me(), peer)
     }
 
     pub(crate) fn is_isolated(&self, peer: &PeerId) -> bool {

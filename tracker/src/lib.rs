@@ -6,6 +6,7 @@
 
 mod announced;
 mod blocks;
+mod circle;
 mod confirmation;
 mod context;
 mod coordinator;
@@ -15,6 +16,7 @@ mod events;
 pub mod eviction;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
+mod holders;
 mod holds;
 mod ids;
 mod inventory;
@@ -83,7 +85,7 @@ pub use scope::Part;
 pub use signed_url::Signature;
 pub use small_files::{FileMessage, WHOLE_FILE};
 pub use task::DownloadRequest;
-pub use tracker::{PieceReport, Tracker};
+pub use tracker::{PiecePull, PieceReport, Tracker};
 pub use version_rule::{Need, Ruling};
 pub use view::best_coordinators;
 pub use wait_reason::WaitReason;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use dfnode_gossip::{Member, PeerId, Zone};
 
+use crate::circle::{CIRCLE, distance, radius};
 use crate::ids::{TaskId, prefix_of};
 use crate::message::PeerRef;
 
@@ -21,6 +22,8 @@ pub(crate) struct View {
     leech: bool,
     zone: Zone,
     members: BTreeMap<PeerId, Known>,
+    /// The number of other members in each zone.
+    zone_sizes: BTreeMap<Zone, usize>,
 }
 
 #[derive(Debug)]
@@ -38,6 +41,7 @@ impl View {
             leech,
             zone,
             members: BTreeMap::new(),
+            zone_sizes: BTreeMap::new(),
         }
     }
 
@@ -60,12 +64,45 @@ impl View {
             leech: member.labels.leech,
             zone: member.labels.zone,
         };
-        let before = self.members.insert(member.peer, known);
+        let before = self.remove(&member.peer);
+        *self.zone_sizes.entry(known.zone).or_default() += 1;
+        self.members.insert(member.peer, known);
         before.is_none_or(|before| before.generation != member.generation)
     }
 
     pub(crate) fn down(&mut self, peer: &PeerId) {
-        self.members.remove(peer);
+        self.remove(peer);
+    }
+
+    fn remove(&mut self, peer: &PeerId) -> Option<Known> {
+        let known = self.members.remove(peer)?;
+        let size = self.zone_sizes.remove(&known.zone).unwrap_or(0);
+        if size > 1 {
+            self.zone_sizes.insert(known.zone, size - 1);
+        }
+        Some(known)
+    }
+
+    /// Whether `other` is in the [circle](crate::circle) of `one`.
+    pub(crate) fn are_close(&self, one: &PeerId, other: &PeerId) -> bool {
+        let zone = self.zone_of(one);
+        distance(one, other) <= self.radius_in(zone) && self.zone_of(other) == zone
+    }
+
+    /// The number of members in the circle of `one`, counted up to `most`.
+    pub(crate) fn circle_size(&self, one: &PeerId, most: usize) -> usize {
+        let zone = self.zone_of(one);
+        let radius = self.radius_in(zone);
+        let all = self.members().chain([self.me]);
+        let close =
+            all.filter(|it| distance(one, it) <= radius && it != one && self.zone_of(it) == zone);
+        close.take(most).count()
+    }
+
+    fn radius_in(&self, zone: Zone) -> u64 {
+        let size = self.zone_sizes.get(&zone).copied().unwrap_or(0);
+        // Every member must arrive at the same number: the zone's hosts, less one.
+        radius(CIRCLE, size.saturating_sub(usize::from(zone != self.zone)))
     }
 
     /// The number of members other than this node.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dfnode_api::access::Separation;
 use dfnode_base::metrics::{Metric, Metrics};
+use dfnode_gossip::EventKind;
 
 const BYPASSES: Metric = Metric::new(
     "download_bypasses",
@@ -14,6 +15,37 @@ pub(super) const SEPARATIONS: Metric = Metric::new(
     "download_separations",
     "Times that a download of content by digest went on apart from other sources' copies",
 );
+
+pub(super) const EVENTS_PUBLISHED: Metric = Metric::new(
+    "gossip_events_published",
+    "Gossip events that this node published",
+);
+
+pub(super) const EVENTS_HEARD: Metric = Metric::new(
+    "gossip_events_heard",
+    "Gossip events of other members that this node heard",
+);
+
+const EVENT_KINDS: [EventKind; 6] = [
+    EventKind::DownloadStart,
+    EventKind::Progress,
+    EventKind::Length,
+    EventKind::FileRemove,
+    EventKind::Recover,
+    EventKind::Isolate,
+];
+
+/// The name of an event in metrics and in the log.
+pub(super) const fn event_label(kind: EventKind) -> &'static str {
+    match kind {
+        EventKind::DownloadStart => "download-start",
+        EventKind::Progress => "progress",
+        EventKind::Length => "length",
+        EventKind::FileRemove => "file-remove",
+        EventKind::Recover => "recover",
+        EventKind::Isolate => "isolate",
+    }
+}
 
 crate::counters! {
     /// Totals since the node started.
@@ -28,6 +60,7 @@ crate::counters! {
         delta_saved_receiving: "delta_saved_received_bytes" => "Payload from peers that deltas kept off the wire, which counts as compression too",
         gossip_sent: "gossip_sent_bytes" => "Gossip packets sent, before encryption",
         gossip_received: "gossip_received_bytes" => "Gossip packets received, after decryption",
+        links_opened: "links_opened" => "Links to peers that were opened, by either side",
         messages_sent: "messages_sent" => "Messages of the tracker sent",
         messages_received: "messages_received" => "Messages of the tracker received",
         violations: "violations" => "Protocol violations by peers",
@@ -52,6 +85,11 @@ impl Stats {
         }
         for why in Separation::ALL {
             metrics.add(SEPARATIONS, &[("reason", why.label())], 0);
+        }
+        for kind in EVENT_KINDS {
+            for metric in [EVENTS_PUBLISHED, EVENTS_HEARD] {
+                metrics.add(metric, &[("kind", event_label(kind))], 0);
+            }
         }
         stats
     }

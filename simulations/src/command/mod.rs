@@ -1,6 +1,7 @@
 //! The subcommands.
 
 pub(crate) mod day;
+pub(crate) mod events;
 pub(crate) mod flash_crowd;
 pub(crate) mod growth;
 pub(crate) mod join;

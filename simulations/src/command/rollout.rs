@@ -34,6 +34,12 @@ pub(crate) struct RolloutArgs {
     /// The rate of the source's link.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(1..))]
     source_mbit: u64,
+    /// The processors of each host.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..=1024))]
+    processors: u64,
+    /// The source's time to first byte.
+    #[arg(long, default_value = "20ms", value_parser = humantime::parse_duration)]
+    first_byte: Duration,
     /// All hosts have links to each other from the start.
     #[arg(long)]
     linked: bool,
@@ -62,9 +68,13 @@ impl RolloutArgs {
         let mut plan = Rollout {
             host_mbit: self.host_mbit,
             source_mbit: self.source_mbit,
+            processors: self.processors,
+            first_byte: self.first_byte,
             is_linked: self.linked,
             ..Rollout::new(self.nodes.into(), vec![work], self.seed)
         };
+        // Only a storm takes a message for each kilobyte.
+        plan.message_limit += u64::from(self.nodes) * (self.size / 1000);
         let usual = run_rollout(&plan);
         if self.stop_coordinator {
             ensure_ended(&usual)?;
@@ -127,10 +137,31 @@ fn print_runs(plan: &Rollout, runs: &[(&str, &RolloutReport)]) {
             "{name}: {seconds:.2} s, {:.2} copies, {each} messages a host",
             run.copies
         );
+        print_hosts(plan, run);
     }
     print_tallies("reads", runs, |run| &run.reads);
     print_tallies("messages", runs, |run| &run.kinds);
     print_tallies("other", runs, |run| &run.incidents);
+}
+
+/// Prints the figures of the median host, of the 99th percentile and of the worst host.
+fn print_hosts(plan: &Rollout, run: &RolloutReport) {
+    fn spread<T: Copy>(sorted: &[T], show: impl Fn(T) -> String) -> String {
+        let places = [50, 99, 100].map(|percent| (sorted.len() * percent).div_ceil(100));
+        let found = places
+            .iter()
+            .filter_map(|place| sorted.get(place.checked_sub(1)?));
+        found.map(|it| show(*it)).collect::<Vec<_>>().join(", ")
+    }
+    let bound = plan.bound();
+    let time = |end: Duration| format!("{end:.2?} ({:.2} × bound)", end.div_duration_f64(bound));
+    let percent = |bytes: u64| format!("{} %", bytes * 100 / plan.bytes().max(1));
+    println!("  median, p99 and last: {}", spread(run.ends(), time));
+    println!(
+        "  links opened: {}",
+        spread(&run.links, |it| it.to_string())
+    );
+    println!("  bytes received: {}", spread(&run.received, percent));
 }
 
 fn print_tallies(

@@ -80,6 +80,7 @@ impl Cluster {
                 kind,
                 body,
             } => {
+                self.counters.published += 1;
                 let process = self.alive(host);
                 if let Some(Err(error)) =
                     process.map(|process| process.gossip.publish(clock, subject, kind, body))

@@ -9,6 +9,7 @@
 //! request wait two minutes, no queue exceed its bound, and no honest peer be blamed. Gossip's index dominates memory,
 //! at 700 bytes per slot and node.
 
+mod busy;
 mod callers;
 mod checks;
 mod churn;
@@ -29,6 +30,7 @@ use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, Rng, TaskId, VersionId};
 
+pub use self::busy::{BusyReport, run_busy};
 use self::host::{Host, Process};
 pub use self::plan::{Day, DayProgress, DayReport, Snapshot};
 use self::tasks::{Counters, Planned};

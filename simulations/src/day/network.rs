@@ -12,6 +12,8 @@ use crate::world::micros;
 
 /// A link that is idle for this long is closed.
 const LINK_IDLE: Duration = Duration::from_mins(2);
+/// The seal of a gossip packet, and the headers of UDP and IPv4.
+const PACKET_OVERHEAD_BYTES: u64 = 65 + 28;
 
 impl Cluster {
     pub(super) fn send(&mut self, from: usize, to: PeerId, message: &Message) {
@@ -66,6 +68,7 @@ impl Cluster {
     }
 
     pub(super) fn gossip(&mut self, from: usize, to: usize, bytes: &Bytes) {
+        self.counters.gossip_bytes += bytes.len() as u64 + PACKET_OVERHEAD_BYTES;
         let (clock, peer) = (self.clock(), self.hosts[from].peer);
         let Some(process) = self.alive(to) else {
             return;
@@ -128,6 +131,7 @@ impl Cluster {
             .gossip
             .sync_finish(clock, other, &answer)
             .ok()?;
+        self.counters.gossip_bytes += (open.len() + answer.len() + last.len()) as u64;
         self.alive(to)?.gossip.sync_close(clock, one, &last).ok()
     }
 

@@ -78,6 +78,9 @@ pub(super) struct Counters {
     pub(super) returns: u64,
     pub(super) newcomers: u64,
     pub(super) evictions: u64,
+    /// The bytes of all gossip packets and push/pulls.
+    pub(super) gossip_bytes: u64,
+    pub(super) published: u64,
     pub(super) longest_burst: usize,
     pub(super) most_waiting: usize,
     pub(super) most_slots: usize,
@@ -89,14 +92,10 @@ impl Cluster {
     pub(super) fn plan_tasks(&mut self, begin: Duration, length: Duration, count: u64) {
         let (begin, length) = (micros(begin), micros(length));
         for _ in 0..count {
-            let number = self.tasks.len() as u64;
             let bytes = self.rng.between(FILE_BYTES.0, FILE_BYTES.1);
             let most = CROWD.1.min(self.day.nodes as u64);
             let crowd = self.rng.between(CROWD.0, most);
-            let planned = Planned::new(self.day.seed, number, bytes, crowd);
-            let task = self.tasks.len();
-            self.by_id.insert(planned.id, task);
-            self.tasks.push(planned);
+            let task = self.add_task(bytes, crowd);
             let first = begin + self.rng.below(length);
             self.at(first, Event::Round { task });
             let again = self.rng.share() < AGAIN;
@@ -105,6 +104,28 @@ impl Cluster {
                 self.at(first + pause, Event::Round { task });
             }
         }
+    }
+
+    /// Schedules `count` files within `length` from now, each for one node.
+    pub(super) fn plan_single_downloads(
+        &mut self,
+        length: Duration,
+        count: u64,
+        bytes: (u64, u64),
+    ) {
+        for _ in 0..count {
+            let bytes = self.rng.between(bytes.0, bytes.1);
+            let (task, wait) = (self.add_task(bytes, 1), self.rng.below(micros(length)));
+            self.at(self.now + wait, Event::Wants { task });
+        }
+    }
+
+    fn add_task(&mut self, bytes: u64, crowd: u64) -> usize {
+        let task = self.tasks.len();
+        let planned = Planned::new(self.day.seed, task as u64, bytes, crowd);
+        self.by_id.insert(planned.id, task);
+        self.tasks.push(planned);
+        task
     }
 
     /// Schedules one round of requests for a task.

@@ -119,7 +119,7 @@ impl World<'_> {
                 self.stop_upload(host, UploadKey::new(&to, &task, block));
             }
             Output::Sign { request, .. } => {
-                self.spend(host, cost::SIGNATURE);
+                self.spend_in_loop(host, cost::SIGNATURE);
                 self.hosts[host]
                     .tracker
                     .handle_signature(now, request, [0; 64]);

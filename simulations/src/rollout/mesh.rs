@@ -243,6 +243,7 @@ impl World<'_> {
             return;
         }
         self.add_link(host, to);
+        self.report.links[host] += 1;
         let dial = self.hosts[host].dials.remove(&to);
         let mut messages = dial.map(|dial| dial.waiting).unwrap_or_default();
         messages.push_front(PeerMessage::File(FileMessage::Supported));

@@ -46,6 +46,8 @@ enum Event {
     /// A host's processor has spent the time for its current input.
     Worked(usize),
     Input(usize, Box<Input>),
+    /// A host's other processors have done their part of an input.
+    Prepared(usize, Box<Input>),
     /// A frame reaches the queue of its receiver's link.
     Switched(Box<Frame>),
     Arrives(Box<Frame>),
@@ -113,9 +115,11 @@ pub fn run_rollout(plan: &Rollout) -> RolloutReport {
         }
     }
     let read = world.report.reads.values().map(|reads| reads.bytes).sum();
+    world.report.links.sort_unstable();
+    world.report.received.sort_unstable();
     RolloutReport {
         time: Duration::from_micros(world.now),
-        copies: ratio(read, plan.works.iter().map(Work::bytes).sum()),
+        copies: ratio(read, plan.bytes()),
         ..world.report
     }
 }
@@ -193,6 +197,8 @@ impl<'a> World<'a> {
             awaited: BTreeSet::new(),
             report: RolloutReport {
                 works: vec![WorkReport::default(); plan.works.len()],
+                links: vec![0; plan.hosts],
+                received: vec![0; plan.hosts],
                 ..RolloutReport::default()
             },
         }
@@ -241,6 +247,7 @@ impl<'a> World<'a> {
             Event::Wakes(host) => self.wake(host),
             Event::Worked(host) => self.finish_input(host),
             Event::Input(host, input) => self.input(host, *input),
+            Event::Prepared(host, input) => self.enqueue(host, *input),
             Event::Switched(frame) => self.switch(frame),
             Event::Arrives(frame) => self.arrive(*frame),
             Event::LaneOpens(stream) => self.open_stream(stream),

@@ -82,6 +82,9 @@ impl World<'_> {
 
     pub(super) fn arrive(&mut self, frame: Frame) {
         let Frame { from, to, .. } = frame;
+        if let Some(received) = self.report.received.get_mut(to) {
+            *received += frame.bytes;
+        }
         match frame.payload {
             Payload::Check(check) => self.answer_check(check),
             _ if self.is_stopped(to) => {}

@@ -14,6 +14,10 @@ pub struct Rollout {
     pub host_mbit: u64,
     /// The rate of the source's link.
     pub source_mbit: u64,
+    /// The processors of each host.
+    pub processors: u64,
+    /// The source's time to first byte.
+    pub first_byte: Duration,
     /// Whether all hosts have links to each other from the start, as after an earlier rollout.
     pub is_linked: bool,
     /// Without queues, a message takes only the latency, and the blocks of a lane share it equally.
@@ -39,6 +43,8 @@ impl Rollout {
             hosts,
             host_mbit: 100,
             source_mbit: 100,
+            processors: 1,
+            first_byte: Duration::from_millis(20),
             is_linked: false,
             has_queues: true,
             works,
@@ -48,6 +54,18 @@ impl Rollout {
             message_limit: 5_000_000,
             seed,
         }
+    }
+}
+
+impl Rollout {
+    /// The bytes of all files.
+    pub fn bytes(&self) -> u64 {
+        self.works.iter().map(Work::bytes).sum()
+    }
+
+    /// The time that the slower of a host's and the source's link needs for all files. No host can end sooner.
+    pub fn bound(&self) -> Duration {
+        Duration::from_micros(self.bytes() * 8 / self.host_mbit.min(self.source_mbit))
     }
 }
 
@@ -199,9 +217,20 @@ pub struct RolloutReport {
     pub reads: BTreeMap<&'static str, Tally>,
     /// Other things that happened, such as handshakes and dropped packets.
     pub incidents: BTreeMap<&'static str, Tally>,
+    /// The number of links that each host has opened or accepted, fewest first.
+    pub links: Vec<usize>,
+    /// The bytes that each host has received, with headers and handshakes, fewest first.
+    pub received: Vec<u64>,
     /// Why the run ended early, if it did.
     pub abort: Option<Abort>,
     pub(crate) works: Vec<WorkReport>,
+}
+
+impl RolloutReport {
+    /// When each host had all files of the first work, earliest first.
+    pub fn ends(&self) -> &[Duration] {
+        self.works.first().map_or(&[], |work| &work.ends)
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

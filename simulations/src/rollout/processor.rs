@@ -1,6 +1,9 @@
-//! Each host's one processor: what things cost it, and the inputs and timers that wait for it.
+//! Each host's processors: what things cost them, and the inputs and timers that wait for them.
 //!
 //! An input takes effect once its time has been spent. The time for its outputs delays the next input.
+//!
+//! If a host has several processors, one runs the event loop, and pays for each input and signature. The others share the
+//! rest evenly: bytes, packets, handshakes and files.
 
 use std::collections::VecDeque;
 
@@ -46,6 +49,8 @@ pub(super) struct Processor {
     reports: VecDeque<Input>,
     current: Option<Input>,
     busy_until: u64,
+    /// When the other processors are idle, multiplied by their number.
+    others_busy_until: u64,
     /// The inputs since the last timer check.
     batch: usize,
     /// When the loop last woke up or handled timers. No timer counts as late from before then.
@@ -61,6 +66,7 @@ impl Processor {
             reports: VecDeque::new(),
             current: None,
             busy_until: 0,
+            others_busy_until: 0,
             batch: 0,
             checked: 0,
             wakes_at: None,
@@ -92,14 +98,36 @@ impl Processor {
 }
 
 impl World<'_> {
-    pub(super) fn spend(&mut self, host: usize, cost: u64) {
+    /// Spends time that the event loop need not spend itself. Returns when the work is done.
+    pub(super) fn spend(&mut self, host: usize, cost: u64) -> u64 {
+        let others = self.plan.processors - 1;
+        if others == 0 {
+            return self.spend_in_loop(host, cost);
+        }
+        let processor = &mut self.hosts[host].processor;
+        let start = processor.others_busy_until.max(self.now * others);
+        let at = start / others;
+        processor.others_busy_until = start + processor.speed.end(at, cost) - at;
+        processor.others_busy_until / others
+    }
+
+    pub(super) fn spend_in_loop(&mut self, host: usize, cost: u64) -> u64 {
         let processor = &mut self.hosts[host].processor;
         let start = processor.busy_until.max(self.now);
         processor.busy_until = processor.speed.end(start, cost);
+        processor.busy_until
     }
 
-    /// Queues an input for a host's event loop.
+    /// Passes an input to a host's event loop, by way of its other processors if it has any.
     pub(super) fn input(&mut self, host: usize, input: Input) {
+        if self.plan.processors == 1 {
+            return self.enqueue(host, input);
+        }
+        let done = self.spend(host, self.cost_of(&input) - cost::INPUT);
+        self.queue.put(done, Event::Prepared(host, Box::new(input)));
+    }
+
+    pub(super) fn enqueue(&mut self, host: usize, input: Input) {
         if self.is_stopped(host) {
             return;
         }
@@ -140,7 +168,12 @@ impl World<'_> {
     }
 
     fn begin_input(&mut self, host: usize, input: Input) {
-        self.spend(host, self.cost_of(&input));
+        let own = if self.plan.processors == 1 {
+            self.cost_of(&input)
+        } else {
+            cost::INPUT
+        };
+        self.spend_in_loop(host, own + cost::SIGNATURE * signatures_of(&input));
         let processor = &mut self.hosts[host].processor;
         processor.current = Some(input);
         self.queue.put(processor.busy_until, Event::Worked(host));
@@ -165,22 +198,15 @@ impl World<'_> {
         }
     }
 
+    /// The cost of an input without its signatures.
     fn cost_of(&self, input: &Input) -> u64 {
         match input {
             Input::CallerComes(_) | Input::CallerLeaves(_) => cost::FILE,
-            Input::Message(_, message) => {
-                if let PeerMessage::Task(Message::Batches(signed)) = &**message {
-                    cost::MESSAGE + cost::SIGNATURE * signed.batches.len() as u64
-                } else {
-                    cost::MESSAGE
-                }
-            }
             Input::Handshake(_, Handshake::Hello(_) | Handshake::Reply(_)) => cost::HANDSHAKE,
-            Input::Handshake(..) | Input::Sent(_) | Input::SourceHead(_) => cost::MESSAGE,
-            Input::Block(upload) => {
-                cost::receiving(upload.bytes)
-                    + cost::SIGNATURE * u64::from(upload.key.block == WHOLE_FILE)
+            Input::Message(..) | Input::Handshake(..) | Input::Sent(_) | Input::SourceHead(_) => {
+                cost::MESSAGE
             }
+            Input::Block(upload) => cost::receiving(upload.bytes),
             Input::SourceBlock(read, block) => {
                 cost::receiving(self.files[read.file].bytes_of(*block))
             }
@@ -194,4 +220,14 @@ impl World<'_> {
             | Input::MemberDown(_) => cost::INPUT,
         }
     }
+}
+
+/// The number of signatures that an input brings.
+fn signatures_of(input: &Input) -> u64 {
+    if let Input::Message(_, message) = input
+        && let PeerMessage::Task(Message::Batches(signed)) = &**message
+    {
+        return signed.batches.len() as u64;
+    }
+    u64::from(matches!(input, Input::Block(upload) if upload.key.block == WHOLE_FILE))
 }

@@ -8,9 +8,8 @@ use super::network::Payload;
 use super::processor::cost;
 use super::streams::{Block, FIRST_WINDOW};
 use super::{Event, Input, World, file_of};
+use crate::world::micros;
 
-/// The source's time to first byte.
-const FIRST_BYTE_MICROS: u64 = 20_000;
 /// How often a read that yields looks whether it may go on.
 const PACE_MICROS: u64 = 5000;
 /// The length of a request, and of a response's head.
@@ -77,7 +76,7 @@ impl World<'_> {
     }
 
     pub(super) fn receive_request(&mut self, key: ReadKey) {
-        self.later(FIRST_BYTE_MICROS, Event::Responds(key));
+        self.later(micros(self.plan.first_byte), Event::Responds(key));
     }
 
     pub(super) fn respond(&mut self, key: ReadKey) {

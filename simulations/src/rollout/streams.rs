@@ -14,6 +14,7 @@ use super::{Input, ReadKey, World};
 const PACKET_BYTES: u64 = 1448;
 pub(super) const FIRST_WINDOW: u64 = 10 * PACKET_BYTES;
 const MIN_WINDOW: u64 = 2 * PACKET_BYTES;
+/// The largest window, for each Gbit/s of the hosts' links and at least once.
 const MAX_WINDOW: u64 = 128 * 1024;
 /// A window travels in about this many segments, because single packets would be too many events.
 const SEGMENTS: u64 = 4;
@@ -53,7 +54,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    fn acknowledge(&mut self, segment: &Segment) {
+    fn acknowledge(&mut self, segment: &Segment, gigabits: u64) {
         self.in_flight -= segment.bytes;
         self.received += segment.bytes;
         self.has_met_full_queue |= segment.met_full_queue;
@@ -64,7 +65,7 @@ impl Stream {
         } else {
             self.window + segment.bytes
         };
-        self.window = window.clamp(MIN_WINDOW, MAX_WINDOW);
+        self.window = window.clamp(MIN_WINDOW, MAX_WINDOW * gigabits.max(1));
     }
 
     fn next_segment(&mut self, stream: usize, has_queues: bool) -> Option<Segment> {
@@ -130,7 +131,7 @@ impl World<'_> {
 
     pub(super) fn receive_segment(&mut self, segment: Segment) {
         let stream = &mut self.streams[segment.stream];
-        stream.acknowledge(&segment);
+        stream.acknowledge(&segment, self.plan.host_mbit / 1000);
         let Stream {
             from, to, received, ..
         } = *stream;

@@ -12,8 +12,10 @@ use dfnode_tests::wait::wait_until;
 use crate::fixture::{Cluster, Node};
 
 const NAME: &str = "dfnode://model";
-/// Long enough to be announced by gossip, and for a part of its own.
+/// Long enough for a part of its own.
 const LARGE: usize = 9 << 20;
+/// Long enough to be announced by gossip.
+const ANNOUNCED: usize = 16 << 20;
 
 fn wait_for_file(node: &Node, name: &str, text: &str) {
     wait_until(&format!("{text:?} in {name}"), || {
@@ -27,10 +29,10 @@ fn nobody_waits_for_an_overwritten_share() {
     let [sharer, watcher, _] = cluster.each();
     // The hosts take different roles for each file.
     let urls = [(1, "model"), (2, "b"), (3, "c")].map(|(seed, name)| {
-        let mut bytes = noise(seed, LARGE);
+        let mut bytes = noise(seed, ANNOUNCED);
         fs::write(sharer.path(name), &bytes).unwrap();
         sharer.ok(&["share", name, "--name", name]);
-        bytes[LARGE / 2] ^= 1;
+        bytes[ANNOUNCED / 2] ^= 1;
         fs::write(sharer.path(name), bytes).unwrap();
         watcher.wait_for_line(&["shares", "--json"], &[&format!("dfnode://{name}\"")]);
         format!("dfnode://{name}")

@@ -1,74 +1,124 @@
-//! Chooses the peers that a `Welcome` names.
+//! Chooses the peers that a `Welcome` names: the registrant's [circle](crate::circle), and then the closest strangers.
 
 use dfnode_gossip::PeerId;
 
 use super::registrants::sample_of;
 use super::table::Table;
+use crate::circle::{CIRCLE, LONG_FILE_BYTES, SMALL_CIRCLE, closest, distance};
 use crate::context::Context;
 use crate::message::{MAX_PEERS_NAMED, PeerRef};
 
-/// The number of registrants sampled to build a peer list.
+/// The number of registrants that are looked at to build a peer list.
 const PEER_SAMPLE_SIZE: usize = 64;
 /// The length of a list that begins with a [supplier](super::relays), twice. The rest serves only if that fails.
 const PEERS_WITH_SUPPLIER: usize = 5;
 
+/// How likely two hosts are to have a link, likeliest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Closeness {
+    Circle,
+    /// One of the closest registrants. These recur if the same few hosts of a large cluster share many files.
+    Closest,
+    Other,
+}
+
+/// A peer that may be named. The fields are in the order of their weight.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    closeness: Closeness,
+    /// How often it was named before. Preferring low counts gives all hosts about equally many neighbours.
+    named: u32,
+    /// Its distance, so that equal tables give equal lists. It is random for a registrant that asks again.
+    order: u64,
+    peer: PeerId,
+    /// Whether it has blocks that the registrant lacks. The reader of a small file counts.
+    gives: bool,
+    /// Whether it is getting the whole file, and will pass it on.
+    will_give: bool,
+}
+
+/// Orders the candidates. Holders come first, but take only half of the list, so that late joiners also exchange blocks
+/// with each other. Strangers among them come first only if the circle has no blocks to expect. Then follow `extra` strangers,
+/// which will not greet the registrant by themselves.
+fn arrange(mut candidates: Vec<Candidate>, extra: usize) -> Vec<PeerId> {
+    candidates.sort_unstable();
+    let is_close = |it: &Candidate| it.closeness == Closeness::Circle;
+    let mut circle = candidates.iter().take_while(|it| is_close(it));
+    let is_supplied = circle.any(|it| it.gives || it.will_give);
+    let holders = candidates.extract_if(.., |it| it.gives && (is_close(it) || !is_supplied));
+    let first: Vec<Candidate> = holders.take(MAX_PEERS_NAMED / 2).collect();
+    let strangers = candidates.extract_if(.., |it| !is_close(it));
+    let strangers: Vec<Candidate> = strangers.take(extra).collect();
+    let all = first.into_iter().chain(strangers).chain(candidates);
+    all.take(MAX_PEERS_NAMED).map(|it| it.peer).collect()
+}
+
 impl Table {
-    /// Picks peers for a registrant. Prefers those listed least often, so that the swarm forms a near-regular random
-    /// graph.
+    /// Picks peers for a registrant.
     ///
-    /// Holders of blocks that the registrant lacks come first. The reader of a small file counts as one.
+    /// One that asks again gets a random choice, because those that it knows may be too few or dead, or lack a rare block.
     pub(super) fn sample(
         &mut self,
         cx: &mut Context<'_>,
         to: PeerId,
         holders: &[PeerId],
     ) -> Vec<PeerRef> {
-        let lacking_holds = self
-            .registrants
-            .get(&to)
-            .map(|known| known.holds().clone())
-            .unwrap_or_default();
-        let isolated = cx.isolated;
+        let taker = self.registrants.get(&to);
+        let held = taker.map(|it| it.holds().clone()).unwrap_or_default();
+        let asks_again = taker.is_some_and(|it| it.asks_again);
         // A stalled registrant also gets holders in other zones, because no gateway may be fetching its blocks.
-        let waits = self
-            .registrants
-            .get(&to)
-            .is_some_and(|known| known.stalls(cx.now, cx.stretch()));
-        let looked_at = match self.zones.around(&to) {
-            Some(zone) if !waits => sample_of(zone, cx.rng, PEER_SAMPLE_SIZE),
-            Some(_) | None => self.registrants.some(cx.rng, PEER_SAMPLE_SIZE),
+        let waits = taker.is_some_and(|it| it.stalls(cx.now, cx.stretch()));
+        let zone = self.zones.around(&to).filter(|_| !waits);
+        let all = zone.unwrap_or_else(|| self.registrants.ids());
+        let looked_at = if asks_again {
+            sample_of(all, cx.rng, PEER_SAMPLE_SIZE)
+        } else {
+            closest(all, &to, PEER_SAMPLE_SIZE)
         };
         let supplier = self.supplier_for(cx, to, &looked_at);
         let meta = self.leases.meta.as_ref();
         let is_small = meta.is_some_and(|meta| meta.layout.is_small());
-        let mut ranked: Vec<(bool, u32, u64, PeerId)> = looked_at
-            .into_iter()
-            .filter(|peer| *peer != to && !isolated.contains_key(peer))
-            .filter_map(|peer| self.registrants.get(&peer).map(|known| (peer, known)))
-            .filter(|(_, known)| known.asked.is_none())
-            .map(|(peer, known)| {
-                let gives = known.holds().has_beyond(&lacking_holds)
-                    || is_small && self.leases.held_by(&peer) > 0;
-                (
-                    cx.view.is_leech(&peer) || !gives,
-                    known.named,
-                    cx.rng.draw(),
-                    peer,
-                )
+        let candidate = |(place, peer): (usize, PeerId)| {
+            let known = self.registrants.get(&peer);
+            let known =
+                known.filter(|it| it.asked.is_none() && peer != to && !cx.is_isolated(&peer))?;
+            let closeness = match place {
+                _ if asks_again => Closeness::Other,
+                _ if cx.view.are_close(&to, &peer) => Closeness::Circle,
+                ..CIRCLE => Closeness::Closest,
+                _ => Closeness::Other,
+            };
+            let uploads = !cx.view.is_leech(&peer);
+            let reads = is_small && self.leases.held_by(&peer) > 0;
+            Some(Candidate {
+                closeness,
+                named: known.named,
+                order: if asks_again {
+                    cx.rng.draw()
+                } else {
+                    distance(&to, &peer)
+                },
+                peer,
+                gives: uploads && (reads || known.holds().has_beyond(&held)),
+                will_give: uploads && !is_small && known.wants && known.wants_all(),
             })
+        };
+        let candidates: Vec<Candidate> = looked_at
+            .into_iter()
+            .enumerate()
+            .filter_map(candidate)
             .collect();
-        ranked.sort_unstable();
-        // Reserve only half of the list for holders, so that late joiners also exchange blocks with each other.
-        let giving = ranked
+        let is_long = meta.is_some_and(|meta| meta.layout.length() >= Some(LONG_FILE_BYTES));
+        let close = candidates
             .iter()
-            .take_while(|(useless, ..)| !useless)
-            .take(MAX_PEERS_NAMED / 2)
+            .filter(|it| it.closeness == Closeness::Circle)
             .count();
-        let mut chosen: Vec<PeerId> = ranked[..giving].iter().map(|(.., peer)| *peer).collect();
-        let mut rest = ranked.split_off(giving);
-        rest.sort_unstable_by_key(|(_, named, rng, peer)| (*named, *rng, *peer));
-        chosen.extend(rest.into_iter().map(|(.., peer)| peer));
-        chosen.truncate(MAX_PEERS_NAMED);
+        let extra = if is_long && !asks_again && (1..SMALL_CIRCLE).contains(&close) {
+            SMALL_CIRCLE - cx.view.circle_size(&to, SMALL_CIRCLE)
+        } else {
+            0
+        };
+        let mut chosen = arrange(candidates, extra.min(MAX_PEERS_NAMED - 2));
         for holder in holders {
             let near =
                 waits || !self.zones.are_several() || self.zones.are_together(cx, holder, &to);

@@ -84,6 +84,8 @@ pub(super) struct Registrant {
     pub(super) is_background: bool,
     /// The first and the latest of its consecutive stall reports.
     pub(super) stalled: Option<(Now, Now)>,
+    /// Whether its last registration reported a stall, or came in the middle of its download.
+    pub(super) asks_again: bool,
     /// When the pending liveness check was sent.
     pub(super) asked: Option<Now>,
     /// The version that it had when it last registered.
@@ -120,6 +122,7 @@ impl Registrant {
             is_outpaced: false,
             is_background: false,
             stalled: None,
+            asks_again: false,
             asked: None,
             version: None,
             need: None,
@@ -308,6 +311,10 @@ impl Registrants {
             return self.by_peer.keys().copied().collect();
         }
         sample_of(&self.ids, rng, count)
+    }
+
+    pub(super) fn ids(&self) -> &[PeerId] {
+        &self.ids
     }
 
     /// The blocks held by registrants that have no pending liveness check.

@@ -1,7 +1,8 @@
 //! Arranges the hosts that want a [small file](crate::small_files) at the same time in a tree.
 //!
 //! If all asked its reader, that host's link would set the pace for a whole folder. Each registrant therefore gets a
-//! *supplier*: a holder, the reader, or a registrant that has a supplier itself and passes the file on.
+//! *supplier*: a holder, the reader, or a registrant that has a supplier itself and passes the file on. It comes
+//! from the registrant's [circle](crate::circle), unless those are too busy or none has a supplier yet.
 
 use dfnode_gossip::PeerId;
 
@@ -11,9 +12,11 @@ use crate::context::Context;
 
 /// A further upload of one host counts as much as this many hops. That favours even loads over the quickest tree.
 const HOPS_PER_UPLOAD: u32 = 2;
+/// A stranger counts as this many further hops, because it probably needs a new link. A distant one counts more.
+const HOPS_PER_STRANGER: u32 = 6;
 
 impl Table {
-    /// The supplier of `to` among `sample` and the readers, if it waits for a small file and would pass that on.
+    /// The supplier of `to` among `sample`, closest first, and the readers, if it waits for a small file and would pass that on.
     pub(super) fn supplier_for(
         &mut self,
         cx: &mut Context<'_>,
@@ -49,10 +52,17 @@ impl Table {
         let candidates: Vec<_> = candidates
             .filter(|(_, hops, _)| *hops == 0 || taker.relay.takers == 0)
             .collect();
-        let (supplier, hops, _) = candidates.into_iter().min_by_key(|(peer, hops, takers)| {
+        let candidates = (0..).zip(candidates);
+        let (_, (supplier, hops, _)) = candidates.min_by_key(|(place, (peer, hops, takers))| {
+            let is_close = cx.view.are_close(&to, peer);
+            let strangeness = if is_close {
+                0
+            } else {
+                HOPS_PER_STRANGER + place / 2
+            };
             let slowness = cx.stretch_for(peer).factor() / cx.stretch().factor();
             let cost = u32::from(*takers) * HOPS_PER_UPLOAD + u32::from(*hops) + slowness;
-            (cost, *takers, cx.rng.draw())
+            (cost + strangeness, *takers, cx.rng.draw())
         })?;
         let takers = &mut self.registrants.get_mut(&supplier)?.relay.takers;
         *takers = takers.saturating_add(1);

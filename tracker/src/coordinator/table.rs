@@ -291,6 +291,7 @@ impl Table {
         known.heard = cx.now;
         known.asked = None;
         known.addr = register.addr.or(known.addr);
+        known.asks_again = register.stalled || known.wants && register.wants && !holds.is_empty();
         known.note_wants(cx.now, register.wants);
         known.is_background = cx.priorities.take_for_register(from, &self.task);
         known.reported_at = cx.now;

@@ -172,7 +172,10 @@ impl LocalTracker {
         session.heard(now, &from);
         match message {
             Message::Hello(hello) => {
-                if !session.handle_hello(&mut cx, from, &hello) {
+                if let Some(meta) = &hello.meta {
+                    task.consider_hello(&mut cx, &from, meta);
+                }
+                if !task.session.handle_hello(&mut cx, from, &hello) {
                     cx.send(from, Message::Bye(id));
                 }
                 // Like a `Have`, it may bring the length of a stream whose blocks are all held.

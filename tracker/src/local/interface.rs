@@ -6,11 +6,18 @@ use super::{LocalTracker, context};
 use crate::ids::TaskId;
 use crate::output::{BlameReason, Verdict};
 use crate::task::{DownloadRequest, Task};
-use crate::tracker::{PieceReport, Tracker};
+use crate::tracker::{PiecePull, PieceReport, Tracker};
 
 impl Tracker for LocalTracker {
     fn register(&mut self, now: Now, id: TaskId, wish: DownloadRequest) {
         self.register_since(now, id, wish, now);
+    }
+
+    fn pull_piece(&mut self, now: Now, id: &TaskId) -> Option<PiecePull> {
+        self.tasks
+            .get_open(id)?
+            .session
+            .next_pull(&mut context!(self, now))
     }
 
     fn report_piece(&mut self, now: Now, report: PieceReport) -> Verdict {

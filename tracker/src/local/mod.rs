@@ -5,8 +5,8 @@ mod config;
 mod confirmations;
 mod content;
 mod dispatch;
+mod events;
 mod footprint;
-mod holders;
 mod inputs;
 mod interface;
 mod inventories;
@@ -24,18 +24,17 @@ mod windows;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use dfnode_gossip::{Event, EventKind, Member, Now, PeerId, Subject};
+use dfnode_gossip::{Member, Now, PeerId};
 
 pub use self::config::Config;
 pub use self::footprint::Footprint;
-use self::holders::Holders;
 use self::tasks::Tasks;
 use crate::announced::Announced;
 use crate::blocks::BlockSet;
 use crate::context::{Context, LinkActivity};
 use crate::coordinator::{Coordinators, SourceLimits};
 use crate::detours::Detours;
-use crate::events::Progress;
+use crate::holders::Holders;
 use crate::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::inventory::{Churn, Index, Outbox, Rounds};
 use crate::ledger::Verify;
@@ -154,6 +153,7 @@ macro_rules! context {
             now: $now,
             view: &$self.view,
             churn: &$self.churn,
+            holders: &$self.holders,
             links: &$self.links,
             isolated: &$self.isolated,
             ready: $self.ready,
@@ -200,6 +200,7 @@ impl LocalTracker {
                 uploads: Direction::new(config.upload_slots.max(1)),
                 downloads: Direction::new(config.download_slots.max(1)),
                 upload_limit: None,
+                seeds_until: Now::default(),
             },
             priorities: Priorities::default(),
             small_files: SmallFiles::default(),
@@ -222,6 +223,7 @@ impl LocalTracker {
     pub fn set_ready(&mut self, now: Now) {
         if !std::mem::replace(&mut self.ready, true) {
             self.rounds.begin(now);
+            self.announced.begin(now, &mut self.rng, self.view.others());
             self.for_active(now, Task::handle_ready);
             self.settle(now);
         }
@@ -261,42 +263,6 @@ impl LocalTracker {
         }
         self.for_active(now, Task::view_changed);
         self.settle(now);
-    }
-
-    /// Handles a gossip event.
-    pub fn handle_event(&mut self, now: Now, event: &Event) {
-        let task = TaskId::from_bytes(*event.subject.as_bytes());
-        match event.kind {
-            EventKind::Progress | EventKind::Recover => {
-                let complete = Progress::decode(&event.body)
-                    .is_some_and(|told| told.quarters == Progress::COMPLETE);
-                if complete {
-                    self.holders.add(task, event.origin, event.kind, &self.view);
-                } else {
-                    self.holders.remove(&task, &event.origin, event.kind);
-                }
-            }
-            EventKind::FileRemove => {
-                self.holders.forget_task(&task);
-                self.index.forget_file(&task);
-                self.coordinators.forget(&task);
-            }
-            EventKind::Isolate => {
-                self.accused(PeerId::from_bytes(*event.subject.as_bytes()), event.origin);
-            }
-            EventKind::DownloadStart | EventKind::Length => {}
-        }
-        self.settle(now);
-    }
-
-    /// Handles the removal of a gossip event that was withdrawn or has expired.
-    pub fn handle_removed(&mut self, origin: &PeerId, subject: &Subject, kind: EventKind) {
-        if kind == EventKind::Isolate {
-            self.accusation_ends(&PeerId::from_bytes(*subject.as_bytes()), origin);
-        } else {
-            let task = TaskId::from_bytes(*subject.as_bytes());
-            self.holders.remove(&task, origin, kind);
-        }
     }
 
     /// Handles a change of link state. Report a failed [`Output::Connect`] as `Down`.
@@ -384,6 +350,7 @@ impl LocalTracker {
             self.sign(id, Some(due));
         }
         self.take_inventory(now);
+        self.tell_cluster(now);
         self.settle(now);
     }
 
@@ -395,6 +362,7 @@ impl LocalTracker {
             self.rounds.poll_timeout().filter(|_| self.tasks.len() > 0),
             self.outbox.poll_timeout(),
             self.starts.poll_timeout(),
+            self.announced.poll_timeout(),
         ]
         .into_iter()
         .flatten()

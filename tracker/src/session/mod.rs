@@ -21,6 +21,8 @@ mod patience;
 mod picking;
 mod priorities;
 mod runs;
+mod seeding;
+mod strangers;
 mod upload;
 mod window;
 
@@ -36,6 +38,7 @@ use self::cross_zone::ZoneGateway;
 use self::distance::Distance;
 use self::neighbour::{HandshakeState, Neighbour};
 pub(crate) use self::patience::IDLE_TIMEOUT;
+pub(crate) use self::strangers::FEW_LINKS;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, TaskId};
@@ -139,6 +142,8 @@ pub(crate) struct Session {
     signs: bool,
     /// Whether neighbours were lost or fell silent since there were last enough of them.
     lost_neighbours: bool,
+    /// Whether the coordinator probably knows [further peers](strangers).
+    has_more_peers: bool,
     gateway: ZoneGateway,
 }
 
@@ -184,6 +189,7 @@ impl Session {
             upload_time: Duration::ZERO,
             signs: false,
             lost_neighbours: false,
+            has_more_peers: false,
             gateway: ZoneGateway::new(now),
         }
     }

@@ -14,7 +14,7 @@ use crate::ids::BlockIndex;
 use crate::message::{AskDigests, Message, NEVER_SPREADS};
 
 /// When losses leave fewer neighbours than this, the coordinator is asked for more.
-const ENOUGH_NEIGHBOURS: usize = 12;
+pub(super) const ENOUGH_NEIGHBOURS: usize = 12;
 /// No single peer holds a node up if this many neighbours each have this many blocks for it.
 const SEVERAL_NEIGHBOURS: usize = 3;
 const MANY_BLOCKS: usize = 32;

@@ -11,6 +11,7 @@ use super::{Session, front_due};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::BlockIndex;
+use crate::tracker::PiecePull;
 
 /// A block in flight for this multiple of the average transfer time is also requested from a second neighbour.
 const HEDGE_FACTOR: u32 = 4;
@@ -32,6 +33,28 @@ impl Session {
             self.urgent.remove(0);
         }
         self.urgent.push(block);
+    }
+
+    /// The next block from the neighbour that has one, and the fewest requests. This zone comes first.
+    pub(crate) fn next_pull(&self, cx: &mut Context<'_>) -> Option<PiecePull> {
+        let meta = self.meta.as_ref().filter(|_| self.wants)?;
+        let peers = self.peers.iter();
+        let mut peers: Vec<_> = peers
+            .filter(|(_, it)| it.is_partner() && it.takes_requests())
+            .collect();
+        peers.sort_by_key(|(_, it)| (it.far, it.inbound, it.block_time));
+        peers.into_iter().find_map(|(from, _)| {
+            let block = self
+                .pick(cx, from, &[])
+                .filter(|block| self.ledger.knows(*block))?;
+            Some(PiecePull {
+                from: *from,
+                version: meta.version,
+                piece: meta.layout.piece_of(block),
+                block,
+                range: meta.layout.range_of(block),
+            })
+        })
     }
 
     /// Chooses the block to request from `from`.

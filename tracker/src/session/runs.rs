@@ -34,6 +34,9 @@ const SLOW_RATE_OF_FEW: u64 = 15_000_000;
 const RUN_MILLIS: u64 = 20;
 /// A run takes at most a second divided by this at the rate of its own direction, which may be the slower one.
 const RUNS_PER_SECOND: u64 = 10;
+/// Above this rate, even a run passes faster than an offer's round trip, and a host adds a slot for each such further rate.
+const FAST_RATE: u64 = 500_000_000;
+const RATE_PER_SLOT: u64 = 30_000_000;
 /// A reader waits this long for a whole run, for each other busy file.
 const GATHER_TIME: Duration = Duration::from_millis(30);
 
@@ -111,7 +114,11 @@ impl Session {
         let run_bytes = u64::from(blocks) * u64::from(self.concurrency.block_bytes);
         let added = self.distance.transfers(busiest.rate(cx.now), run_bytes);
         self.concurrency.for_distance = added.min(busiest.max_added());
-        cx.slots.widen(cx.now, added);
+        let for_rate = busiest.rate(cx.now).saturating_sub(FAST_RATE) / RATE_PER_SLOT;
+        let for_rate = usize::try_from(for_rate)
+            .unwrap_or(usize::MAX)
+            .min(busiest.max_added() / 2);
+        cx.slots.widen(cx.now, added.max(for_rate));
     }
 
     /// The length of a block of the current version.

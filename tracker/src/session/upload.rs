@@ -61,6 +61,9 @@ impl Session {
                 return;
             };
             let suggest = self.suggestions(&peer);
+            if self.yields_to_new_blocks(cx, class, &suggest) {
+                return;
+            }
             self.next_offer_id = self.next_offer_id.wrapping_add(1);
             let allowed = self.run_blocks(cx, cx.slots.uploads.pool(class), &peer);
             let grant = runs::offer_id(self.next_offer_id, allowed);

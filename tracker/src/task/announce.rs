@@ -1,62 +1,73 @@
-//! Announces complete files to the cluster by gossip.
-
-use dfnode_gossip::{EventKind, Subject};
+//! Tells the cluster by gossip of a download's start, length and quarters. `announced/` decides what is worth it.
 
 use super::Task;
-use crate::announced::Admission;
+use super::state::Announcing;
+use crate::announced::{MIN_ANNOUNCED_BYTES, News};
 use crate::context::Context;
-use crate::events::Progress;
-use crate::ids::TaskId;
-use crate::output::Output;
+use crate::events::{Length, Progress};
 
-impl Task {
-    /// Announces the complete file, if the coordinator made this node an announcer and the file's priority is high
-    /// enough.
-    pub(super) fn announce(&mut self, cx: &mut Context<'_>) {
-        if !self.announces || cx.view.leech() || !self.session.is_complete() {
-            return;
+impl Announcing {
+    pub(super) const fn appoint_if(&mut self, is_chosen: bool) {
+        if is_chosen && !self.is_announcer {
+            (self.is_announcer, self.quarters) = (true, None);
         }
-        let Some(meta) = &self.session.meta else {
-            return;
-        };
-        if self.announced == Some(meta.version) {
-            return;
-        }
-        let bytes = meta.layout.length().unwrap_or_default();
-        let members = cx.view.others();
-        match cx
-            .announced
-            .admit(self.session.last_gain, self.id, bytes, members)
-        {
-            Admission::Refused => return,
-            Admission::Admitted => {}
-            Admission::Replaces(other) => withdraw(cx, &other),
-        }
-        self.announced = Some(meta.version);
-        let body = Progress {
-            version: meta.version,
-            quarters: Progress::COMPLETE,
-        }
-        .encode();
-        cx.out.push_back(Output::Publish {
-            subject: Subject::from_bytes(*self.id.as_bytes()),
-            kind: EventKind::Progress,
-            body,
-        });
     }
 
-    /// Withdraws the announcement, so that this node is no longer listed as a holder.
-    pub(super) fn withdraw_announcement(&mut self, cx: &mut Context<'_>) {
-        self.announced = None;
-        if cx.announced.remove(&self.id) {
-            withdraw(cx, &self.id);
-        }
+    pub(super) const fn note_probe(&mut self) {
+        (self.is_first_reader, self.quarters) = (true, None);
     }
 }
 
-fn withdraw(cx: &mut Context<'_>, task: &TaskId) {
-    cx.out.push_back(Output::Withdraw {
-        subject: Subject::from_bytes(*task.as_bytes()),
-        kind: EventKind::Progress,
-    });
+impl Task {
+    /// What there is to tell, if the file is large and this node gives it to others.
+    fn news(&self, cx: &Context<'_>) -> Option<News> {
+        let session = &self.session;
+        let gives = !cx.view.leech() && session.window.is_none();
+        let meta = session.meta.as_ref().filter(|_| gives)?;
+        let bytes = meta
+            .layout
+            .length()
+            .filter(|it| *it >= MIN_ANNOUNCED_BYTES)?;
+        let quarters = session.have.len() * u32::from(Progress::COMPLETE) / session.blocks()?;
+        Some(News {
+            length: Length {
+                version: meta.version,
+                bytes,
+            },
+            quarters: u8::try_from(quarters).ok()?,
+            hosts: 1 + session.neighbour_count(),
+            members: cx.view.others(),
+            is_announcer: self.announcing.is_announcer,
+            is_first_reader: self.announcing.is_first_reader,
+            is_recovered: false,
+        })
+    }
+
+    /// Schedules the events that are due to a new version, part or quarter. It is cheap enough for every block.
+    pub(super) fn announce(&mut self, cx: &mut Context<'_>) {
+        if (self.announcing.is_announcer || self.announcing.is_first_reader)
+            && let Some(News { quarters, .. }) = self.news(cx)
+            && self.announcing.quarters.replace(quarters) != Some(quarters)
+        {
+            cx.announced
+                .note_news(cx.now, cx.rng, self.id, cx.view.others());
+        }
+    }
+
+    /// Publishes the scheduled events, or that the file has outlasted a restart.
+    pub(crate) fn tell_cluster(&self, cx: &mut Context<'_>, is_recovered: bool) {
+        if let Some(news) = self.news(cx).filter(|_| !self.is_idle()) {
+            let news = News {
+                is_recovered,
+                ..news
+            };
+            cx.announced.tell(cx.now, cx.out, self.id, news);
+        }
+    }
+
+    /// Withdraws the events, so that this node is no longer listed as a holder.
+    pub(super) fn withdraw_announcement(&mut self, cx: &mut Context<'_>) {
+        (self.announcing.is_first_reader, self.announcing.quarters) = (false, None);
+        cx.announced.withdraw(cx.out, &self.id);
+    }
 }

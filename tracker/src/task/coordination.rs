@@ -56,6 +56,7 @@ impl Task {
         }
         self.registration.renew(cx.now);
         self.ask_if_due(cx, 0);
+        self.await_welcome(cx);
     }
 
     /// Sends a `Register` with the given request id.
@@ -163,7 +164,8 @@ impl Task {
                 let waits = self.waits();
                 self.registration.welcomed(cx.now, waits);
                 self.reset_coordinator_timeout();
-                self.announces |= announce;
+                self.announcing.appoint_if(announce);
+                self.unwelcomed = None;
                 let lease = self.answer_claim(cx, lease);
                 let has_callers = self.wish.is_some() && !self.is_only_claimed();
                 if has_callers || !self.session.have.is_empty() {

@@ -70,7 +70,9 @@ impl Task {
         let own_progress = self.session.last_gain.max(self.session.last_payment());
         let is_held_back = self.session.last_progress(cx) > own_progress;
         self.losses.should_report = stay && !is_held_back && cx.rng.below(ONE_IN) == 0;
-        let asks = self.session.needs_neighbours() || self.losses.should_report;
+        let asks = self.session.needs_neighbours()
+            || self.session.misses_strangers(cx)
+            || self.losses.should_report;
         if asks && !self.registration.is_asking() {
             self.registration.register_now(cx.now);
         }

@@ -5,6 +5,7 @@ mod arbitration;
 mod claim;
 mod confirmations;
 mod coordination;
+mod hints;
 mod losses;
 mod pace;
 mod packed;
@@ -27,7 +28,7 @@ use self::arbitration::Dispute;
 use self::confirmations::Inquiry;
 use self::spreading::Spreading;
 pub(crate) use self::state::Claim;
-use self::state::{FileRequest, Losses, Pace};
+use self::state::{Announcing, FileRequest, Losses, Pace, Unwelcomed};
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::inventory::TOLD_COORDINATORS;
@@ -92,10 +93,8 @@ pub(crate) struct Task {
     /// The version that the source is known not to have any more.
     outdated: Option<VersionId>,
     restarts: u32,
-    /// Whether the coordinator wants this node to announce the task.
-    announces: bool,
-    /// The version announced as complete by gossip.
-    announced: Option<VersionId>,
+    announcing: Announcing,
+    unwelcomed: Option<Unwelcomed>,
     pub(crate) complete_emitted: bool,
     alone_emitted: bool,
     dispute: Dispute,
@@ -128,8 +127,8 @@ impl Task {
             current: false,
             outdated: None,
             restarts: 0,
-            announces: false,
-            announced: None,
+            announcing: Announcing::default(),
+            unwelcomed: None,
             complete_emitted: false,
             alone_emitted: false,
             dispute: Dispute::default(),
@@ -311,6 +310,7 @@ impl Task {
         self.wish = None;
         self.is_replica = false;
         self.inquiry = None;
+        self.unwelcomed = None;
         self.dispute.fresh_blocks = 0;
         cx.starts.end(&self.id);
         if std::mem::take(&mut self.is_in_line) {
@@ -390,6 +390,7 @@ impl Task {
             Verdict::Good(_) => {
                 self.note_pace(cx, block);
                 self.reset_cut_off();
+                self.announce(cx);
                 self.finish_if_done(cx);
             }
             Verdict::Useless => {}
@@ -489,6 +490,7 @@ impl Task {
         interested: usize,
     ) -> (Vec<Unsigned>, bool) {
         self.check_file_request(cx);
+        self.follow_hints(cx);
         if let Some(due) = self
             .session
             .poll_timeout()

@@ -4,6 +4,7 @@ use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
 use super::Task;
+use super::state::Announcing;
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
@@ -23,8 +24,7 @@ pub(crate) struct PackedTask {
     newest: Option<(Version, Moment, Moment, Option<Reply>)>,
     authorized: Option<Version>,
     outdated: Option<Version>,
-    announced: Option<Version>,
-    announces: bool,
+    announcing: Announcing,
     limit: Option<RateLimit>,
     last_gain_micros: u64,
 }
@@ -55,8 +55,7 @@ impl Task {
             newest: newest.map(|one| (short(one.version), one.earliest, one.latest, one.reply)),
             authorized: self.authorized_version.map(short),
             outdated: self.outdated.map(short),
-            announced: self.announced.map(short),
-            announces: self.announces,
+            announcing: self.announcing,
             limit: self.session.limit,
             last_gain_micros: self.session.last_gain.as_micros(),
         };
@@ -94,8 +93,7 @@ impl Pack for Task {
         task.knowledge = packed.knowledge.with_newest(packed.newest.map(evidence));
         task.authorized_version = packed.authorized.map(long);
         task.outdated = packed.outdated.map(long);
-        task.announced = packed.announced.map(long);
-        task.announces = packed.announces;
+        task.announcing = packed.announcing;
         task
     }
 }

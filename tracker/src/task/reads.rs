@@ -140,6 +140,8 @@ impl Task {
                 self.registration.register_now(cx.now);
                 return None;
             }
+            self.announcing.note_probe();
+            self.announce(cx);
             self.sync_reading();
             self.report(cx, lease, None);
             if self.is_needless(lease) {
@@ -360,6 +362,7 @@ impl Task {
                 self.session.announce(cx, BlockIndex(index));
             }
         }
+        self.announce(cx);
         self.finish_if_done(cx);
     }
 

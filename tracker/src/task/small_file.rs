@@ -11,11 +11,11 @@ use crate::layout::Layout;
 use crate::message::{Message, PeerRef, SignedBatch};
 use crate::output::{BlameReason, Output, Verdict};
 use crate::responses::{CHECK_TIME, Standing};
-use crate::session::IDLE_TIMEOUT;
+use crate::session::{FEW_LINKS, IDLE_TIMEOUT};
 use crate::small_files::{FileMessage, MAX_FILE_WAIT};
 use crate::wire;
 
-/// While at most this many files are starting, a node greets peers before it knows the length, which hides the handshakes
+/// While at most this many files are starting, a node with few links greets peers before it knows the length, which hides the handshakes
 /// of a large file. Many files are probably small.
 const FEW_STARTS: usize = 4;
 
@@ -36,18 +36,23 @@ impl Task {
             }
         }
         if layout.is_some_and(|layout| !layout.is_small()) {
-            // The first is a holder of missing blocks, if there is one.
-            let first = peers.get(..1).filter(|_| session.waits_in_company(cx.now));
-            self.session.add_neighbours(cx, first.unwrap_or(peers));
+            if session.waits_in_company(cx.now) {
+                // The first is a holder of missing blocks, if there is one.
+                self.session
+                    .add_neighbours(cx, &peers[..peers.len().min(1)]);
+            } else {
+                self.session.choose_neighbours(cx, peers);
+            }
         } else if !needs_blocks {
-            let may_be_large = layout.is_none() && cx.starts.len() <= FEW_STARTS;
+            let may_be_large =
+                layout.is_none() && cx.starts.len() <= FEW_STARTS && cx.links.len() < FEW_LINKS;
             if may_be_large || !cx.small_files.is_used {
                 let mut unlinked = peers.to_vec();
                 unlinked.retain(|named| !cx.small_files.peers.contains(&named.peer));
-                self.session.add_neighbours(cx, &unlinked);
+                self.session.choose_neighbours(cx, &unlinked);
             }
         } else if self.file_request.is_none() && self.ask_for_file(cx, peers).is_none() {
-            self.session.add_neighbours(cx, peers);
+            self.session.choose_neighbours(cx, peers);
         }
     }
 

@@ -1,8 +1,9 @@
-//! The plain data that a task keeps about its claim, its request for a small file, its losses and its pace.
+//! The plain data that a task keeps about its claim, its request for a small file, its losses, its pace and its events.
 
 use std::collections::VecDeque;
 
 use dfnode_gossip::{Now, PeerId};
+use serde::{Deserialize, Serialize};
 
 use crate::blocks::BlockSet;
 use crate::message::PeerRef;
@@ -81,4 +82,22 @@ pub(super) struct Race {
     pub(super) judged_from: u32,
     /// When the response began, and how many bytes the host's races had read by then.
     pub(super) responded: Option<(Now, u64)>,
+}
+
+/// This node's part in a task's events.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Announcing {
+    /// Whether the coordinator wants this node to announce the task.
+    pub(super) is_announcer: bool,
+    /// Whether this node's probe has brought the version.
+    pub(super) is_first_reader: bool,
+    /// The quarters of the last news, unless this node's part has changed since.
+    pub(super) quarters: Option<u8>,
+}
+
+/// A download that no coordinator has welcomed yet.
+#[derive(Debug)]
+pub(super) struct Unwelcomed {
+    pub(super) since: Now,
+    pub(super) greeted: Vec<PeerId>,
 }

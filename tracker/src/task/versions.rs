@@ -155,6 +155,8 @@ impl Task {
                 self.session.enter_own(batch);
             }
         }
+        cx.announced
+            .note_restored(self.id, meta.layout.length().unwrap_or(0));
         self.session.meta = Some(meta);
         self.session.have = have;
         self.registration.register_now(cx.now);

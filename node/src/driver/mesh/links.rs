@@ -346,6 +346,7 @@ impl Mesh {
     ) {
         let peer = link.peer();
         debug!(peer = %peer.short(), addr = %link.remote(), "link up");
+        self.context.stats.links_opened.add(1);
         let _ = link.try_send(wire::encode_file_message(&FileMessage::Supported).into());
         for message in self.links.waiting.remove(&peer).unwrap_or_default() {
             let _ = link.try_send(message);

@@ -28,6 +28,7 @@ use self::departures::Departures;
 pub(crate) use self::joining::Joining;
 use self::links::Links;
 use self::own_address::OwnAddress;
+use super::stats::{EVENTS_HEARD, EVENTS_PUBLISHED, event_label};
 use crate::Warning;
 use crate::checkup::ClusterView;
 
@@ -152,7 +153,13 @@ impl Mesh {
         kind: EventKind,
         body: Bytes,
     ) -> Result<(), PublishError> {
-        self.gossip.publish(now, subject, kind, body)
+        self.gossip.publish(now, subject, kind, body)?;
+        let kind = event_label(kind);
+        debug!(kind, ?subject, "published an event");
+        self.context
+            .metrics
+            .add(EVENTS_PUBLISHED, &[("kind", kind)], 1);
+        Ok(())
     }
 
     /// Replaces this node's card.
@@ -204,7 +211,9 @@ impl Mesh {
                     tracker.handle_member(now, &MemberChange::Down(peer));
                 }
                 Output::Event(event) => {
-                    trace!(origin = %event.origin.short(), kind = ?event.kind, "event");
+                    let kind = event_label(event.kind);
+                    debug!(kind, subject = ?event.subject, origin = %event.origin.short(), "heard an event");
+                    self.context.metrics.add(EVENTS_HEARD, &[("kind", kind)], 1);
                     return Some(event);
                 }
                 Output::Removed {

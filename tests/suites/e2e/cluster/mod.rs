@@ -6,6 +6,7 @@ mod compression;
 mod crowd;
 mod deaths;
 mod deltas;
+mod events;
 mod joining;
 mod liars;
 mod membership;

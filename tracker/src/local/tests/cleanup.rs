@@ -37,9 +37,10 @@ fn an_abandoned_empty_task_is_forgotten_everywhere() {
 #[test]
 fn forgetting_a_task_withdraws_its_events() {
     let mut cluster = Cluster::new(1);
-    cluster.file_bytes = 8 << 20;
+    cluster.file_bytes = 16 << 20;
     cluster.want(0);
     read_whole(&mut cluster, 0);
+    cluster.pass(Duration::from_millis(10));
     let published = |output: &Output| matches!(output, Output::Publish { .. });
     assert!(cluster.done.iter().any(|(.., output)| published(output)));
     let now = cluster.now;

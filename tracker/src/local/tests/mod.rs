@@ -3,12 +3,14 @@
 mod authorization;
 mod capacity;
 mod census;
+mod circles;
 mod claims;
 mod cleanup;
 mod cluster;
 mod content;
 mod coordinators;
 mod disputes;
+mod events;
 mod failures;
 mod freshness;
 mod inventories;

@@ -136,7 +136,7 @@ fn a_task_with_a_caller_stays_open() {
 #[test]
 fn a_packed_file_is_withdrawn_when_it_goes() {
     let mut cluster = Cluster::new(2);
-    cluster.file_bytes = 4 << 20;
+    cluster.file_bytes = 16 << 20;
     cluster.want(HOLDER);
     read_whole(&mut cluster, HOLDER);
     leave(&mut cluster, HOLDER);

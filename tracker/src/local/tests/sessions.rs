@@ -53,6 +53,23 @@ fn a_read_block_is_offered_requested_and_sent() {
 }
 
 #[test]
+fn pull_piece_names_the_next_request() {
+    let (mut cluster, reader, taker) = pair();
+    let pull = |cluster: &mut Cluster| cluster.nodes[taker].pull_piece(cluster.now, &task());
+    assert_eq!(pull(&mut cluster), None, "the only block is on its way");
+    cluster.loses = |message| matches!(message, Message::Offer(_));
+    cluster.read_block(reader, BlockIndex(1));
+    cluster.pass(Duration::from_millis(150));
+    let next = pull(&mut cluster).expect("a second block");
+    assert_eq!(
+        (next.from, next.block),
+        (cluster.peer(reader), BlockIndex(1))
+    );
+    assert_eq!((next.piece.0, next.range), (0, 32 << 10..64 << 10));
+    assert_eq!(cluster.nodes[taker].downloads(), 1, "nothing is reserved");
+}
+
+#[test]
 fn a_block_matching_its_digest_is_kept() {
     let (mut cluster, reader, taker) = pair();
     let verdict = report(&mut cluster, reader, taker, bytes(0));
