@@ -10,9 +10,9 @@
 //! - Several readers each get a quarter of an equal share of the unread part, at least one piece, lowest offset first.
 //!   During the first piece, for at most a second, each gets one piece.
 //! - For each second that the source took to answer the probe, a lease may have eight pieces, up to an equal share.
-//! - Large content that is named by digest and needs a login is divided immediately, so that all requests start while
-//!   tokens are valid. Public content is read in order like any file, so that hashing and unpacking keep up, but in
-//!   leases that are worth several connections.
+//! - Large content that is named by digest is read in order like any file, so that hashing and unpacking keep up, but in
+//!   leases that are worth several connections. If it needs a login, the probe must first show that the read will be
+//!   quick. Otherwise it is divided after at most a second, so that all requests start while tokens are valid.
 //!
 //! A host that finds nothing unleased takes over the second half of the longest lease, if four pieces remain or the
 //! rest would take long. The first reader is not told, and stops when its neighbours have the following blocks, or else
@@ -39,6 +39,8 @@ const SHARE_DIVISOR: u32 = 4;
 /// Private content is divided up front if an equal share has at least this many pieces, because a registry
 /// token is valid for only about a minute.
 const LARGE_SHARE: u32 = 16;
+/// Private content is read in order if the probe's connection alone would bring it within this time.
+const TOKEN_TIME: Duration = Duration::from_secs(20);
 /// A lease is split if more than this many pieces remain.
 const SPLIT_PIECES: u32 = 4;
 /// A lease with more than one piece left is also split if its reader would need this long to finish.
@@ -78,7 +80,7 @@ impl Table {
             let is_free = self.leases.held_by(to) == 0;
             return shared.or_else(|| self.leases.slow_run(now, &outside).filter(|_| is_free));
         };
-        let pieces = self.share(now, limits, meta, to, known);
+        let pieces = self.share(now, limits, meta, to, known)?;
         let piece = meta.layout.piece_of(first).0;
         let last = PieceIndex(piece.saturating_add(pieces - 1));
         let limit = meta.layout.blocks_of(last).end;
@@ -87,7 +89,7 @@ impl Table {
         Some(first.0..(first.0..end).find(is_outside).unwrap_or(end))
     }
 
-    /// The maximum number of pieces in a registrant's next lease.
+    /// The maximum number of pieces in a registrant's next lease, or `None` while the probe's rate is awaited.
     fn share(
         &self,
         now: Now,
@@ -95,7 +97,7 @@ impl Table {
         meta: &Meta,
         to: &PeerId,
         known: &Registrant,
-    ) -> u32 {
+    ) -> Option<u32> {
         let reads = |(peer, other): &(&PeerId, &Registrant)| {
             *peer == to || other.may_read() && other.wants_all() && self.is_reader(peer)
         };
@@ -103,10 +105,10 @@ impl Table {
         let readers: Vec<&PeerId> = readers.map(|(peer, _)| peer).collect();
         let count = |peers: usize| u32::try_from(peers).unwrap_or(u32::MAX).max(1);
         if readers.len() <= 1 {
-            return u32::MAX;
+            return Some(u32::MAX);
         }
         if known.is_weak() {
-            return 1;
+            return Some(1);
         }
         let unread = self.leases.unread.len();
         let unread = unread.div_ceil(meta.layout.blocks_per_piece());
@@ -114,25 +116,30 @@ impl Table {
         let worth_a_request = self.leases.response_time.as_secs() * PIECES_PER_RESPONSE_SECOND;
         let worth_a_request = u32::try_from(worth_a_request).unwrap_or(u32::MAX);
         let is_content = meta.is_content(&self.task);
-        if all < worth_a_request || is_content && !meta.public && all >= LARGE_SHARE {
+        let pieces = meta.layout.blocks().unwrap_or(0) / meta.layout.blocks_per_piece();
+        let is_quick = |piece_time: Duration| piece_time <= TOKEN_TIME / pieces.max(1);
+        let probe = self.leases.reads().find(|(_, out)| out.is_probe);
+        let probe_age = probe.map(|(_, out)| now.saturating_since(out.granted));
+        let may_outlast_tokens = is_content
+            && !meta.public
+            && all >= LARGE_SHARE
+            && !self.leases.first_piece_time.is_some_and(is_quick);
+        if may_outlast_tokens && probe_age.is_some_and(is_quick) {
+            return None;
+        }
+        if all < worth_a_request || may_outlast_tokens {
             let waiting = readers.iter().filter(|peer| !self.leases.has_share(peer));
-            return unread.div_ceil(count(waiting.count()));
+            return Some(unread.div_ceil(count(waiting.count())));
         }
         let usual = (unread / (SHARE_DIVISOR * count(readers.len()))).max(worth_a_request);
-        let pieces = meta.layout.blocks().unwrap_or(0) / meta.layout.blocks_per_piece();
         if is_content && pieces / count(readers.len()) >= LARGE_SHARE {
-            return usual.max(all.clamp(1, LARGE_SHARE / 2));
+            return Some(usual.max(all.clamp(1, LARGE_SHARE / 2)));
         }
-        let is_young = |out: &OpenLease| now.saturating_since(out.granted) < PROBE_HEAD_START;
-        if self
-            .leases
-            .reads()
-            .any(|(_, out)| out.is_probe && is_young(out))
-        {
+        if probe_age.is_some_and(|age| age < PROBE_HEAD_START) {
             // Hosts that started together are still registering, so a share among the first few would be too large.
-            return 1;
+            return Some(1);
         }
-        usual.max(1)
+        Some(usual.max(1))
     }
 }
 
@@ -375,6 +382,45 @@ mod tests {
         meta.public = true;
         let run = table.next_run(NOW, LIMITS, &meta, &hosts[0]);
         assert_eq!(run, Some(0..8 * meta.layout.blocks_per_piece()));
+    }
+
+    #[test]
+    fn a_quick_private_layer_is_read_in_order() {
+        let layout = of_layer(1_000_000_000, 4, true).1.layout;
+        let all = layout
+            .blocks()
+            .expect("a length")
+            .div_ceil(layout.blocks_per_piece());
+        let quarter = Some((all - 1).div_ceil(4));
+        for (millis, is_done, pieces) in [
+            (100, false, None),
+            (100, true, Some(8)),
+            (900, false, quarter),
+            (900, true, quarter),
+        ] {
+            let (mut table, meta, hosts) = of_layer(1_000_000_000, 4, true);
+            let (piece, now) = (
+                meta.layout.blocks_per_piece(),
+                NOW + Duration::from_millis(millis),
+            );
+            let extent = Extent::Probe;
+            table
+                .leases
+                .insert_lease(NOW, hosts[0], Lease { id: 1, extent }, 0);
+            table.leases.unread.remove_run(0..piece);
+            let probe = table.leases.out.get_mut(&1).expect("the probe");
+            probe.run = 0..piece;
+            if is_done {
+                probe.read_to = piece;
+                table.leases.end(now, 1);
+            }
+            let run = table.next_run(now, LIMITS, &meta, &hosts[1]);
+            assert_eq!(
+                run.map(|run| (run.end - run.start) / piece),
+                pieces,
+                "{millis}"
+            );
+        }
     }
 
     #[test]

@@ -152,6 +152,8 @@ pub(super) struct Leases {
     pub(super) last_block_at: Option<Now>,
     /// How long the fastest read took for a fixed number of bytes: see `slow_readers`.
     pub(super) fastest: Option<Duration>,
+    /// How long the probe took to read the first piece.
+    pub(super) first_piece_time: Option<Duration>,
     /// How long the source took to respond to the last probe or validation, in whole seconds.
     pub(super) response_time: Duration,
     /// This host's stretch at the last registration or report.
@@ -174,6 +176,7 @@ impl Leases {
             fresh: BlockSet::new(),
             last_block_at: None,
             fastest: None,
+            first_piece_time: None,
             response_time: Duration::ZERO,
             stretch: Stretch::CALM,
         }
@@ -310,7 +313,7 @@ impl Leases {
         self.unread = BlockSet::new();
         self.knowledge = Knowledge::default();
         self.last_block_at = None;
-        self.fastest = None;
+        (self.fastest, self.first_piece_time) = (None, None);
         self.out.retain(|_, out| out.ended.is_none());
     }
 
@@ -410,9 +413,17 @@ impl Leases {
     /// Marks a read as finished. Returns `false` for a duplicate: the reader repeats its report until the blocks have
     /// spread.
     pub(super) fn end(&mut self, now: Now, id: u64) -> bool {
-        let Some(holder) = self.out.get(&id).map(|out| out.holder) else {
+        let Some(out) = self.out.get(&id) else {
             return false;
         };
+        let holder = out.holder;
+        if out.is_probe
+            && out.ended.is_none()
+            && !out.run.is_empty()
+            && out.reached() >= out.run.end
+        {
+            self.first_piece_time = Some(now.saturating_since(out.granted));
+        }
         let others = self.out.iter().filter(|(other, _)| **other != id);
         let spreading = others.filter(|(_, out)| out.ended.is_some());
         let (all, its_own) = spreading.fold((0, 0), |(all, its_own), (_, out)| {
