@@ -127,8 +127,8 @@ pub(crate) struct Slots {
     pub(crate) downloads: Direction,
     /// The host's upload limit in bytes per second.
     pub(crate) upload_limit: Option<NonZeroU64>,
-    /// Until when the host is passing on blocks that only it has (`session/seeding.rs`).
-    pub(crate) seeds_until: Now,
+    /// For each class, until when the host is passing on blocks that only it has (`session/seeding.rs`).
+    pub(crate) seeds_until: [Now; 2],
 }
 
 impl Slots {

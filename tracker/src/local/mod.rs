@@ -200,7 +200,7 @@ impl LocalTracker {
                 uploads: Direction::new(config.upload_slots.max(1)),
                 downloads: Direction::new(config.download_slots.max(1)),
                 upload_limit: None,
-                seeds_until: Now::default(),
+                seeds_until: [Now::default(); 2],
             },
             priorities: Priorities::default(),
             small_files: SmallFiles::default(),

@@ -28,20 +28,17 @@ impl Session {
             .meta
             .as_ref()
             .is_some_and(|meta| meta.layout.pieces() == Some(1));
-        if !self.signs
-            || !is_short
-            || class != Class::Foreground
-            || self.concurrency.partners < MANY_PARTNERS
-        {
+        if !self.signs || !is_short || self.concurrency.partners < MANY_PARTNERS {
             return false;
         }
         if suggested
             .first()
             .is_some_and(|it| self.sent.of(*it) == 0 && self.counts.of(*it) == 0)
         {
-            cx.slots.seeds_until = cx.now + SEEDING_TIME;
+            cx.slots.seeds_until[class as usize] = cx.now + SEEDING_TIME;
             return false;
         }
-        cx.now < cx.slots.seeds_until && cx.slots.uploads.pool(class).of(&self.task) > 0
+        cx.now < cx.slots.seeds_until[class as usize]
+            && cx.slots.uploads.pool(class).of(&self.task) > 0
     }
 }
