@@ -158,7 +158,8 @@ fn deaths() -> Vec<Case> {
                 ..fast(vec![crash(800, 0.1)])
             },
         ),
-        Case::new("tenth-dies-early", 1.05, fast(vec![crash(100, 0.1)])),
+        // Both dead hosts may be readers, and each takes 2.6 % of the file with it.
+        Case::new("tenth-dies-early", 1.06, fast(vec![crash(100, 0.1)])),
         Case::new(
             "two-of-eight-die",
             1.05,
