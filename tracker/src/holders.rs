@@ -14,7 +14,7 @@ use crate::ids::{TaskId, VersionId};
 use crate::meta::Meta;
 use crate::view::View;
 
-/// Maximum number of tasks whose events are recorded.
+/// Maximum number of tasks whose events are recorded. At the limit, a new task replaces a random one.
 const MAX_HOLDER_TASKS: usize = 16_384;
 /// Maximum number of events recorded per task.
 const MAX_CLAIMS: usize = 32;
@@ -109,10 +109,16 @@ impl Holders {
     pub(crate) fn hear(&mut self, event: &Event, view: &View) {
         let task = TaskId::from_bytes(*event.subject.as_bytes());
         self.remove(&task, &event.origin, event.kind);
-        let has_room = self.by_task.len() < MAX_HOLDER_TASKS || self.by_task.contains_key(&task);
-        let Some(claim) = Claim::of(event).filter(|_| has_room) else {
+        let Some(claim) = Claim::of(event) else {
             return;
         };
+        if self.by_task.len() >= MAX_HOLDER_TASKS && !self.by_task.contains_key(&task) {
+            // Ids are hashes, so the next one is as good as a random one.
+            let mut following = self.by_task.range(task..).chain(&self.by_task);
+            if let Some(other) = following.next().map(|(other, _)| *other) {
+                self.by_task.remove(&other);
+            }
+        }
         let claims = self.by_task.entry(task).or_default();
         if claims.len() >= MAX_CLAIMS {
             claims.retain(|claim| view.contains(&claim.origin));
@@ -193,6 +199,19 @@ mod tests {
             0,
             "nothing is left of a task that nobody holds"
         );
+    }
+
+    #[test]
+    fn a_full_table_takes_new_tasks() {
+        let (mut all, view) = (Holders::default(), view(0..9));
+        let mut event = complete(1, EventKind::Progress);
+        for number in 0..MAX_HOLDER_TASKS + 9 {
+            let id = *blake3::hash(&number.to_le_bytes()).as_bytes();
+            event.subject = Subject::from_bytes(id);
+            all.hear(&event, &view);
+            assert_eq!(all.of(&TaskId::from_bytes(id), &view).count(), 1);
+        }
+        assert_eq!(all.tasks(), MAX_HOLDER_TASKS);
     }
 
     #[test]

@@ -152,6 +152,7 @@ impl Task {
             }
             return;
         }
+        self.postpone_strangers(cx.now);
         match registered.outcome {
             Outcome::Welcome {
                 peers,

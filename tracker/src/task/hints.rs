@@ -7,7 +7,9 @@
 //! callers name by its digest at their own authority, or that the source has just named to them. Any other version needs
 //! the coordinator's evidence, and no source is read without its lease.
 
-use dfnode_gossip::PeerId;
+use std::time::Duration;
+
+use dfnode_gossip::{Now, PeerId};
 
 use super::Task;
 use super::state::Unwelcomed;
@@ -20,6 +22,8 @@ use crate::responses::ANSWER_TIME;
 const MAX_HINTED: usize = 8;
 /// It dials at most this many strangers among them at a time.
 const MAX_STRANGERS: usize = 3;
+/// After `NotYet`, the next request follows within this time.
+const ANSWERED_WAIT: Duration = Duration::from_millis(200);
 
 impl Task {
     /// The version that the callers need no coordinator for.
@@ -36,6 +40,13 @@ impl Task {
         self.follow_hints(cx);
     }
 
+    /// Notes an answer of the coordinator. One that is about to name peers is worth a longer wait.
+    pub(super) fn postpone_strangers(&mut self, now: Now) {
+        if let Some(state) = &mut self.unwelcomed {
+            state.since = now + ANSWERED_WAIT;
+        }
+    }
+
     /// Greets the peers that have told of the task.
     pub(super) fn follow_hints(&mut self, cx: &mut Context<'_>) {
         let version = self.expected_version().or_else(|| self.version());
@@ -46,7 +57,7 @@ impl Task {
         else {
             return;
         };
-        let is_overdue = cx.now - state.since >= cx.stretch().timeout(ANSWER_TIME);
+        let is_overdue = cx.now >= state.since + cx.stretch().timeout(ANSWER_TIME);
         let lacking = MAX_STRANGERS.saturating_sub(self.session.neighbour_count());
         let mut strangers = if is_overdue { lacking } else { 0 };
         for peer in cx.holders.sources(&self.id, version, cx.view) {
