@@ -47,8 +47,8 @@ pub(crate) struct ProxyContext {
     pub(crate) registries: Arc<Registries>,
     /// The version of each file that its source last gave to a pod.
     pub(crate) given_to_pods: Recent<TaskId, VersionId>,
-    /// The version, if it has a name, of which a sparse range was last relayed, by the hash of its URL.
-    pub(crate) relayed_ranges: Recent<[u8; 32], Option<VersionId>>,
+    /// The confirmed version of a public file that a client got last, by the hash of its URL.
+    pub(crate) last_given: Recent<[u8; 32], VersionId>,
     pub(crate) distrust: Distrust,
     pub(crate) reviews: Reviews,
     pub(crate) probing: KeyedLocks<Authority>,
@@ -137,7 +137,7 @@ impl ProxyContext {
             notes: Notes::new(node.clone(), client.tasks.clone(), client.stop.clone()),
             client,
             given_to_pods: Recent::new(Duration::MAX),
-            relayed_ranges: Recent::new(Duration::MAX),
+            last_given: Recent::new(Duration::from_hours(24)),
             distrust: Distrust::default(),
             reviews: Reviews::default(),
             probing: KeyedLocks::default(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::outage::{HasAlternative, IsPull};
 use dfnode_content::registry::patience::Came;
-use dfnode_content::upstream::{body, head, strip, trace_parent};
+use dfnode_content::upstream::{body, head, strip, trace_parent, url_of};
 use dfnode_http::{Body, Http2Link};
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Body as _;
@@ -150,7 +150,13 @@ async fn route(
         let head = for_sharing(&request);
         return Box::pin(file::relay_sparse(shared, origin, &head, request)).await;
     }
+    let url = is_download.then(|| url_of(origin, &request)).flatten();
     let answer = relay::relay(shared, origin, request, why).await;
+    if let Some(url) = url
+        && (answer.status().is_success() || answer.status().is_redirection())
+    {
+        file::note_given(shared, &url, None);
+    }
     match digest {
         Some(digest) => checked_blob::response(answer, &digest, || ()),
         None => answer,

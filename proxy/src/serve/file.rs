@@ -171,6 +171,9 @@ pub(crate) async fn serve_or_redirect(
         return Err(Bypass::NodeFailed);
     };
     note_for_pods(shared, &started.stream);
+    if !is_private {
+        note_given(shared, &get.url, version);
+    }
     let whole = Whole {
         length,
         validator: validator(&about, length, version),
@@ -255,7 +258,7 @@ pub(crate) async fn relay_sparse(
     if status.is_success() || status.is_redirection() {
         let dated = || validated_version(about, held(status, about).total()?);
         let version = named_version(about).or_else(dated);
-        shared.relayed_ranges.insert(name_of(&get.url), version);
+        note_given(shared, &get.url, version);
     }
     let is_down = is_unavailable(status) && !error_response::is_left_to_the_client(&answer);
     let Some(wanted) = placed.filter(|_| is_down) else {
@@ -263,6 +266,14 @@ pub(crate) async fn relay_sparse(
     };
     let stand_in = without_source(shared, origin, head(request), &get, wanted, Ok(status));
     Box::pin(stand_in).await.unwrap_or(answer)
+}
+
+/// Remembers which version of a file a client gets, or forgets the last one if this one is unknown.
+pub(crate) fn note_given(shared: &ProxyContext, url: &Url, version: Option<VersionId>) {
+    match version {
+        Some(version) => shared.last_given.insert(name_of(url), version),
+        None => shared.last_given.remove(&name_of(url)),
+    }
 }
 
 /// A short name for a URL.
@@ -333,14 +344,19 @@ async fn without_source(
     let mut get = get.clone();
     (get.source, get.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));
     let started = open(shared, get.clone(), wanted).await.ok()?;
-    // So may a reader of ranges, if the cluster has not seen the version that it began with.
-    let relayed = shared.relayed_ranges.get(&name_of(&get.url));
-    if wanted != RequestedRange::All && relayed.is_some_and(|it| it != started.stream.version()) {
+    // So may a reader of ranges, unless this is the version that the proxy gave out last.
+    let given = shared.last_given.get(&name_of(&get.url));
+    let is_last_given = given.is_some() && given == started.stream.version();
+    if !is_last_given && matches!(wanted, RequestedRange::From(1.., _)) {
         return None;
     }
     if shared.client.allowlist.is_some() && !is_from_listed_host(shared, &started.stream)? {
         warn!(host = %origin.authority, "the source is down, and a pod does not get the cached file: a redirect may have led beyond --pod-upstream");
         return None;
+    }
+    if !is_last_given {
+        // This version is not noted, because a client that repeats its first range may have later ones of another.
+        note_given(shared, &get.url, None);
     }
     warn!(host = %origin.authority, "the source is down; serving an unconfirmed version of a file from the cluster");
     let stale = HeaderValue::from_static("111 dfnode \"unconfirmed: the source is down\"");

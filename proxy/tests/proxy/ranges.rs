@@ -135,6 +135,19 @@ async fn a_range_outlives_its_source() {
     let site = Site::start(2, 2_000_000).await;
     assert!(site.get(0, RULE, "0-").await.body == site.bytes);
     site.commit.store(DOWN, SeqCst);
+    site.read(0, RULE, 1_000_000..1_002_000).await;
+    // A client of the other host may have begun with another version elsewhere.
+    site.read(1, RULE, 0..2000).await;
+    assert_eq!(site.get(1, RULE, "1000000-1001999").await.status, 503);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_version_replaces_a_relayed_one() {
+    let site = Site::start(2, 2_000_000).await;
+    site.read(1, RULE, 1_900_000..1_902_000).await;
+    site.commit.store(2, SeqCst);
+    assert!(site.get(1, RULE, "0-").await.body == site.bytes);
+    site.commit.store(DOWN, SeqCst);
     site.read(1, RULE, 1_000_000..1_002_000).await;
 }
 
@@ -146,6 +159,7 @@ async fn no_other_version_continues_a_relayed_range() {
     assert!(site.get(0, RULE, "0-").await.body == site.bytes);
     site.commit.store(DOWN, SeqCst);
     assert_eq!(site.get(1, RULE, "1000000-1001999").await.status, 503);
+    site.read(1, RULE, 0..2000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
