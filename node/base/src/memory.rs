@@ -17,9 +17,9 @@ pub fn read_ahead_bytes() -> u64 {
     usable_bytes() / AHEAD_DIVISOR
 }
 
-/// How many files a job or a volume transfers at once.
+/// How many files a job or a volume transfers at once in the beginning.
 ///
-/// A web server may allow only a few connections. It gets more only for parts, which give way when it refuses one.
+/// A web server may allow only a few connections. It gets more files only while that raises the rate and none fails.
 pub fn files_at_once(is_from_web: bool) -> usize {
     if is_from_web {
         return MIN_FILES;

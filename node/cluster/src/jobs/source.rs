@@ -32,6 +32,7 @@ use crate::entries::draft;
 use crate::entries::job::{Feed, File, feed_key, key_of};
 use crate::error::Error;
 use crate::fetch::{self, Begun, Step, Watcher};
+use crate::in_flight::InFlight;
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
@@ -176,11 +177,12 @@ impl JobSource {
         mut subjects: Vec<Subject>,
         mut first: Option<Begun>,
     ) -> Result<(), Error> {
-        let is_from_web = files.iter().any(|file| is_web(&file.entry.url));
+        let in_flight = InFlight::new(files.iter().any(|file| is_web(&file.entry.url)));
         // Unlike a vector, this frees each file's memory while the cache takes more.
         let files = LinkedList::from_iter(files).into_iter();
-        let reads = files.map(|wanted| Box::pin(self.read(jobs, id, wanted, first.take())));
-        let reads = crate::in_flight::run(reads, is_from_web).try_collect();
+        let reads =
+            files.map(|wanted| Box::pin(self.read(jobs, id, &in_flight, wanted, first.take())));
+        let reads = in_flight.run(reads).try_collect();
         let noting = of_listings(&jobs.notes, &mut subjects);
         let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
         noted.extend(of_read(&jobs.notes, &subjects).await);
@@ -195,6 +197,7 @@ impl JobSource {
         &self,
         jobs: &Jobs,
         id: u32,
+        in_flight: &InFlight,
         wanted: Wanted,
         mut begun: Option<Begun>,
     ) -> Result<(), Error> {
@@ -203,14 +206,13 @@ impl JobSource {
         let attempts = async {
             let mut is_retry = false;
             loop {
-                let Err(error) = self
-                    .read_once(jobs, &wanted, begun.take(), is_retry, &reading)
-                    .await
-                else {
+                let once =
+                    Box::pin(self.read_once(jobs, &wanted, begun.take(), is_retry, &reading));
+                let (Err(error), if_crowded) = in_flight.attempt(once).await else {
                     return Ok(());
                 };
                 let attempt = reading.lock().end_attempt();
-                let pause = retries.next(Instant::now(), &error, attempt);
+                let pause = retries.next(Instant::now(), &error, attempt).or(if_crowded);
                 let error = source_error(jobs, wanted.name(), self.bytes, error).await;
                 let Some(pause) = pause else {
                     return Err(error);

@@ -12,11 +12,13 @@ use dfnode_source::is_web;
 use dfnode_view::{counted, size};
 use futures::TryStreamExt as _;
 use parking_lot::Mutex;
+use tokio::time::sleep;
 
 use super::layout::Cached;
 use super::room::ROOM_ADVICE;
 use crate::error::{Error, printable};
 use crate::fetch::{self, Step};
+use crate::in_flight::InFlight;
 
 /// A file's request, and its length if a listing has named that.
 pub(super) type Wanted = (Fetch, Option<u64>);
@@ -53,7 +55,7 @@ impl fmt::Display for Progress {
     }
 }
 
-/// Downloads files, and returns them in the same order. The first failure ends all.
+/// Downloads files, and returns them in the same order. The first failure ends all, unless too many files were in flight.
 pub(super) async fn all(
     node: &Handle,
     wanted: &[Wanted],
@@ -63,9 +65,18 @@ pub(super) async fn all(
         files: wanted.iter().map(|(_, length)| (0, *length)).collect(),
         ..Counts::default()
     };
+    let in_flight = &InFlight::new(wanted.iter().any(|(request, _)| is_web(&request.url)));
     let each = (0..wanted.len()).map(|index| {
         Box::pin(async move {
-            match one(node, &wanted[index], progress, index).await {
+            let result = loop {
+                let once = Box::pin(one(node, &wanted[index], progress, index));
+                let pause = match in_flight.attempt(once).await {
+                    (_, Some(pause)) => pause,
+                    (result, None) => break result,
+                };
+                sleep(pause).await;
+            };
+            match result {
                 Ok(cached) => Ok((index, cached)),
                 Err(error @ GetError::NoSpace) => {
                     Err(Error::Failed(format!("{error}; {ROOM_ADVICE}")))
@@ -74,8 +85,7 @@ pub(super) async fn all(
             }
         })
     });
-    let is_from_web = wanted.iter().any(|(request, _)| is_web(&request.url));
-    let running = crate::in_flight::run(each, is_from_web);
+    let running = in_flight.run(each);
     let found: BTreeMap<_, _> = running.try_collect().await?;
     Ok(found.into_values().collect())
 }
@@ -103,10 +113,10 @@ async fn one(
     let mut counts = progress.0.lock();
     counts.files[index] = (bytes, Some(bytes));
     counts.running.remove(&index);
-    counts.done += 1;
     if length.is_some_and(|listed| listed != bytes) {
         return Err(GetError::Changed);
     }
+    counts.done += 1;
     Ok(Cached {
         task: fetched.task,
         version: fetched.version,
