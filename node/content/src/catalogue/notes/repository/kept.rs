@@ -169,7 +169,14 @@ impl Repository {
     }
 
     /// Also erases the acceptance wherever the refusal arrives, so that no clock can reorder the two there.
+    ///
+    /// A token without an acceptance gets no note, because made-up tokens would push all other notes out.
     async fn write_refusal(&self, token: &Token) {
+        let is_accepted =
+            |reach| Box::pin(async move { self.verdicts(token, reach).await.accepted.is_some() });
+        if !is_accepted(Reach::Here).await && !is_accepted(Reach::Wide).await {
+            return;
+        }
         let names = self.names_of(token).into_iter().take(1).flatten();
         let texts: Vec<_> = names.map(|name| (name, String::new())).collect();
         // The caller does not wait for the keepers, who are not sent a note that has an age.
