@@ -9,6 +9,7 @@ use hyper::Request;
 use hyper::header::ACCEPT;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ContentPath;
@@ -164,6 +165,8 @@ fn part(origin: &Origin, path: ContentPath<'_>, digest: &str) -> Part {
 pub struct Images {
     /// A registry is listed while a task notes its sightings.
     waiting: Mutex<BTreeMap<Origin, Vec<Sighting>>>,
+    /// Signals that a refusal has joined a queue.
+    refused: Notify,
     roots: Recent<Part, Root>,
     /// The manifests that were given without a login, with the [repository](Place::repository) that gave them.
     open: Recent<Part, String>,
@@ -179,6 +182,7 @@ impl Images {
     pub(crate) const fn new() -> Self {
         Self {
             waiting: Mutex::new(BTreeMap::new()),
+            refused: Notify::const_new(),
             roots: Recent::new(PULL_TIME),
             open: Recent::new(RECHECK_AGE),
             closed: Recent::new(RECHECK_AGE),
@@ -193,11 +197,32 @@ impl Images {
         let total: usize = waiting.values().map(Vec::len).sum();
         if let Some(queue) = waiting.get_mut(origin) {
             if queue.len() < MAX_WAITING || total < MAX_BURST {
+                let is_refusal = sighting.given.is_none();
                 queue.push(sighting);
+                if is_refusal {
+                    self.refused.notify_waiters();
+                }
             }
             return false;
         }
         waiting.len() < MAX_WAITING && waiting.insert(origin.clone(), vec![sighting]).is_none()
+    }
+
+    fn has_refusal(&self, origin: &Origin) -> bool {
+        let waiting = self.waiting.lock();
+        let queue = waiting.get(origin);
+        queue.is_some_and(|queue| queue.iter().any(|it| it.given.is_none()))
+    }
+
+    /// Waits until a refusal is among a registry's sightings.
+    pub(crate) async fn wait_for_refusal(&self, origin: &Origin) {
+        loop {
+            let refused = self.refused.notified();
+            if self.has_refusal(origin) {
+                return;
+            }
+            refused.await;
+        }
     }
 
     /// Takes a registry's sightings. After `None` the caller must stop.

@@ -14,7 +14,7 @@ use dfnode_source::hubs::is_plain_404;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::images::{
     Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note, for_all_note,
@@ -119,7 +119,9 @@ pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<(
 async fn note_all(registries: Arc<Registries>, origin: Origin) {
     let peers = u64::from(registries.client.node.status().await.peers);
     let next_batch = || async {
-        sleep(pause(peers, ambient::seed())).await;
+        // A refusal ends the pause, because the content counts as public until it is noted.
+        let refusal = registries.images.wait_for_refusal(&origin);
+        let _ = timeout(pause(peers, ambient::seed()), refusal).await;
         registries.images.take(&origin)
     };
     while let Some(sightings) = next_batch().await {
