@@ -135,6 +135,7 @@ impl Source {
         repositories
             .file(request, place, question.max_age, ask)
             .await
+            .inspect_err(|failure| repositories.hear(request, place, failure))
     }
 
     /// Returns the headers with which the hub answers a HEAD of the file at `place`.
@@ -151,7 +152,8 @@ impl Source {
         let (requester, none) = (self.requester(request)?, HeaderMap::new());
         let answer = requester
             .send(Method::HEAD, place.served_at()?, &none)
-            .await?;
+            .await
+            .inspect_err(|failure| self.repositories.hear(request, place, failure))?;
         Ok(answer.response.headers().clone())
     }
 

@@ -84,6 +84,15 @@ impl Repositories {
         repository.used_at = now;
     }
 
+    /// Ends the caller's authorization for the repository if `failure` is a refusal.
+    pub(super) fn hear(&self, request: &ReadRequest, place: &Place, failure: &SourceFailure) {
+        if matches!(failure, SourceFailure::Refused { .. })
+            && let Some(repository) = self.0.lock().get_mut(&key_of(request, place))
+        {
+            repository.read_at = Arc::default();
+        }
+    }
+
     /// Returns the listed file if the caller may read the repository. Otherwise `ask` must read from the hub; it gets
     /// what is listed.
     pub(super) async fn file<F: Future<Output = Result<File, SourceFailure>>>(
