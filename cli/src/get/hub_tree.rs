@@ -7,27 +7,33 @@ use dfnode_source::Pause;
 
 use super::listing;
 use super::shared::Shared;
+use crate::exit::Failure;
 use crate::print;
 
 /// The limit on the pages that are read only for this list. One file of a huge data set must not use up the hub's quota.
 const MAX_PAGES: usize = 3;
 
 /// Writes the list. Unless `all` files are known, it asks for the commit's `top` folder. A complete cache need not be
-/// writable, so a failure matters only if the download `is_part` of the commit.
+/// writable, so a failure matters only if the download `is_part` of the commit. It is an error if that part also
+/// `adds_files` to the snapshot.
 pub(super) async fn write(
     shared: &Shared,
     snapshot: &Snapshot,
     top: &Fetch,
     mut all: Option<Vec<Entry>>,
-    is_part: bool,
-) {
+    (is_part, adds_files): (bool, bool),
+) -> Result<(), Failure> {
     if all.is_none() {
         all = list(shared, top).await;
     }
     let why = match all.filter(|all| all.iter().all(|it| it.length.is_some())) {
         Some(all) => match snapshot.write_tree(&all) {
+            Err(error) if is_part && adds_files => {
+                let error = anyhow::Error::new(error).context("cannot write to the hub's cache");
+                return Err(error.into());
+            }
             Err(error) if is_part => format!("the list of all files cannot be saved: {error}"),
-            Ok(()) | Err(_) => return,
+            Ok(()) | Err(_) => return Ok(()),
         },
         None => "the whole repository could not be listed".to_owned(),
     };
@@ -36,6 +42,7 @@ pub(super) async fn write(
             "{why}, so offline programs may take this part for all of it"
         )]);
     }
+    Ok(())
 }
 
 async fn list(shared: &Shared, top: &Fetch) -> Option<Vec<Entry>> {

@@ -6,6 +6,7 @@
 mod basics;
 mod copy;
 mod draft;
+mod final_name;
 mod hidden;
 mod leftover;
 mod lock;
@@ -67,6 +68,8 @@ pub(super) struct Output {
     sink: Sink,
     /// The stamp for a regular file. Set it before [`Self::start`].
     pub(super) stamp: Option<Stamp>,
+    /// Whether an old file gives way during the download, if the disk cannot hold both and the cache has no room.
+    pub(super) may_truncate: bool,
     /// The verified draft in which the next start goes on.
     leftover: Option<Leftover>,
     /// Keeps `path` valid. It comes after `sink`, whose draft uses that path when it is dropped.
@@ -133,6 +136,7 @@ impl Output {
             part: (first, end),
             sink,
             stamp: None,
+            may_truncate: false,
             leftover: None,
             _held: None,
         };
@@ -159,6 +163,7 @@ impl Output {
             part: part_of(range),
             sink: Sink::File(None),
             stamp: None,
+            may_truncate: false,
             leftover: None,
             _held: Some(held),
         })
@@ -188,6 +193,7 @@ impl Output {
             part: (0, u64::MAX),
             sink: Sink::Pack(Box::new(unpacker), None),
             stamp: None,
+            may_truncate: false,
             leftover: None,
             _held: None,
         }
@@ -195,12 +201,15 @@ impl Output {
 
     /// Handles the start or restart of the download.
     pub(super) fn start(&mut self, started: &Started) -> Result<(), OutputError> {
+        // An earlier draft goes first, because it may have the output's name and its space.
+        self.restart();
         let outcome = match &mut self.sink {
             Sink::File(draft) => Draft::new(
                 &self.path,
                 started,
                 (self.part, self.stamp),
                 self.leftover.take(),
+                self.may_truncate,
             )
             .map(|made| *draft = Some(made)),
             Sink::Stream(stream) => {
@@ -360,7 +369,7 @@ pub(super) fn is_broken_pipe(failure: &Failure) -> bool {
     kind_of(failure) == Some(io::ErrorKind::BrokenPipe)
 }
 
-/// Whether `failure` may mean that another writer, which could not see our lock, has removed the draft.
+/// Whether `failure` may mean that another writer, which could not see our lock, has removed or cut the draft.
 pub(super) fn is_draft_lost(failure: &Failure) -> bool {
     use io::ErrorKind::{NotFound, StaleNetworkFileHandle};
     matches!(kind_of(failure), Some(NotFound | StaleNetworkFileHandle))

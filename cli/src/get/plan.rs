@@ -351,7 +351,12 @@ impl Plan {
                 .url_like(&located)
                 .map_err(Failure::usage)?;
             let is_part = all.as_ref().map(Vec::len) != Some(contents.files.len());
-            Box::pin(hub_tree::write(shared, &snapshot, &folder, all, is_part)).await;
+            let adds_files = contents.files.iter().any(|it| {
+                let path = format!("{}{}", place.path, it.path);
+                !snapshot.folder().join(path).exists()
+            });
+            let writing = hub_tree::write(shared, &snapshot, &folder, all, (is_part, adds_files));
+            Box::pin(writing).await?;
         }
         for File { path, entry, .. } in contents.files {
             let path = format!("{}{path}", place.path);

@@ -13,7 +13,7 @@ use dfnode_content::replaced;
 use dfnode_content::stamp::Stamp;
 use dfnode_source::Entry;
 use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES};
-use rustix::fs::{Mode, OFlags, open};
+use rustix::fs::{Access, Mode, OFlags, access, open};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
@@ -159,13 +159,18 @@ impl Digest {
     }
 }
 
-/// Whether the file at `destination` may stay: it and the links to it belong to users who could replace the output anyway.
+/// Whether the file at `destination` may stay: this user can read it, and it and the links to it belong to users who
+/// could replace the output anyway.
 pub(super) fn may_keep(destination: &Destination) -> bool {
     let path = &destination.path;
     let check = || {
         symlinks::check(path)?;
         let file = symlinks::resolve(path)?;
-        replaced::check(&file, &fs::symlink_metadata(&file)?)
+        let found = fs::symlink_metadata(&file)?;
+        if found.is_file() {
+            access(&file, Access::READ_OK)?;
+        }
+        replaced::check(&file, &found)
     };
     links_in(destination).all(|(link, found)| replaced::is_of_a_writer(link, &found))
         && check().is_ok()

@@ -165,7 +165,7 @@ impl<'a> Session<'a> {
                     self.request.max_age = Some(Duration::ZERO);
                 }
                 Err(Attempt::Failed(failure))
-                    if self.lock.is_some() && is_draft_lost(&failure) && retries.may_correct() => {}
+                    if is_draft_lost(&failure) && retries.may_correct() => {}
                 Err(Attempt::Failed(failure)) if self.may_be_outdated(&failure) => {
                     if let Some(output) = &mut self.output {
                         output.restart();

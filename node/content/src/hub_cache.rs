@@ -92,15 +92,6 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Moves a `blob` that has been checked to its `path`, for a file system without links.
-    ///
-    /// # Errors
-    /// If it cannot be moved.
-    pub fn move_in(&self, blob: &Destination, path: &str) -> io::Result<()> {
-        let (from, to) = (blob.hold_to_replace()?, self.file(path).hold_to_replace()?);
-        fs::rename(from.path(), to.path())
-    }
-
     /// Opens the file that the library locks while it writes the blob `digest`.
     ///
     /// # Errors

@@ -127,23 +127,26 @@ impl Blob<'_> {
         };
         let held = hold(self.destination).map_err(unwritable)?;
         let blobs = folder_of(held.as_ref().map_or(&self.destination.path, |it| it.path()));
-        if !Abilities::of(blobs).links {
+        let can = Abilities::of(blobs);
+        let is_edited = |path: &str| {
+            fs::symlink_metadata(snapshot.folder().join(path)).is_ok_and(|it| it.is_file())
+        };
+        if !can.links {
             let mut notes = Vec::new();
             for path in self.lacking {
                 let file = snapshot.file(path);
-                notes.push(restored(&file, path));
-                if !(self.is_right && snapshot.move_in(self.destination, path).is_ok()) {
-                    Box::pin(listed.write(session, &file, listed.wanted(&file))).await?;
-                }
+                notes.push(if can.renames && is_edited(path) {
+                    Some(set_aside(snapshot, path)?)
+                } else {
+                    restored(&file, path)
+                });
+                Box::pin(listed.write(session, &file, listed.wanted(&file))).await?;
             }
             for note in notes {
                 session.report.add_note(note);
             }
             return Ok(());
         }
-        let is_edited = |path: &str| {
-            fs::symlink_metadata(snapshot.folder().join(path)).is_ok_and(|it| it.is_file())
-        };
         if !self.is_right {
             let note = restored(self.destination, self.lacking[0]);
             Box::pin(listed.write(session, self.destination, Some(self.wanted))).await?;
@@ -154,16 +157,21 @@ impl Blob<'_> {
         }
         for path in self.lacking {
             if is_edited(path) {
-                let kept = snapshot.set_aside(path);
-                let kept = kept.with_context(|| format!("cannot move the edited {path:?}"))?;
-                session.report.add_note(Some(format!(
-                    "{path:?} was edited; the hub's file has replaced it, and the edited one is in {}",
-                    kept.display()
-                )));
+                session.report.add_note(Some(set_aside(snapshot, path)?));
             }
             let linked = snapshot.link(path, self.digest);
             linked.context("cannot write to the hub's cache")?;
         }
         Ok(())
     }
+}
+
+/// Moves an edited file out of the snapshot, and returns a note for the user.
+fn set_aside(snapshot: &Snapshot, path: &str) -> Result<String, Failure> {
+    let kept = snapshot.set_aside(path);
+    let kept = kept.with_context(|| format!("cannot move the edited {path:?}"))?;
+    Ok(format!(
+        "{path:?} was edited; the hub's file has replaced it, and the edited one is in {}",
+        kept.display()
+    ))
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::basics::{QUICK_BYTES, folder_of};
 use super::copy::copy;
+use super::final_name::FinalName;
 use super::hidden::{self, HiddenName};
 use super::leftover::Leftover;
 use super::pipe_reader::{PipeReader, ended_early};
@@ -80,7 +81,7 @@ enum DraftLocation {
     Nameless,
     Beside(HiddenName),
     /// A new file under the output's own name, because the file system cannot give it a name later.
-    Final(HiddenName),
+    Final(FinalName),
     /// The existing output file, which cannot be replaced and is overwritten in place.
     Old,
 }
@@ -90,11 +91,14 @@ impl Draft {
     ///
     /// An existing file is replaced atomically if possible. It is overwritten in place, as curl does, if the folder is
     /// not writable, the disk cannot hold both files, the permissions cannot be preserved, or nothing can be renamed.
+    /// That waits for the end of the download, which a pipe cannot. The old file then gives way only if no program could
+    /// keep it on this file system, or if the disk is full and the caller `may_truncate` it.
     pub(super) fn new(
         path: &Path,
         started: &Started,
         (part, stamp): ((u64, u64), Option<Stamp>),
         leftover: Option<Leftover>,
+        may_truncate: bool,
     ) -> io::Result<Self> {
         let (can, is_pipe) = (Abilities::of(folder_of(path)), started.file.is_pipe());
         let mut old = fs::symlink_metadata(path).ok();
@@ -126,15 +130,17 @@ impl Draft {
             draft.is_resumed = true;
             return Ok(draft);
         }
-        let over = || begin((open_old(path)?, DraftLocation::Old)).prepare_old();
+        let over =
+            |gives_way: bool| begin((open_old(path)?, DraftLocation::Old)).prepare_old(gives_way);
         // A pipe cannot be read again later, so its bytes wait in a nameless file if there is one.
         if old.is_some() && !(can.renames || can.nameless_files && is_pipe) {
-            return over();
+            return over(true);
         }
         let beside = create(path, can).map(begin).and_then(Self::prepare_new);
         beside.or_else(|error| {
+            let gives_way = !can.renames || may_truncate && is_full(error.kind());
             // Prefer reporting a full disk, which the user can fix.
-            over().map_err(|instead| {
+            over(gives_way).map_err(|instead| {
                 if is_full(instead.kind()) {
                     instead
                 } else {
@@ -158,11 +164,10 @@ impl Draft {
         Ok(self)
     }
 
-    /// The old file stays until the download is complete, unless that comes through a pipe. It then gives way only if it
-    /// is a folder's outdated file, or if no program could keep it on this file system.
-    fn prepare_old(mut self) -> io::Result<Self> {
+    /// The old file stays until the download is complete, unless that comes through a pipe and the file `gives_way`.
+    fn prepare_old(mut self, gives_way: bool) -> io::Result<Self> {
         self.is_deferred = self.pipe_reader.is_none();
-        if !self.is_deferred && self.stamp.is_none() && self.abilities.renames {
+        if !self.is_deferred && !gives_way {
             let what = "it can only be overwritten once the download is complete, and there is no space to cache that: \
                  free some space, or choose another name";
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
@@ -223,6 +228,14 @@ impl Draft {
 
     /// Copies the content up to byte `end`.
     pub(super) fn copy_to(&mut self, end: u64, stop: &CancellationToken) -> io::Result<()> {
+        if self.is_in_place() && !self.is_deferred {
+            // A write beyond the end of a file that another writer has cut would leave a hole.
+            if self.file.metadata()?.len() < self.length {
+                return Err(taken_over());
+            }
+            let length = self.length + self.lacks(end);
+            self.announce(length);
+        }
         let Some(placed) = self.placed.as_ref().filter(|_| !self.is_deferred) else {
             return Ok(());
         };
@@ -244,6 +257,30 @@ impl Draft {
         }
         self.length += bytes;
         Ok(())
+    }
+
+    /// Whether it lies under the output's name, where a writer that does not see our lock may change it.
+    const fn is_in_place(&self) -> bool {
+        matches!(self.location, DraftLocation::Final(_) | DraftLocation::Old)
+    }
+
+    /// Notes that this writer is going to make the file `length` bytes long.
+    fn announce(&mut self, length: u64) {
+        if let DraftLocation::Final(name) = &mut self.location {
+            name.grow_to(length);
+        }
+    }
+
+    /// Fails if the output's name does not lead to this file with `length` bytes. What lies there then stays.
+    fn check_in_place(&mut self, length: u64) -> io::Result<()> {
+        let (own, found) = (self.file.metadata()?, fs::symlink_metadata(&self.path)?);
+        if own.ino() == found.ino() && own.len() == length {
+            return Ok(());
+        }
+        if let DraftLocation::Final(name) = &mut self.location {
+            name.keep();
+        }
+        Err(taken_over())
     }
 
     /// Whether the file is small and new, so that [`Self::finish`] does not wait for the disk.
@@ -289,6 +326,9 @@ impl Draft {
         } else if is_placed {
             fill_holes(&self.file)?;
         }
+        if self.is_in_place() {
+            self.check_in_place(length)?;
+        }
         if !self.abilities.nameless_files {
             // A network file system may report a failed write only when a descriptor is closed.
             nix::unistd::close(self.file.try_clone()?)?;
@@ -299,7 +339,7 @@ impl Draft {
         put_stamp(&self.file);
         let name = match self.location {
             DraftLocation::Old => return Ok(()),
-            DraftLocation::Final(name) => {
+            DraftLocation::Final(mut name) => {
                 name.keep();
                 return Ok(());
             }
@@ -331,6 +371,7 @@ impl Draft {
 
     /// Writes the rest of the `length` bytes.
     fn fill(&mut self, length: u64, stop: &CancellationToken) -> io::Result<()> {
+        self.announce(length);
         let was_deferred = std::mem::take(&mut self.is_deferred);
         if was_deferred || self.length > length {
             if matches!(self.location, DraftLocation::Old) {
@@ -390,8 +431,14 @@ fn create(path: &Path, can: Abilities) -> io::Result<(File, DraftLocation)> {
     } else if can.renames {
         hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))
     } else {
-        hidden::create_at(path).map(|(file, name)| (file, DraftLocation::Final(name)))
+        let (file, name) = hidden::create_at(path)?;
+        Ok((file, DraftLocation::Final(FinalName::new(name, path))))
     }
+}
+
+/// Its kind is that of a removed draft, after which the download is tried again.
+fn taken_over() -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, "another program is writing it too")
 }
 
 /// Preallocates `bytes` for `file`.

@@ -4,6 +4,7 @@ use dfnode_testkit::forced::{again, expect_success};
 
 const OUTPUTS: &str = "get::output::tests::";
 const REPLACED: &str = "get::output::tests::a_replaced_file_";
+const WRITERS: &str = "get::output::tests::writers_";
 const OLD: &str = "get::output::tests::pipes::an_old_file_outlives_";
 const MADE_MEANWHILE: &str = "get::output::tests::a_file_that_another_user_makes_meanwhile_";
 
@@ -23,6 +24,11 @@ fn a_failed_kernel_copy_falls_back() {
 #[test]
 fn a_draft_needs_no_nameless_file() {
     expect_success(again(OUTPUTS, "linkat:error=EPERM", None));
+}
+
+#[test]
+fn a_file_needs_neither_a_rename_nor_a_link() {
+    expect_success(again(WRITERS, "/^(rename|linkat):error=EPERM", None));
 }
 
 #[test]

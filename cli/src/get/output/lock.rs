@@ -2,7 +2,8 @@
 //!
 //! The writer creates a hidden file beside the output, holds `flock` on it, and removes it at the end. Some file systems
 //! have no locks, and others do not show them to other hosts. So the file also names the writer's kernel, and the writer
-//! touches it every second. A lock only saves space and work: no byte depends on it.
+//! touches it every second. Writers that miss a lock still have separate drafts, unless the output is written in place.
+//! A writer then starts again if another has cut or removed the file.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
@@ -90,9 +91,13 @@ impl Waiter {
         }
     }
 
-    /// Whether a writer, alive or not, has its file there.
+    /// How long it takes at most to see that a writer is dead.
+    pub(in crate::get) const PATIENCE: Duration = SILENCE.saturating_add(HEARTBEAT);
+
+    /// Whether a writer, alive or not, has its file there, and this user could remove it.
     pub(in crate::get) fn sees_a_writer(&self) -> bool {
         fs::symlink_metadata(self.path()).is_ok()
+            && rustix::fs::access(folder_of(&self.output), rustix::fs::Access::WRITE_OK).is_ok()
     }
 
     /// Asks once. It takes over from a dead writer, and removes that writer's drafts.

@@ -65,6 +65,32 @@ fn a_file_appears_whole_or_not_at_all() {
     assert_eq!(names(&folder), ["out"]);
 }
 
+#[test]
+fn writers_that_share_no_lock_lose_nothing() {
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("out");
+    let started = started(&folder, CONTENT, 1);
+    let [mut first, mut second] =
+        [(); 2].map(|()| Output::open(&path, None, CancellationToken::new()).unwrap());
+    first.start(&started).unwrap();
+    first.advance(&progress(0..5, 5)).unwrap();
+    second.start(&started).unwrap();
+    second.finish(&summary(10)).unwrap();
+    drop(first);
+    assert_eq!(fs::read(&path).unwrap(), CONTENT);
+}
+
+#[test]
+fn writers_may_start_twice() {
+    let folder = TempDir::new().unwrap();
+    let path = folder.path().join("out");
+    let mut output = Output::open(&path, None, CancellationToken::new()).unwrap();
+    output.start(&started(&folder, CONTENT, 1)).unwrap();
+    output.start(&started(&folder, CONTENT, 1)).unwrap();
+    output.finish(&summary(10)).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), CONTENT);
+}
+
 /// Returns the length of the temporary file, which is unnamed or hidden.
 fn draft_length(folder: &TempDir) -> u64 {
     let open = fs::read_dir("/proc/self/fd").unwrap().flatten();

@@ -76,6 +76,21 @@ impl Session<'_> {
             .await
     }
 
+    /// Like [`Self::run`], with the lock by which the next command finds the draft if this one is killed.
+    pub(in crate::get) async fn run_locked(
+        &mut self,
+        destination: &Destination,
+    ) -> Result<Exit, Failure> {
+        let held = hold(destination).map_err(unwritable)?;
+        let output = self.open_output(&destination.path, held)?;
+        if !output.is_file() {
+            return Box::pin(self.run_into(output)).await;
+        }
+        let mut wanted = Wanted::default();
+        self.run_in_turn(output, (&mut wanted, destination), None)
+            .await
+    }
+
     /// What the hub lists for a large single file that may be there already.
     async fn ask_hub(&mut self, path: &Path) -> Option<Wanted> {
         let url = &self.request.url;
@@ -119,7 +134,14 @@ impl Session<'_> {
             && Waiter::new(path).sees_a_writer()
             && let Ok(held) = hold(destination)
         {
-            Waiter::new(held.as_ref().map_or(path, |it| it.path())).ask();
+            let mut waiter = Waiter::new(held.as_ref().map_or(path, |it| it.path()));
+            let end = Clock::now() + Waiter::PATIENCE;
+            let ask = || match waiter.ask() {
+                Turn::Theirs if Clock::now() < end => Turn::Theirs,
+                Turn::Ours(_) | Turn::Theirs => Turn::<()>::Ours(None),
+            };
+            // The output is right, even if the user does not wait for this.
+            let _ = Box::pin(self.wait_for(ask)).await;
         }
         let length = fs::metadata(path).ok().map(|it| it.len());
         self.found_right(path, length).await;
@@ -174,7 +196,8 @@ impl Session<'_> {
     }
 
     /// A disk that holds the result may be full for a while: with drafts beside old files, or with a killed writer's draft
-    /// that the node still reads. A file of a folder is then tried again alone.
+    /// that the node still reads. A file of a folder is then tried again alone. Only in the last try may its old version
+    /// give way before the new one is complete.
     async fn run_with_room(&mut self, output: Output) -> Result<Exit, Failure> {
         let shared = self.shared;
         let together = self.unless_stopped(shared.disk.read()).await?;
@@ -187,9 +210,11 @@ impl Session<'_> {
         self.output.iter_mut().for_each(Output::restart);
         let _alone = self.unless_stopped(shared.disk.write()).await?;
         let end = Clock::now() + ROOM_TIMEOUT;
-        while let Some(output) = self.output.take_if(|it| it.is_file()) {
+        while let Some(mut output) = self.output.take_if(|it| it.is_file()) {
+            let is_last = Clock::now() >= end;
+            output.may_truncate = is_last;
             outcome = Box::pin(self.run_into(output)).await;
-            if Clock::now() >= end || !outcome.as_ref().is_err_and(lacks_space) {
+            if is_last || !outcome.as_ref().is_err_and(lacks_space) {
                 break;
             }
             self.output.iter_mut().for_each(Output::restart);

@@ -66,6 +66,10 @@ fn an_old_file_outlives_a_truncated_pipe() {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     let mut output = Output::open(&path, None, CancellationToken::new()).unwrap();
     let (started, mut pipe) = piped(1, Some(10));
+    output.stamp = Some(Stamp {
+        url: started.task,
+        version: started.version,
+    });
     pipe.write_all(&CONTENT[..6]).unwrap();
     drop(pipe);
     let outcome = output

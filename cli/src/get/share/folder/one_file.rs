@@ -66,7 +66,7 @@ impl Version<'_> {
             &destination.path,
             self.progress.part(),
         );
-        Box::pin(session.run(destination)).await?;
+        Box::pin(session.run_locked(destination)).await?;
         self.report.add(&session.end(&Ok(Exit::Ok)).0);
         Ok(())
     }
