@@ -4,7 +4,7 @@
 //! not know, and keep the blocks that the index lists. Each further file of a reference has a numbered pair. Only the
 //! records of held references are synced, and every block is verified.
 //!
-//! The record of a shared file also has a hard link to it, where the node may make one. The content then outlasts the
+//! The record of a shared file also has a hard link to it, if the node's user owns it. The content then outlasts the
 //! file's deletion while no node runs.
 
 use std::ffi::OsString;
@@ -154,9 +154,11 @@ pub(crate) fn sync(entry: &Entry) -> io::Result<()> {
     let sync_one = |file: &File, record: &Record| {
         write(entry, file, record)?;
         let [.., link] = record;
-        if wants_link(entry) && !leads_to(link, file) {
+        // Whoever changes the owner of the cache's files would also give away another user's linked file.
+        let is_own = file.metadata()?.uid() == rustix::process::geteuid().as_raw();
+        if is_own && wants_link(entry) && !leads_to(link, file) {
             unlink(link);
-            // This fails on another mount, and mostly for another user's file. A node that stops copies such files.
+            // This fails on another mount. A node that stops copies the files that have no link.
             let _ = linkat(CWD, own_path(file), CWD, link, AtFlags::SYMLINK_FOLLOW);
         }
         match file.sync_all() {
