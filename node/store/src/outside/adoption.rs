@@ -74,6 +74,21 @@ pub struct Matched {
     draft: Option<Untouched>,
 }
 
+impl Matched {
+    /// Whether it is a draft, and the task has at least as many blocks in another outside file. Blocks briefly.
+    fn is_no_gain(&self, entry: &Entry) -> bool {
+        let Some(draft) = self.draft else {
+            return false;
+        };
+        let present = entry.outside_file().and_then(|it| it.metadata().ok());
+        let is_same = entry.resumable() == Some(draft)
+            || present.is_some_and(|it| Untouched::of(&it) == draft);
+        let mut outside = entry.held().written;
+        outside.subtract(&entry.progress.borrow().written);
+        !is_same && outside.len() as usize >= self.digests.len()
+    }
+}
+
 impl Whole {
     /// Whether nobody can make other content with this digest.
     pub const fn is_strong(digest: &Digest) -> bool {
@@ -227,15 +242,22 @@ impl Store {
         inner.keep_output(&entry, file.file, digests, batches)
     }
 
-    /// Makes `found` the outside file of its task, in place of any other. The task must have no readers. Blocks briefly.
+    /// Makes `found` the outside file of its task, in place of any other, unless it is a draft that has no more blocks
+    /// than that. The task must have no readers. Blocks briefly.
     ///
     /// # Errors
     /// See [`Refusal`].
     pub fn adopt(&self, task: TaskId, found: Matched) -> Result<StoredTask, Refusal> {
         let inner = self.inner();
         let entry = inner.entry(task);
-        let entry = entry.filter(|it| it.generation == found.generation && it.leave_output());
+        let entry = entry.filter(|it| it.generation == found.generation);
         let entry = entry.ok_or(Refusal::Busy)?;
+        if found.is_no_gain(&entry) {
+            return Err(Refusal::Cached);
+        }
+        if !entry.leave_output() {
+            return Err(Refusal::Busy);
+        }
         let batches = inner.batches(&entry).map_err(|_| Refusal::Busy)?;
         let stored = inner.keep_output(&entry, found.file, found.digests, batches)?;
         entry.set_resumable(found.draft);

@@ -67,6 +67,20 @@ async fn an_output_must_match_every_signed_block() {
 }
 
 #[tokio::test]
+async fn a_draft_displaces_only_a_file_with_fewer_blocks() {
+    let scene = Scene::new();
+    let [path, draft] = ["out", "draft"].map(|name| scene.folder.path().join(name));
+    fs::write(&path, scene.whole()).unwrap();
+    fs::write(&draft, scene.block(0)).unwrap();
+    scene.remember(0..16).await;
+    assert_eq!(scene.adopt(&draft, true).await, Ok(1));
+    assert_eq!(scene.adopt(&draft, true).await, Ok(1));
+    assert_eq!(scene.adopt(&path, false).await, Ok(16));
+    assert_eq!(scene.adopt(&draft, true).await, Err(Refusal::Cached));
+    assert!(scene.store.has_all(task(1)));
+}
+
+#[tokio::test]
 async fn only_an_untouched_draft_is_continued() {
     for is_touched in [false, true] {
         let scene = Scene::new();
