@@ -200,7 +200,8 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
     };
     let (mut is_reference, mut is_modified, mut failure) = (false, false, None);
     for record in all_of(&entry.path).take_while(|it| it[0].exists()) {
-        let ((_, custody), link) = (path_of(&record), record[2].clone());
+        let (_, custody) = path_of(&fs::read(&record[0]).unwrap_or_default());
+        let link = record[2].clone();
         is_reference |= custody.is_reference();
         let known = Identity::decode(&fs::read(&record[1]).unwrap_or_default());
         let opened = if !custody.is_reference() && inner.outside.lock().has_most_outputs() {
@@ -262,11 +263,10 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
 }
 
 /// The path in a record, and what the store does with that file.
-fn path_of(record: &Record) -> (PathBuf, Custody) {
-    let text = fs::read(&record[0]).unwrap_or_default();
+fn path_of(text: &[u8]) -> (PathBuf, Custody) {
     let (path, custody) = match text.strip_prefix(REFERENCE_MARK) {
         Some(path) => (path, Custody::Referenced),
-        None => (&text[..], Custody::Kept),
+        None => (text, Custody::Kept),
     };
     (OsString::from_vec(path.to_vec()).into(), custody)
 }
@@ -281,14 +281,25 @@ pub(super) fn open_output(entry: &Entry) -> io::Result<File> {
     open_recorded(files_of(&entry.path, 0), entry.whole_bytes())
 }
 
-/// Those of `outputs` that are not at their recorded paths, or all if a path hangs. Blocking.
+/// Whether a failure to open a recorded file is a definite answer, unlike a slow disk or a lack of descriptors.
+pub(super) fn is_definite(error: &io::Error) -> bool {
+    use io::ErrorKind::{NotADirectory, NotFound, Other, PermissionDenied};
+    matches!(
+        error.kind(),
+        NotFound | NotADirectory | PermissionDenied | Other
+    )
+}
+
+/// Those of `outputs` that are definitely not at their recorded paths, or none if a path hangs. Blocking.
 pub(super) fn missing(outputs: &[Arc<Entry>]) -> Vec<Arc<Entry>> {
     let mut missing = outputs.to_vec();
     let look = move || {
-        missing.retain(|it| find(&files_of(&it.path, 0), it.whole_bytes()).is_err());
+        missing.retain(|it| {
+            find(&files_of(&it.path, 0), it.whole_bytes()).is_err_and(|error| is_definite(&error))
+        });
         Ok(missing)
     };
-    in_time(look).unwrap_or_else(|_| outputs.to_vec())
+    in_time(look).unwrap_or_default()
 }
 
 fn in_time<T: Send + 'static>(
@@ -309,7 +320,11 @@ fn is_recorded(file: &File, path: &Path, [record, of_identity, _]: &Record) -> i
     if is_on_fuse(file)? {
         return Ok(false);
     }
-    if let Some(identity) = Identity::decode(&fs::read(of_identity).unwrap_or_default()) {
+    let known = match fs::read(of_identity) {
+        Err(error) if !is_definite(&error) => return Err(error),
+        known => known.unwrap_or_default(),
+    };
+    if let Some(identity) = Identity::decode(&known) {
         return Ok(identity.matches(Identity::of(file)?, path));
     }
     // The path had no link when it was recorded.
@@ -319,13 +334,13 @@ fn is_recorded(file: &File, path: &Path, [record, of_identity, _]: &Record) -> i
 
 /// Finds the file of `record` without opening it for reading. It must have `length` bytes.
 fn find(record: &Record, length: u64) -> io::Result<File> {
-    let (path, _) = path_of(record);
+    let (path, _) = path_of(&fs::read(&record[0])?);
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let found = File::from(open(&path, flags, Mode::empty())?);
     let is_whole = found
         .metadata()
         .is_ok_and(|it| it.is_file() && it.len() == length);
-    if is_whole && is_recorded(&found, &path, record).unwrap_or(false) {
+    if is_whole && is_recorded(&found, &path, record)? {
         Ok(found)
     } else {
         Err(io::Error::other("it was changed or replaced"))

@@ -162,11 +162,11 @@ impl Inner {
     /// Reads and verifies an outside block. One that fails is dropped and reported. Blocking.
     pub(crate) fn read_outside(&self, entry: &Arc<Entry>, block: BlockIndex) -> Option<Bytes> {
         let reopen = || {
-            let opened = record::open_output(entry).ok();
-            if opened.is_none() {
+            let opened = record::open_output(entry);
+            if opened.as_ref().is_err_and(record::is_definite) {
                 self.forget_output(entry);
             }
-            opened
+            opened.ok()
         };
         let bytes = entry.read_outside(block, reopen);
         if bytes.is_none() && entry.lose_outside(block) {
