@@ -260,7 +260,7 @@ async fn run_until_stopped(
     if is_restart {
         // Nothing is waited for: `get` resumes by itself, and the proxy's responses go on from their upstreams.
         steering.stop().await;
-        copy_endangered(&handle).await;
+        copy_deleted(&handle).await;
         state.paused = proxy.inspect(Proxy::pause);
         handle.shutdown();
         return timeout(STOP_TIMEOUT, stopped)
@@ -275,7 +275,7 @@ async fn run_until_stopped(
         info!("stopping; send the signal again to stop immediately");
         drain(&handle, proxy, drain_timeout).await;
         steering.stop().await;
-        copy_endangered(&handle).await;
+        copy_deleted(&handle).await;
         handle.shutdown();
         timeout(STOP_TIMEOUT, stopped).await
     });
@@ -286,10 +286,10 @@ async fn run_until_stopped(
     }
 }
 
-/// Copies the shared files that might not outlast the stop into the cache, which may take long.
-async fn copy_endangered(node: &Handle) {
+/// Copies the shared files that were deleted into the cache, which may take long.
+async fn copy_deleted(node: &Handle) {
     if let Some(store) = node.hooks().store() {
-        store.copy_endangered().await;
+        store.copy_deleted().await;
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{About, Store, WriteFailure};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How many blocks of a rewritten file one check verifies, so that the other files need not wait.
 const BLOCKS_PER_CHECK: u32 = 256;
-/// How long a stopping node copies from drafts. `get` waits only 20 s for its successor.
+/// How long a stopping node copies from drafts and from shared files that still exist. `get` waits only 20 s for its successor.
 const MAX_STOP_TIME: Duration = Duration::from_secs(10);
 /// Parked outputs are looked for at every such check. Each look uses their disk for a moment.
 const CHECKS_PER_PARKED: u32 = 5;
@@ -100,36 +100,53 @@ impl Store {
         has_room
     }
 
-    /// Copies the held files that would not outlast a stop: the deleted ones, and shared ones to which the cache has no
-    /// hard link. This has no time limit, because a descriptor may be all that is left of the content.
+    /// Copies the held files that were deleted. This has no time limit, because a descriptor may be all that is left of
+    /// the content.
     #[doc(hidden)]
     #[dfnode_base::compiled_once(Sync)]
-    pub async fn copy_endangered(&self) {
+    pub async fn copy_deleted(&self) {
         for entry in self.inner().outside_entries() {
-            let (is_deleted, is_linked) = (entry.is_outside_deleted(), record::is_linked(&entry));
-            let is_exposed = record::wants_link(&entry) && !is_linked;
-            if !self.is_held(entry.task) || !is_deleted && !is_exposed {
+            if !self.is_held(entry.task) || !entry.is_outside_deleted() {
                 continue;
             }
             let (task, url) = (entry.task.short(), entry.about().url);
+            let is_linked = record::is_linked(&entry);
             info!(%task, "copying a shared or pinned file into the cache before the node stops");
-            if self.copy_outside(entry.task).await || is_linked {
-                continue;
-            }
-            if is_deleted {
+            if !self.copy_outside(entry.task).await && !is_linked {
                 warn!(%task, url, "the cache has no room for the deleted file; this host loses its content, unless an equal file is shared too");
-            } else {
+            }
+        }
+    }
+
+    /// Copies the shared files to which the cache has no hard link, the smallest first.
+    async fn copy_unlinked(&self) {
+        let mut entries = self.inner().outside_entries();
+        entries.retain(|it| {
+            self.is_held(it.task)
+                && record::wants_link(it)
+                && !record::is_linked(it)
+                && !it.is_outside_deleted()
+        });
+        if entries.is_empty() {
+            return;
+        }
+        entries.sort_by_key(|it| it.whole_bytes());
+        // The service manager may not wait for the copies.
+        self.flush().await;
+        for entry in entries {
+            if !self.copy_outside(entry.task).await {
+                let (task, url) = (entry.task.short(), entry.about().url);
                 warn!(%task, url, "the cache has no room for a shared file; do not delete or replace it while the node is stopped");
             }
         }
     }
 
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
-    /// Also records where referenced files are, which may have been renamed, and copies the endangered ones.
+    /// Also records where referenced files are, which may have been renamed, and copies those that could be lost.
     #[doc(hidden)]
     #[dfnode_base::compiled_once(Sync)]
     pub async fn recall_drafts(&self) {
-        self.copy_endangered().await;
+        self.copy_deleted().await;
         let entries = self.inner().outside_entries();
         let is_draft = |custody: Custody| custody != Custody::Kept && !custody.is_reference();
         let drafts = entries
@@ -145,9 +162,12 @@ impl Store {
                 entry.seal(None);
                 self.recall(entry, 0..u64::MAX, &AtomicU64::new(0)).await;
             }
+            self.copy_unlinked().await;
         };
         if timeout(MAX_STOP_TIME, recall).await.is_err() {
-            info!("no time to cache all of an unfinished download; the rest will be fetched again");
+            info!(
+                "no time to cache all unfinished downloads and shared files; do not delete or replace a shared file while the node is stopped"
+            );
         }
     }
 }
