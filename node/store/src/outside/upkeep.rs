@@ -151,7 +151,9 @@ impl Store {
         let is_draft = |custody: Custody| custody != Custody::Kept && !custody.is_reference();
         let drafts = entries
             .iter()
-            .filter(|entry| entry.custody().is_some_and(is_draft));
+            .filter(|entry| entry.custody().is_some_and(is_draft))
+            // The next command goes on in a draft that this one has kept.
+            .filter(|entry| !self.inner().outside.writes_once() || !has_name(entry));
         let drafts: Vec<_> = drafts.collect();
         let recall = async {
             let mut references = entries.clone();
@@ -170,6 +172,12 @@ impl Store {
             );
         }
     }
+}
+
+/// Whether the task's outside file is open and has a name. Blocks briefly.
+fn has_name(entry: &Entry) -> bool {
+    let found = entry.outside_file().and_then(|it| it.metadata().ok());
+    found.is_some_and(|it| it.nlink() > 0)
 }
 
 /// Whether a write has failed for lack of space or descriptors, which may pass.
@@ -339,9 +347,7 @@ impl Inner {
     /// Ends an outside file whose content the cache cannot take. A draft that has a name may be offered again, so its
     /// digests stay. Blocking.
     fn give_up(&self, entry: &Arc<Entry>) {
-        let has_name = entry.outside_file().and_then(|it| it.metadata().ok());
-        if entry.custody() == Some(Custody::Abandoned) && has_name.is_some_and(|it| it.nlink() > 0)
-        {
+        if entry.custody() == Some(Custody::Abandoned) && has_name(entry) {
             self.forget_output(entry);
         } else {
             self.evict_outside(entry);
