@@ -208,7 +208,9 @@ async fn report(
         print::line(address)?;
         print::note(describe(&share, args));
         if !args.copy {
-            print::note("without --copy, this host can lose the share if you write into a file");
+            print::note(
+                "without --copy, this host can lose the share if you write into a file, or delete or replace one while the daemon is stopped",
+            );
         }
     }
     if is_fragile && share.pin.wanted == 1 {
