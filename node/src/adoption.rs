@@ -1,8 +1,11 @@
 //! The files that callers have offered, on their way from `ops/outputs.rs` to the driver.
 
+use std::collections::BTreeSet;
+
 use dfnode_api::get::{Fetch, Role};
 use dfnode_store::outside::{Matched, Whole};
-use dfnode_tracker::Meta;
+use dfnode_tracker::{Meta, TaskId};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// The limit on offered files that are being hashed. Further ones wait.
@@ -12,12 +15,34 @@ const MAX_HASHING: usize = 4;
 pub(crate) struct OutputOffers {
     pub(crate) role: Role,
     pub(crate) hashing: Semaphore,
+    /// The tasks for which an output is being verified.
+    claimed: Mutex<BTreeSet<TaskId>>,
 }
 
 impl OutputOffers {
     pub(crate) const fn new(role: Role) -> Self {
         let hashing = Semaphore::const_new(MAX_HASHING);
-        Self { role, hashing }
+        let claimed = Mutex::new(BTreeSet::new());
+        Self {
+            role,
+            hashing,
+            claimed,
+        }
+    }
+
+    /// Returns `None` while another output is being verified for `task`.
+    pub(crate) fn claim(&self, task: TaskId) -> Option<Claim<'_>> {
+        let is_first = self.claimed.lock().insert(task);
+        is_first.then(|| Claim(self, task))
+    }
+}
+
+/// The right to verify an output for a task.
+pub(crate) struct Claim<'a>(&'a OutputOffers, TaskId);
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.0.claimed.lock().remove(&self.1);
     }
 }
 

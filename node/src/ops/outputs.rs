@@ -130,7 +130,13 @@ async fn take(
     if request.content.is_none() && stored.is_some_and(|it| !it.is_same_version(&meta)) {
         return Err(Refusal::NoDigest);
     }
+    // A draft that is refused is lost, so it never gives way to another offer.
+    let claim = (!is_draft).then(|| node.output_offers.claim(task).ok_or(Refusal::Busy));
+    let _claim = claim.transpose()?;
     let turn = node.output_offers.hashing.acquire().await;
+    if !is_draft && store.has_all(task) {
+        return Err(Refusal::Cached);
+    }
     let proof = prove(store, &request, meta, file, is_draft).await?;
     drop(turn);
     let adoption = Box::new(Adoption {

@@ -159,6 +159,10 @@ impl Session<'_> {
         let listed = self.listed_digest.as_ref().map(|it| format!("sha256:{it}"));
         let digest = listed.or_else(|| self.request.digest.as_ref().map(ToString::to_string));
         let offering = offer::output(self.shared, &self.request, path, digest);
+        let Ok(left) = self.remaining_request().map(|it| it.timeout) else {
+            return;
+        };
+        let offering = tokio::time::timeout(left.unwrap_or(std::time::Duration::MAX), offering);
         // The output is right, even if the user does not wait for this.
         let _ = self.unless_stopped(Box::pin(offering)).await;
     }

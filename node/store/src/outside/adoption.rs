@@ -40,7 +40,7 @@ pub enum Refusal {
     NoDigest,
     /// The file has other bytes, or cannot be read.
     Differs,
-    /// A download, pin or share is using the task, or the cache cannot record it.
+    /// A download, pin, share or another offer is using the task, or the cache cannot record it.
     Busy,
 }
 
