@@ -229,6 +229,14 @@ impl Access {
         self.trim(task, None);
     }
 
+    /// Lets a local user whose credentials the source has accepted see a restored task.
+    #[doc(hidden)]
+    pub fn add_user(&mut self, task: TaskId, uid: u32) {
+        if let Some(known) = self.tasks.get_mut(&task) {
+            known.add_user(uid);
+        }
+    }
+
     /// Withdraws all grants, because the task's version is obsolete.
     pub fn restart(&mut self, task: TaskId) {
         if let Some(known) = self.tasks.get_mut(&task) {

@@ -32,10 +32,11 @@ impl Tasks {
         if self.has_callers(task) || is_evicted || store.is_kept(task) {
             return Err(Refusal::Busy);
         }
+        let is_secret = Credential::of(&request, &context.credential_key).is_secret();
         let stored = match proof {
             Proof::Source(..) if store.has_all(task) => return Err(Refusal::Cached),
             Proof::Source(mut meta, file) => {
-                meta.public &= !Credential::of(&request, &context.credential_key).is_secret();
+                meta.public &= !is_secret;
                 let about = about(&request, uid, &meta);
                 self.remove(now, machines, task);
                 let sign = |bytes: &[u8]| context.identity.sign(bytes);
@@ -48,6 +49,9 @@ impl Tasks {
             }
         };
         self.restore(now, machines, stored);
+        if is_secret {
+            machines.access.add_user(task, uid);
+        }
         machines.tracker.register_held(now, &task);
         Ok(())
     }
