@@ -59,6 +59,8 @@ pub(super) struct Session<'a> {
     started: Now,
     /// The most bytes that any attempt has had.
     reached: u64,
+    /// Whether the last attempt ran in this process, whose node ends with the command.
+    is_embedded: bool,
 }
 
 /// How an attempt ended without success.
@@ -96,6 +98,7 @@ impl<'a> Session<'a> {
             stop: shared.stop.child_token(),
             started: Clock::now(),
             reached: 0,
+            is_embedded: false,
         }
     }
 
@@ -155,6 +158,7 @@ impl<'a> Session<'a> {
             let opened = self.open(request).await?;
             self.prepare_resuming(&opened.request).await?;
             let download = self.unless_stopped_begin(&opened.request).await?;
+            self.is_embedded = matches!(download, ActiveDownload::Embedded(_));
             match self.follow(download, &mut retries).await {
                 Ok(()) => return Ok(Exit::Ok),
                 Err(Attempt::Differs) => {}

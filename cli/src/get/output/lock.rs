@@ -50,6 +50,8 @@ pub(in crate::get) struct Lock {
     heartbeat: AbortHandle,
     /// The draft of the dead writer from which it was taken over.
     pub(in crate::get) leftover: Option<Leftover>,
+    /// Whether the file stays, so that the next writer looks for a draft.
+    stays: bool,
 }
 
 /// The outcome of asking for a lock.
@@ -223,7 +225,14 @@ impl Lock {
             heartbeat: tokio::spawn(beat(Arc::clone(&file))).abort_handle(),
             file,
             leftover: None,
+            stays: false,
         }
+    }
+
+    /// Leaves `draft` to the next writer, as a killed one does.
+    pub(in crate::get) fn abandon(mut self, draft: Leftover) {
+        draft.name.keep();
+        self.stays = true;
     }
 
     /// Tells the waiting commands what the output holds.
@@ -239,7 +248,8 @@ impl Drop for Lock {
         self.leftover = None;
         // Another writer may have taken this one for dead.
         let found = statat(&self.folder, &self.name, AtFlags::SYMLINK_NOFOLLOW);
-        if matches!((found, fstat(&*self.file)), (Ok(found), Ok(own)) if found.st_ino == own.st_ino)
+        if !self.stays
+            && matches!((found, fstat(&*self.file)), (Ok(found), Ok(own)) if found.st_ino == own.st_ino)
         {
             let _ = unlinkat(&self.folder, &self.name, AtFlags::empty());
         }
@@ -324,6 +334,18 @@ mod tests {
             drop(take(&mut waiter));
             assert_eq!(count(), 1);
         }
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_draft_stays_for_the_next_writer() {
+        let folder = tempfile::tempdir().unwrap();
+        let out = folder.path().join("out");
+        let count = || fs::read_dir(folder.path()).unwrap().count();
+        let (file, name) = hidden::create(&out).unwrap();
+        take(&mut Waiter::new(&out)).abandon(Leftover { file, name });
+        assert_eq!(count(), 2);
+        drop(take(&mut Waiter::new(&out)));
+        assert_eq!(count(), 0);
     }
 
     #[tokio::test]

@@ -162,7 +162,7 @@ impl Session<'_> {
         let Ok(left) = self.remaining_request().map(|it| it.timeout) else {
             return;
         };
-        let offering = tokio::time::timeout(left.unwrap_or(std::time::Duration::MAX), offering);
+        let offering = timeout(left.unwrap_or(Duration::MAX), offering);
         // The output is right, even if the user does not wait for this.
         let _ = self.unless_stopped(Box::pin(offering)).await;
     }
@@ -188,6 +188,9 @@ impl Session<'_> {
                 keep.begin(handed);
             }
             outcome = Box::pin(self.run_with_room(output)).await;
+        }
+        if let Err(failure) = &outcome {
+            self.keep_draft(failure.exit);
         }
         // An unfinished draft goes before the lock.
         self.output = None;
