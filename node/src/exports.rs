@@ -107,6 +107,8 @@ pub mod service_user {
 pub mod source {
     pub use dfnode_credentials::NodeKey;
     pub use dfnode_http::{in_ascii, leave_origin};
+    #[doc(hidden)]
+    pub use dfnode_source::{normalize, pack::is_in_store};
     // The first release has these here.
     pub use dfnode_http::{OWN_CA_NAME as OWN_AUTHORITY, TrustError, trusting};
     pub use dfnode_source::{

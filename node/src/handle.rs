@@ -16,6 +16,7 @@ use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
 use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::is_web;
+use dfnode_source::pack::is_in_store;
 use dfnode_store::notes::{Found, Note, Reach};
 use dfnode_store::{Returns, SpaceWatch, SpaceWatches, Store};
 use dfnode_tracker::{SourceFailure, TaskId};
@@ -37,8 +38,8 @@ use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
     Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,
 };
-use crate::proofs;
 use crate::settings::Settings;
+use crate::{packs, proofs};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
@@ -71,8 +72,11 @@ impl Handle {
     /// Only if the node is stopping. The [`Download`] reports all other failures.
     pub async fn fetch(&self, caller: Caller, request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
-        let ticket = self.ops.news.journal.begin(caller, &request, &download);
-        let begun = Begun::new(&self.ops, caller, &request, ticket);
+        let pack = request.named_as_pack();
+        let named = pack.as_deref().unwrap_or(&request);
+        let ticket = self.ops.news.journal.begin(caller, named, &download);
+        let begun = Begun::new(&self.ops, caller, named, ticket);
+        drop(pack);
         let proofs = proofs::Recorder::new(&self.ops, &self.store, &request);
         download.on_end(move |ending| {
             proofs.finish(&ending);
@@ -115,6 +119,7 @@ impl Handle {
             let usual = self.ops.settings.borrow().max_age();
             request.max_age = Some(asked.min(request.max_age.unwrap_or(usual)));
         }
+        let files = request.take_files();
         if !is_web(&request.url) {
             // A hub's file is checked again under its digest.
             if let Err(blocked) = Box::pin(self.check_blocks(&request.url)).await {
@@ -157,7 +162,21 @@ impl Handle {
             sender.fail(error);
             return Ok(());
         }
-        self.ops.host_local.localise(&mut request).await;
+        if let Some(files) = files {
+            match packs::prepare(&self.ops, caller.uid, request, files).await {
+                Ok(prepared) => request = prepared,
+                Err(error) => {
+                    sender.fail(error);
+                    return Ok(());
+                }
+            }
+            self.ops.news.journal.prepared(ticket, &request);
+        } else {
+            self.ops.host_local.localise(&mut request).await;
+            if is_in_store(&request.url) {
+                packs::bring_out(&self.ops, &request).await;
+            }
+        }
         if request.source == SourcePolicy::Never {
             Box::pin(proofs::recall(&self.ops, &self.store, &mut request)).await;
         }

@@ -30,6 +30,7 @@ pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
+pub use crate::packs::{IsMeant, Singled};
 pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
 pub use crate::sparse::AskedRange;
 pub use crate::web::pages::RefreshMetrics;
@@ -354,6 +355,19 @@ impl<'a> Hooks<'a> {
             what: error.message,
         })?;
         Ok(outcome?.freed_bytes)
+    }
+
+    /// Prepares the removal of the files whose URL `is_meant`. Each pack that has some of them, and that `who` may see, is
+    /// dissolved into tasks of single files, unless it was asked for after `until_ms`. Returns the packs that are left.
+    ///
+    /// # Errors
+    /// If the node is stopping.
+    pub async fn single_out(
+        self,
+        (who, until_ms): (Principal, u64),
+        is_meant: IsMeant,
+    ) -> Result<Vec<Singled>, OpError> {
+        crate::packs::single_out(&self.0.ops, (who, until_ms), is_meant).await
     }
 
     /// Whether a task has had a caller on this node since this time, so that an earlier removal spares it.

@@ -27,6 +27,7 @@ mod news;
 mod node;
 mod observer;
 pub mod ops;
+mod packs;
 mod proofs;
 mod removals;
 mod replica;
@@ -35,6 +36,7 @@ mod sparse;
 mod start_error;
 #[doc(hidden)]
 pub mod traces;
+mod unpacker;
 mod web;
 
 pub use config::Config;

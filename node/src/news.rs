@@ -13,6 +13,7 @@ use crate::holders::Holders;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
 use crate::names::Names;
+use crate::unpacker::Unpacker;
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
 const MAX_WAITING_HINTS: usize = 256;
@@ -24,6 +25,7 @@ pub(crate) struct News {
     /// Signals that a version is whole while an earlier one is held.
     pub(crate) successors: Notify,
     pub(crate) holders: OnceLock<Box<dyn Holders>>,
+    pub(crate) unpacker: OnceLock<Box<dyn Unpacker>>,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
     /// The bytes of the blocks that a parent cluster has supplied.
@@ -42,6 +44,7 @@ impl News {
             members: Notify::new(),
             successors: Notify::new(),
             holders: OnceLock::new(),
+            unpacker: OnceLock::new(),
             names: Names::default(),
             journal: Journal::default(),
             from_parent: Counter::default(),

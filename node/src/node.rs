@@ -43,6 +43,7 @@ use crate::here::HostLocal;
 use crate::listeners::Listeners;
 use crate::news::News;
 use crate::ops::{self, Operations};
+use crate::packs::{self, Packs};
 use crate::removals::Removals;
 use crate::settings::Settings;
 use crate::start_error::StartError;
@@ -163,7 +164,10 @@ impl Node {
     ///
     /// If a node is running there, or on an I/O error.
     pub fn remove_cache(data: &Path) -> io::Result<()> {
-        clear(&data.join(CACHE_FOLDER))
+        clear(&data.join(CACHE_FOLDER))?;
+        // Most nodes have none.
+        let _ = std::fs::remove_dir_all(data.join(packs::FOLDER));
+        Ok(())
     }
 
     #[dfnode_base::compiled_once(Sync)]
@@ -206,6 +210,7 @@ impl Node {
             store: Arc::downgrade(&store),
             range_readers: crate::sparse::RangeReaders::default(),
             silent: ops::Silent::default(),
+            packs: Packs::new((!config.labels.leech).then(|| context.limits.upload.clone())),
             notes: Arc::new(Book::new(
                 &config.data,
                 context.removals.url_keys.clone(),
@@ -227,6 +232,7 @@ impl Node {
             observer: OnceLock::new(),
         });
         ops.table.add(ops::rows(&Arc::downgrade(&ops)));
+        let _ = context.news.unpacker.set(Box::new(Arc::downgrade(&ops)));
         let handle = Handle {
             ops,
             me: context.me,
@@ -356,6 +362,7 @@ impl Resources {
         let me = identity.peer();
         let sign = |bytes: &[u8]| identity.sign(bytes);
         store.adopt_previous(&mut stored, |task| previous_id(me, task), me, sign);
+        store.open_packs(config.data.join(packs::FOLDER));
         store.begin_evicting();
         if config.role == Role::Embedded {
             store.write_once();

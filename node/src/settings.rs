@@ -17,6 +17,7 @@ use dfnode_store::{DEFAULT_SHARE_SPACE, Portion, StoreConfig};
 use dfnode_transport::discovery::JoinTarget;
 use serde::de::{IntoDeserializer as _, value};
 use serde::{Deserialize, Serialize};
+use url::Url;
 
 use crate::config::Config;
 
@@ -101,6 +102,8 @@ settings! { |config|
     source_keys, set_source_keys: BTreeMap<String, NodeKey> = BTreeMap::new();
     /// The mounts that are the same on every host, so that their files are shared. Default: none.
     shared_mounts, set_shared_mounts: Vec<PathBuf> = Vec::new();
+    /// The folders of stores whose objects all have the same readers. Each URL is normalized, and ends in `/`. Default: none.
+    same_readers, set_same_readers: Vec<Url> = Vec::new();
 }
 
 impl Settings {

@@ -17,16 +17,19 @@ pub use rate::{Rate, bits_warning};
 pub use rows::Scope;
 pub(crate) use table::DRAIN_TIMEOUT;
 pub use table::NodeArgs;
-pub use values::{Advertised, Endpoint, Filter, Span, StatusAddr, ValueError, filter, wrong};
+pub use values::{
+    Advertised, Endpoint, Filter, Span, StatusAddr, StoreFolder, ValueError, filter, wrong,
+};
 pub use variables::{ignore_empty_variables, variable_error, variable_of};
 
 /// In lists of the keys that a reload applies, the first key of each pair is moved behind the second. `--help` keeps
 /// the order of the table.
-const LISTED_AFTER: [(&str, &str); 4] = [
+const LISTED_AFTER: [(&str, &str); 5] = [
     ("child-limit", "local-limit"),
     ("log-level", "outage-pulls"),
     ("shared-mount", "log-level"),
-    ("source", "shared-mount"),
+    ("same-readers", "shared-mount"),
+    ("source", "same-readers"),
 ];
 
 /// Returns the keys of all settings in `--help` order.

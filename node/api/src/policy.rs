@@ -12,7 +12,7 @@ use url::Url;
 
 pub use self::rules::{Blocked, Rules, block_rule, is_same_rule, plain};
 pub use self::spellings::{Server, web_urls};
-use crate::get::{GetError, GetRequest};
+use crate::get::{Fetch, GetError, GetRequest};
 
 /// The decisions in effect. The program sets them, and the node and its proxy obey.
 #[derive(Debug, Default)]
@@ -91,6 +91,18 @@ impl Policy {
     /// If it is blocked.
     pub fn check_digest(&self, digest: &Digest) -> Result<(), Blocked> {
         self.0.read().blocks.check_digest(digest)
+    }
+
+    /// Like [`Self::check_request`], and checks each file of a pack too.
+    ///
+    /// # Errors
+    /// If any is blocked.
+    pub fn check_fetch(&self, request: &Fetch) -> Result<(), Blocked> {
+        if let Some(pack) = request.pack().filter(|_| self.has_blocks()) {
+            let mut urls = pack.files.iter().map(|file| file.url(&pack.folder));
+            urls.try_for_each(|url| self.check_url(&url))?;
+        }
+        self.check_request(request)
     }
 
     /// Checks a request's URL and the digests that it names.

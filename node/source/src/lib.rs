@@ -37,6 +37,8 @@ pub mod hubs;
 mod inspection;
 mod listing;
 mod open_response;
+#[doc(hidden)]
+pub mod pack;
 pub mod parent;
 mod parts;
 mod pause;
@@ -313,6 +315,9 @@ impl Source {
 
     /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
     async fn deliver(&self, request: &ReadRequest, sink: &mut Sink) -> Result<u64, ReadError> {
+        if let Some(pack) = &request.pack {
+            return Box::pin(pack::read(pack, request, sink)).await;
+        }
         if let Some(supply) = &request.supply {
             return ranged::reader::read(supply.ranged(), request, sink).await;
         }

@@ -13,6 +13,7 @@ use url::Url;
 use super::auth::{Auth, secrets};
 use super::content::ContentName;
 use super::hubs::Expected;
+use super::pack::Pack;
 use super::parent::Parents;
 use super::parent::protocol::Reason;
 use super::parts::Role;
@@ -59,6 +60,7 @@ pub struct ReadRequest {
     pub(crate) allowlist: Option<Arc<Allowlist>>,
     pub(crate) first_response: Option<FirstResponse>,
     pub(crate) supply: Option<Supply>,
+    pub(crate) pack: Option<Arc<Pack>>,
     pub(crate) read_ahead_limit: Option<Arc<AtomicU64>>,
     pub(crate) parents: Option<Arc<Parents>>,
     pub(crate) from_parent: Option<Arc<AtomicU64>>,
@@ -84,6 +86,7 @@ impl ReadRequest {
             allowlist: None,
             first_response: None,
             supply: None,
+            pack: None,
             read_ahead_limit: None,
             parents: None,
             from_parent: None,
@@ -143,6 +146,14 @@ impl ReadRequest {
     #[must_use]
     pub const fn with_download(mut self, id: [u8; 32]) -> Self {
         self.download = id;
+        self
+    }
+
+    /// Reads the files of a pack instead of the URL.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_pack(mut self, pack: Option<Arc<Pack>>) -> Self {
+        self.pack = pack;
         self
     }
 

@@ -13,6 +13,7 @@ use dfnode_store::outside::{HashedFile, OfferError, Refusal};
 use dfnode_store::version_id;
 use dfnode_tracker::{Detour, TaskId, VersionId};
 use dfnode_transport::Transport;
+use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::views::Views;
@@ -22,6 +23,7 @@ use crate::adoption::Adoption;
 use crate::checkup::ClusterView;
 use crate::replica::Replica;
 use crate::sparse::Supply;
+use crate::unpacker::Unpacked;
 
 /// A request from a local caller to the loop.
 pub(crate) enum Command {
@@ -77,6 +79,11 @@ pub(crate) enum Command {
     Offer(Box<HashedFile>, oneshot::Sender<Result<(), OfferError>>),
     /// Make a caller's verified file the content of its task.
     Adopt(Box<Adoption>, oneshot::Sender<Result<(), Refusal>>),
+    /// Make a file from a pack a task.
+    Unpack(
+        Box<Unpacked>,
+        oneshot::Sender<Option<BoxFuture<'static, bool>>>,
+    ),
     /// Apply the live settings.
     SettingsChanged,
     /// Forget a task.
@@ -140,6 +147,10 @@ impl Driver {
             }
             Command::Adopt(file, reply) => {
                 let _ = reply.send(self.tasks.adopt(now, &mut self.machines, *file));
+            }
+            Command::Unpack(_, reply) if reply.is_closed() => {}
+            Command::Unpack(file, reply) => {
+                drop(reply.send(self.tasks.enter_unpacked(now, &mut self.machines, *file)));
             }
             Command::OfferVersion(task, version, reply) => {
                 let _ =

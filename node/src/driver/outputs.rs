@@ -35,6 +35,9 @@ impl Driver {
                         continue;
                     }
                     self.tasks.remove(now, &mut self.machines, task);
+                    if let Some(unpacker) = self.context.news.unpacker.get() {
+                        self.context.spawn(unpacker.obey_removal(task, event.clock));
+                    }
                 }
                 self.machines.tracker.handle_event(now, &event);
             } else if let Some(output) = tracker.poll_output() {

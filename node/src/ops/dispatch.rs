@@ -22,6 +22,7 @@ use crate::driver::{Command, Stats};
 use crate::here::HostLocal;
 use crate::news::News;
 use crate::observer::Observer;
+use crate::packs::Packs;
 use crate::removals::Removals;
 use crate::settings::Settings;
 use crate::sparse::RangeReaders;
@@ -47,6 +48,7 @@ pub(crate) struct Operations {
     pub(crate) store: std::sync::Weak<dfnode_store::Store>,
     pub(crate) range_readers: RangeReaders,
     pub(crate) silent: super::Silent,
+    pub(crate) packs: Packs,
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,
     pub(crate) news: Arc<News>,

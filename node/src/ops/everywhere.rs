@@ -17,6 +17,7 @@ use super::local::find_tasks;
 use super::operation::OpError;
 use super::removal::{check_is_open, remove_task};
 use crate::driver::Command;
+use crate::packs::single_out;
 use crate::removals::hash;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
@@ -186,10 +187,22 @@ pub(crate) async fn remove_here(
         } if host != node.host_local.tag("") => return Ok(removed),
         RemoveCopies::Url { hashes, .. } => hashes,
     };
+    let mut packs = BTreeSet::new();
+    if tasks.is_empty() {
+        let (keys, hashes) = (node.removals.url_keys.clone(), names.clone());
+        let is_meant = move |url: &Url| {
+            keys.iter()
+                .any(|key| hashes.contains(&hash(key, url.as_str())))
+        };
+        let left = single_out(node, (Principal::Program, until_ms), Arc::new(is_meant)).await?;
+        packs.extend(left.into_iter().map(|it| it.pack));
+    }
     let views = find_tasks(node, Principal::Program, None, usize::MAX, |view| {
-        node.removals
-            .names_of(view)
-            .any(|name| names.contains(&name))
+        packs.contains(&view.task)
+            || node
+                .removals
+                .names_of(view)
+                .any(|name| names.contains(&name))
     });
     for view in views.await? {
         if node.removals.was_asked_for(view.task, until_ms) {

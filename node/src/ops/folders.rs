@@ -5,8 +5,10 @@ use std::sync::Arc;
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
 use dfnode_api::stand_in::{Filters, Meaning};
+use dfnode_source::pack::is_in_store;
 use dfnode_source::{Inspection, Page, is_web};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::dispatch::Operations;
 use super::operation::OpError;
@@ -34,6 +36,21 @@ pub struct Recall {
 pub struct Inspect {
     /// The file.
     pub request: Fetch,
+}
+
+/// Succeeds if the node takes requests for packs. An older one would hang up on them.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TakesPacks {
+    /// The folder.
+    pub request: Fetch,
+}
+
+pub(super) fn takes_packs(
+    _: Arc<Operations>,
+    _: Principal,
+    _: TakesPacks,
+) -> impl Future<Output = Result<(), OpError>> {
+    std::future::ready(Ok(()))
 }
 
 pub(super) fn uid_of(who: Principal) -> u32 {
@@ -75,7 +92,7 @@ pub(super) async fn list(
     who: Principal,
     ListFolder { request, cursor }: ListFolder,
 ) -> Result<Result<Page, GetError>, OpError> {
-    let uid = uid_of(who);
+    let (uid, asked) = (uid_of(who), Instant::now());
     let settings = node.settings.borrow().of_sources();
     let listed =
         Box::pin(
@@ -93,10 +110,17 @@ pub(super) async fn list(
         }
         Err(_) => {}
     }
-    if let (Ok(page), Some(observer)) = (&listed, node.observer.get())
+    let (observer, may_pack) = (node.observer.get(), is_in_store(&request.url));
+    if let Ok(page) = &listed
+        && (may_pack || observer.is_some())
         && let Some(request) = node.sources.directed(settings, uid, request).await
     {
-        observer.listed(Some(uid), request, cursor, page).await;
+        if may_pack && request.source == SourcePolicy::Auto && !page.is_unconfirmed() {
+            node.packs.listed.add(uid, &request, page, asked);
+        }
+        if let Some(observer) = observer {
+            observer.listed(Some(uid), request, cursor, page).await;
+        }
     }
     Ok(listed)
 }

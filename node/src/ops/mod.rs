@@ -35,7 +35,7 @@ pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::everywhere::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 #[doc(hidden)]
-pub use self::folders::{Inspect, Recall};
+pub use self::folders::{Inspect, Recall, TakesPacks};
 pub use self::layers::ShowLayers;
 pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
@@ -44,8 +44,8 @@ pub use self::local::ShowParentBytes;
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 #[doc(hidden)]
 pub use self::notes::Sought;
-use self::notes::{FindFiles, FindNotes, KeepNotes, SentNote};
-pub(crate) use self::notes::{Silent, Topic};
+pub(crate) use self::notes::{FindFiles, Silent, Topic};
+use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 #[doc(hidden)]
 pub use self::outputs::OfferOutput;
@@ -57,6 +57,7 @@ use self::row::Row;
 pub(crate) use self::table::Table;
 use crate::Warning;
 use crate::checkup::Checkup;
+use crate::packs::{self, ReadFiles, SentFile, UnpackFile};
 use crate::traces::{self, TraceUploads};
 use crate::web::pages;
 #[doc(hidden)]
@@ -88,6 +89,7 @@ crate::operations! {
         "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
         "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
         "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;
+        "takes-packs":       TakesPacks       => (),                                  Use,    folders::takes_packs;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
         "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    reasons::upstream_hub;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
@@ -96,6 +98,8 @@ crate::operations! {
         "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
         "keep-notes":        KeepNotes        => (),                                  Member, notes::keep_here;
         "find-files":        FindFiles        => Vec<usize>,                          Member, notes::files_here;
+        "read-files":        ReadFiles        => Vec<SentFile>,                       Member, packs::read_here;
+        "unpack-file":       UnpackFile       => bool,                                Member, packs::unpack_here;
         "find-ranges":       FindRanges       => Vec<Range<u64>>,                     Member, ranges::find_here;
         "trace-uploads":     TraceUploads     => (),                                  Member, traces::answer;
     }
@@ -178,6 +182,7 @@ mod tests {
                     "recall",
                     "inspect",
                     "offer-output",
+                    "takes-packs",
                     "reason",
                     "upstream-hub",
                     "layers"
@@ -193,6 +198,8 @@ mod tests {
                 "find-notes",
                 "keep-notes",
                 "find-files",
+                "read-files",
+                "unpack-file",
                 "find-ranges",
                 "trace-uploads"
             ]

@@ -68,7 +68,7 @@ pub type Sought = (TaskId, Option<VersionId>);
 
 /// Asks a member for the positions of the files that are whole in its cache.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FindFiles(Vec<Sought>);
+pub(crate) struct FindFiles(pub(crate) Vec<Sought>);
 
 /// Asks a member for the notes with these ids.
 #[derive(Debug, Serialize, Deserialize)]
@@ -137,10 +137,12 @@ fn is_here(node: &Operations, (task, version): Sought) -> bool {
     let Some(store) = node.store.upgrade() else {
         return false;
     };
-    match version {
+    let is_alone = match version {
         Some(version) => store.find_version(task, version).is_some(),
         None => store.has_all(task),
-    }
+    };
+    let in_pack = || store.find_in_pack(task).map(|it| it.row().version());
+    is_alone || in_pack().is_some_and(|found| version.is_none_or(|it| it == found))
 }
 
 /// The notes of one topic, and the members in its order.
@@ -182,6 +184,11 @@ impl<'a> Topic<'a> {
         }
     }
 
+    /// The members that a search may ask.
+    pub(crate) fn members(&self) -> &[Member] {
+        &self.members
+    }
+
     pub(crate) fn name(&self, name: &str) -> Name {
         blake3::keyed_hash(&self.hash, name.as_bytes()).into()
     }
@@ -205,7 +212,11 @@ impl<'a> Topic<'a> {
     }
 
     /// Asks a member, and gives it little time if it has lately been silent.
-    async fn ask<O: Operation>(&self, member: &Member, call: &Call) -> Result<O::Reply, OpError> {
+    pub(crate) async fn ask<O: Operation>(
+        &self,
+        member: &Member,
+        call: &Call,
+    ) -> Result<O::Reply, OpError> {
         let transport = self.transport.as_ref().ok_or_else(OpError::stopping)?;
         let was_silent = self.node.silent.has(member.peer);
         let deadline = Instant::now() + if was_silent { SILENT_TIMEOUT } else { TIMEOUT };

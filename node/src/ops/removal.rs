@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::dispatch::Operations;
 use super::operation::OpError;
 use crate::driver::Command;
+use crate::packs;
 
 /// Removes a task from this node, if the principal may see it.
 #[derive(Serialize, Deserialize)]
@@ -52,6 +53,16 @@ pub(super) async fn remove_task(
 ) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
     node.normalize(&mut what).await;
     node.host_local.localise_name(&mut what).await;
+    let task = match &what {
+        TaskName::Id(task) => *task,
+        TaskName::Url { .. } => {
+            let name = what.clone();
+            node.ask_driver(|reply| Command::Name(name, reply)).await?
+        }
+    };
+    if !packs::single_out_task(node, who, task).await? {
+        return Ok(Err(RemoveError::InUse));
+    }
     let request = RemoveRequest { what, cluster };
     node.ask_driver(|reply| Command::Remove(who, request, reply))
         .await

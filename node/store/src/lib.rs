@@ -34,6 +34,8 @@ mod lock;
 mod newer;
 pub mod notes;
 pub mod outside;
+#[doc(hidden)]
+pub mod packs;
 mod portion;
 mod progress;
 mod put;
@@ -113,6 +115,7 @@ struct Threads {
     inner: Arc<Inner>,
     writers: Mutex<Vec<JoinHandle<()>>>,
     committer: Mutex<Option<JoinHandle<()>>>,
+    packs: packs::Packs,
     /// Released last, after all writes have ended.
     _lock: FolderLock,
 }
@@ -169,6 +172,7 @@ impl Store {
             inner,
             writers: Mutex::new(writers),
             committer: Mutex::new(Some(committer)),
+            packs: packs::Packs::default(),
             _lock: lock,
         };
         let opened = Opened {

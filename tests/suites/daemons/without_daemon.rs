@@ -64,6 +64,7 @@ const ROWS: &[(&str, Proof)] = &[
         Configured("7M"),
     ),
     ("cache-ttl", Configured("7h")),
+    ("same-readers", Configured("s3://data/set/?endpoint=m")),
     ("source-concurrency", Configured("7")),
     // Its listeners and their clients.
     (

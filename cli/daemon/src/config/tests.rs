@@ -148,6 +148,7 @@ fn released_keys_are_read_and_written() {
         log-format = 'json'
         log-level = 'debug'
         shared-mount = ['/mnt/nas']
+        same-readers = ['s3://data/set/?endpoint=m']
         [source.models]
         url = 's3://models'
         users = ['root']

@@ -28,6 +28,7 @@ use super::get::GetOptions;
 use super::log::LogFormat;
 use super::rate::{Rate, text_or_number};
 use super::rows::{Scope, is_unset, settings};
+use super::values::StoreFolder;
 use super::values::{Advertised, Endpoint, Span, StatusAddr};
 use crate::config::absolute;
 use crate::log::DEFAULT_LEVEL;
@@ -47,6 +48,10 @@ settings! {
     /// A mount that is the same on every host, such as a NAS; its `file://` URLs are shared
     #[arg(long, value_name = "DIR", env = "DFNODE_SHARED_MOUNT", value_delimiter = ',')]
     shared_mount: Vec<PathBuf>, LiveOnHost;
+
+    /// A store's folder whose objects all have the same readers, such as `s3://BUCKET/PREFIX/?endpoint=URL`; the store then authorizes a caller once for many small files
+    #[arg(long, value_name = "URL", env = "DFNODE_SAME_READERS", value_delimiter = ',')]
+    same_readers: Vec<StoreFolder>, LiveOnHost;
 
     /// Do not discover members on the local network with mDNS
     #[arg(long, env = "DFNODE_NO_MDNS", bool_flag())]
@@ -334,6 +339,7 @@ impl NodeArgs {
         settings.set_share_space(self.share_space.unwrap_or(DEFAULT_SHARE_SPACE));
         settings.set_outage_pulls(self.outage_pulls.unwrap_or_default());
         settings.set_source_keys(self.source.clone());
+        settings.set_same_readers(self.same_readers.iter().map(|it| it.0.clone()).collect());
         settings.set_shared_mounts(
             self.shared_mount
                 .iter()

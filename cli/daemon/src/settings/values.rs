@@ -6,7 +6,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use dfnode_node::discovery::{JoinTarget, ParseTargetError};
+use dfnode_node::source::{is_in_store, normalize};
 use serde::{Deserialize, Serialize};
+use url::Url;
 
 /// Lets serde read and write a type as its text.
 macro_rules! as_text {
@@ -90,6 +92,37 @@ impl FromStr for Endpoint {
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
+    }
+}
+
+/// A folder of a store, with its endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct StoreFolder(pub(super) Url);
+as_text!(StoreFolder);
+
+impl FromStr for StoreFolder {
+    type Err = ValueError;
+
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        // Without either, the URL would silently mean the vendor's first region.
+        let names_server = |url: &Url| {
+            url.query_pairs()
+                .any(|(name, _)| name == "endpoint" || name == "region")
+        };
+        let url = text.parse().ok();
+        match url.filter(|url| is_in_store(url) && url.path().ends_with('/') && names_server(url)) {
+            Some(url) => normalize(&url).map(Self).map_err(ValueError),
+            None => wrong(
+                "write a store's folder with a final `/` and its server, such as s3://BUCKET/PREFIX/?endpoint=URL or s3://BUCKET/?region=REGION",
+            ),
+        }
+    }
+}
+
+impl fmt::Display for StoreFolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 
@@ -239,6 +272,20 @@ mod tests {
             "peer-a:x",
         ] {
             assert!(unsound.parse::<Endpoint>().is_err(), "{unsound}");
+        }
+    }
+
+    #[test]
+    fn a_stores_folder_names_its_server() {
+        let folder: StoreFolder = "s3://b/set/?endpoint=http://m:9000".parse().unwrap();
+        assert_eq!(folder.to_string().parse(), Ok(folder));
+        for unsound in [
+            "s3://b/set/",
+            "s3://b/set?endpoint=m",
+            "https://m/b/?endpoint=m",
+            "s3://b/?region=a&x=1",
+        ] {
+            assert!(unsound.parse::<StoreFolder>().is_err(), "{unsound}");
         }
     }
 

@@ -95,13 +95,15 @@ impl Access {
             known.revoke(applicant.credential);
         }
         // Public content is no secret, so it is served while the source is down.
+        // One file's failure ends the check of a pack, and the source may have refused another.
         let is_known = meta.public && !is_denial(&failure)
-            || known.is_granted(
-                now,
-                meta.version,
-                applicant.credential,
-                AUTHORIZATION_TTL_SOURCE_DOWN,
-            );
+            || applicant.request.pack().is_none()
+                && known.is_granted(
+                    now,
+                    meta.version,
+                    applicant.credential,
+                    AUTHORIZATION_TTL_SOURCE_DOWN,
+                );
         debug!(task = %caller.task.short(), %failure, is_known, "the source did not confirm a caller");
         if is_known {
             self.decide(caller, Decision::Granted(meta.version));

@@ -53,6 +53,28 @@ impl Authorizations {
         self.granted.push((version, credential, now));
     }
 
+    /// The credentials to which the source gave `version`, and when.
+    pub(super) fn grants_of(&self, version: VersionId) -> Vec<(Credential, Now)> {
+        let own = self.granted.iter().filter(|one| one.0 == version);
+        own.map(|one| (one.1, one.2)).collect()
+    }
+
+    /// Takes over the `grants` and `users` of a pack for its file. Nothing changes if the file has grants of its own.
+    pub(super) fn inherit(
+        &mut self,
+        version: VersionId,
+        grants: Vec<(Credential, Now)>,
+        users: Vec<u32>,
+    ) {
+        if self.granted.is_empty() {
+            let grants = grants.into_iter();
+            self.granted = grants.map(|(who, at)| (version, who, at)).collect();
+        }
+        for uid in users {
+            self.add_user(uid);
+        }
+    }
+
     /// Drops the grants that `meta` makes needless. Returns whether anything is left to remember.
     pub(super) fn trim(&mut self, meta: Option<&Meta>) -> bool {
         let public = meta.filter(|meta| meta.public).map(|meta| meta.version);

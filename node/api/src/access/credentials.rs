@@ -109,6 +109,13 @@ impl Fetch {
         Credential::of(self, &NOTHING).is_secret()
     }
 
+    /// Whether the request has headers that a source may vary on.
+    #[doc(hidden)]
+    pub fn has_choices(&self) -> bool {
+        let mut names = self.headers.iter().map(|(name, _)| name);
+        names.any(|name| HeaderRole::may_choose(name))
+    }
+
     /// Whether another cluster may be told this request's URL, and would mean the same content by it.
     ///
     /// The mark of a host-local URL is in the tag or the authority, so such a request never crosses.

@@ -237,6 +237,23 @@ impl Access {
         }
     }
 
+    /// Lets those who were authorized for a version of a pack have its `file` too, until the same time.
+    pub fn inherit(&mut self, pack: (TaskId, VersionId), file: (TaskId, VersionId)) {
+        let Some(known) = self.tasks.get(&pack.0) else {
+            return;
+        };
+        let grants = known.grants_of(pack.1);
+        let users = known
+            .users()
+            .into_iter()
+            .flatten()
+            .copied()
+            .collect::<Vec<_>>();
+        let known = self.tasks.entry(file.0).or_default();
+        known.inherit(file.1, grants, users);
+        self.trim(file.0, None);
+    }
+
     /// Withdraws all grants, because the task's version is obsolete.
     pub fn restart(&mut self, task: TaskId) {
         if let Some(known) = self.tasks.get_mut(&task) {

@@ -10,6 +10,7 @@ use dfnode_base::limits::Limiter;
 use dfnode_credentials::KeyAccess;
 use dfnode_http::Allowlist;
 use dfnode_source::hubs::{Expected, File, Place};
+use dfnode_source::pack::{self, Pack, PackedFile};
 use dfnode_source::supply::Supply;
 use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
 use dfnode_tracker::{Extent, TaskId, VersionId};
@@ -61,6 +62,18 @@ pub struct Fetch {
     after_task: Option<TaskId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<Box<VersionId>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    packing: Option<Box<Packing>>,
+}
+
+/// The files of a folder that a caller wants as a pack.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Packing {
+    files: Vec<PackedFile>,
+    /// Takes their place once the node has checked them.
+    #[serde(skip)]
+    pack: Option<Arc<Pack>>,
 }
 
 /// Whether the caller can be asked for the draft of its output.
@@ -353,6 +366,50 @@ impl Fetch {
         self.supplied.as_ref()?.unshared.as_deref()
     }
 
+    /// Asks for these `files` of the folder at the URL, as one pack.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_files(mut self, files: Vec<PackedFile>) -> Self {
+        self.packing = Some(Box::new(Packing { files, pack: None }));
+        self
+    }
+
+    /// The request as the log and the journal name it, if it is for a pack.
+    #[doc(hidden)]
+    pub fn named_as_pack(&self) -> Option<Box<Self>> {
+        let url = pack::url_of(&self.url, &self.packing.as_ref()?.files, "");
+        let mut named = Box::new(self.clone());
+        named.request.url = url;
+        Some(named)
+    }
+
+    /// Takes the files that the caller wants as a pack, if it does.
+    #[doc(hidden)]
+    pub fn take_files(&mut self) -> Option<Vec<PackedFile>> {
+        self.packing.take().map(|it| it.files)
+    }
+
+    /// Makes this the request for a `pack` that the node has checked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_pack(mut self, pack: Pack) -> Self {
+        self.packing.get_or_insert_default().pack = Some(Arc::new(pack));
+        self
+    }
+
+    /// The pack, if the request is for one.
+    #[doc(hidden)]
+    pub fn pack(&self) -> Option<&Arc<Pack>> {
+        self.packing.as_ref()?.pack.as_ref()
+    }
+
+    /// Drops all that identifies the caller, and keeps the roots for its server.
+    #[doc(hidden)]
+    pub fn drop_login(&mut self) {
+        self.request.headers.clear();
+        self.auth = None;
+    }
+
     /// Builds a request to the source on behalf of this caller.
     #[doc(hidden)]
     pub fn for_source(&self, extent: Extent, limits: Vec<Limiter>) -> ReadRequest {
@@ -375,6 +432,7 @@ impl Fetch {
             .with_expected(self.expected.clone())
             .with_login(self.is_background() && self.content.is_some())
             .with_supply(self.supplied.as_ref().and_then(|it| it.supply.clone()))
+            .with_pack(self.pack().cloned())
     }
 
     /// Makes this the request for `file`, which the hub has just described to this caller.
@@ -443,6 +501,7 @@ impl Fetch {
             after: None,
             after_task: None,
             version: None,
+            packing: None,
         } = self
         else {
             return None;
@@ -479,6 +538,7 @@ impl From<GetRequest> for Fetch {
             after: None,
             after_task: None,
             version: None,
+            packing: None,
         }
     }
 }

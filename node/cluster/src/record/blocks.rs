@@ -137,6 +137,12 @@ fn servers_of(rule: &str) -> Vec<String> {
 
 async fn find(record: &RecordStore, servers: BTreeSet<String>) -> BTreeMap<Arc<str>, Covered> {
     let (node, store) = (record.cx.node.clone(), record.cx.node.hooks().store());
+    let own = node.clone();
+    let is_blocked = Arc::new(move |url: &Url| own.hooks().policy().check_url(url).is_err());
+    let packs = node
+        .hooks()
+        .single_out((Principal::Program, u64::MAX), is_blocked)
+        .await;
     let listed = spawn_blocking(move || store.map(|store| store.list())).await;
     let mut stored = listed.ok().flatten().unwrap_or_default();
     for server in &servers {
@@ -146,7 +152,20 @@ async fn find(record: &RecordStore, servers: BTreeSet<String>) -> BTreeMap<Arc<s
     }
     let groups = Catalogue::of(&node).groups(true).await;
     let jobs = record.jobs();
-    let find = move || sweep::find(node.hooks().policy(), &stored, &groups, &jobs);
+    let find = move || {
+        let policy = node.hooks().policy();
+        let mut covered = sweep::find(policy, &stored, &groups, &jobs);
+        for left in packs.unwrap_or_default() {
+            if let Err(block) = policy.check_url(&left.file) {
+                covered
+                    .entry(block.rule)
+                    .or_default()
+                    .tasks
+                    .insert(left.pack);
+            }
+        }
+        covered
+    };
     spawn_blocking(find).await.unwrap_or_default()
 }
 
@@ -200,11 +219,12 @@ async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
     for task in std::mem::take(&mut covered.tasks) {
         let stored = node.hooks().store().and_then(|store| store.summary(task));
         let is_only_reserved = stored.is_some_and(|it| it.blocks == 0 && !it.complete);
+        let files = node.hooks().store().map_or(1, |it| it.file_count(task));
         let freed = node.hooks().remove(Principal::Program, task).await;
         // A file may have gone with its successor or its share.
         if matches!(freed, Ok(_) | Err(RemoveError::NotFound)) {
             if !is_only_reserved {
-                removed.files += 1;
+                removed.files += files;
                 removed.freed_bytes += freed.unwrap_or(0);
             }
         } else {

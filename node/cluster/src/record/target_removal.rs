@@ -1,9 +1,10 @@
 //! Removes a target from this host, except the files that something else needs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use dfnode_api::names::{Audience, Confidential};
-use dfnode_api::policy::block_rule;
+use dfnode_api::policy::{Policy, block_rule, plain};
 use dfnode_content::Target;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_content::image::ImageName;
@@ -60,6 +61,18 @@ impl TargetRemoval {
         who: Principal,
         until_ms: u64,
     ) -> Result<(Removed, BTreeSet<String>), OpError> {
+        let rule = self.rule(node);
+        // The cache's URLs have no endpoint either.
+        let is_meant = move |url: &Url| {
+            plain(url)
+                .parse()
+                .is_ok_and(|url| rule.check_url(&url).is_err())
+        };
+        let packs = node
+            .hooks()
+            .single_out((who, until_ms), Arc::new(is_meant))
+            .await?;
+        let packs: BTreeSet<_> = packs.into_iter().map(|it| it.pack).collect();
         let (catalogue, all) = (Catalogue::of(node), node.tasks().await);
         if let Some(place) = default_branch(&self.target)
             && let Some(commit) = catalogue.versions_of(&self.target).await.first()
@@ -67,7 +80,7 @@ impl TargetRemoval {
         {
             self.target = Target::of_url(&url, false);
         }
-        let own = self.find(node, &all).await;
+        let own = self.find(node, &all, packs).await;
         let tasks: BTreeSet<_> = own.iter().map(|it| it.task).collect();
         let all_stay = own.iter().all(|task| {
             node.hooks().was_asked_for(task.task, until_ms)
@@ -98,6 +111,10 @@ impl TargetRemoval {
                 removed.in_use += 1;
                 continue;
             }
+            let files = node
+                .hooks()
+                .store()
+                .map_or(1, |it| it.file_count(task.task));
             match node.hooks().remove(who, task.task).await {
                 // The task had only reserved room. If it had a previous version, more than its length would have been
                 // freed.
@@ -105,7 +122,7 @@ impl TargetRemoval {
                     placeholders += 1;
                 }
                 Ok(bytes) => {
-                    removed.files += 1;
+                    removed.files += files;
                     removed.freed_bytes += bytes;
                 }
                 Err(RemoveError::InUse) => removed.in_use += 1,
@@ -125,8 +142,8 @@ impl TargetRemoval {
         Ok((removed, names))
     }
 
-    async fn find<'a>(&self, node: &Handle, all: &'a [TaskView]) -> Vec<&'a TaskView> {
-        let listed = Catalogue::of(node).tasks_of(&self.target).await;
+    /// A policy that blocks exactly the target's URLs.
+    fn rule(&self, node: &Handle) -> Policy {
         // The proxy may have cached a store's object under its web URL.
         let url = match &self.target {
             Target::Image(image) => image.url(),
@@ -137,9 +154,20 @@ impl TargetRemoval {
         // The cache's URLs name no revision.
         let url = url.filter(|url| !url.query_pairs().any(|(name, _)| name == "revision"));
         let rule = url.and_then(|url| block_rule(url.as_str()).ok());
-        let named = rule
-            .map(|rule| node.hooks().policy().with_only(&rule))
-            .unwrap_or_default();
+        rule.map(|rule| node.hooks().policy().with_only(&rule))
+            .unwrap_or_default()
+    }
+
+    /// The target's tasks among `all`. It has files in these `packs`.
+    async fn find<'a>(
+        &self,
+        node: &Handle,
+        all: &'a [TaskView],
+        packs: BTreeSet<TaskId>,
+    ) -> Vec<&'a TaskView> {
+        let mut listed = Catalogue::of(node).tasks_of(&self.target).await;
+        listed.extend(packs);
+        let named = self.rule(node);
         let is_named = |task: &TaskView, url: Url| {
             // Any member can write a share, and list any task in it.
             is_share(&url) && self.of_share.contains(&task.task) || named.check_url(&url).is_err()

@@ -7,6 +7,7 @@ use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
+use dfnode_node::store::Store;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
@@ -25,7 +26,13 @@ pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
         let readers = own.jobs.readers.keys();
         let store = own.cx.node.hooks().store();
         let files = spawn_blocking(move || {
-            let pinned = store.map(|it| pinned_ids(&it, &jobs)).unwrap_or_default();
+            let Some(store) = store else {
+                return Vec::new();
+            };
+            let (pinned, tasks) = (
+                pinned_ids(&store, &jobs),
+                with_files_of_packs(&store, tasks),
+            );
             list(&tasks, groups, &shares, pinned, &readers)
         })
         .await
@@ -34,6 +41,38 @@ pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
         (files, length)
     };
     view.files.get(&view.cx, make).await
+}
+
+/// Replaces each pack with the files that it stands for.
+fn with_files_of_packs(store: &Store, tasks: Vec<TaskView>) -> Vec<TaskView> {
+    let (packs, mut tasks): (Vec<_>, Vec<_>) =
+        tasks.into_iter().partition(|it| store.is_pack(it.task));
+    for pack in packs {
+        let Some(table) = store.pack_table(pack.task) else {
+            continue;
+        };
+        let bucket = pack
+            .url
+            .splitn(4, '/')
+            .take(3)
+            .collect::<Vec<_>>()
+            .join("/");
+        for row in &table.rows {
+            let stands_for_it = store
+                .find_in_pack(row.task)
+                .is_some_and(|it| it.pack == pack.task);
+            tasks.extend(
+                (stands_for_it && !store.has_all(row.task)).then(|| TaskView {
+                    task: row.task,
+                    url: format!("{bucket}{}", row.path),
+                    length: Some(row.length),
+                    done: row.length,
+                    ..pack.clone()
+                }),
+            );
+        }
+    }
+    tasks
 }
 
 fn list(

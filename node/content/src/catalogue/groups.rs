@@ -411,7 +411,7 @@ fn group(
     // Different models can have large files in common, so a cached file may belong to another model.
     let is_own = |task| {
         let url = store.summary(task).and_then(|it| it.about.url);
-        url.is_some_and(|url| below(&group.family, &url).is_some())
+        url.is_some_and(|url| below(&group.family, &url).is_some()) || store.may_be_in_pack(task)
     };
     let was_fetched = was_fetched(entries);
     let is_cached = group
@@ -471,7 +471,7 @@ fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> Member {
         item.tasks
             .iter()
             .copied()
-            .filter(|task| store.has_any(*task)),
+            .filter(|task| store.has_any(*task) || store.find_in_pack(*task).is_some()),
     );
     Member {
         name,

@@ -158,8 +158,12 @@ impl Catalogue {
                 let cached = tasks
                     .find_map(|task| store.summary(*task))
                     .map(|it| it.meta.version);
+                let in_pack = item.tasks.first().and_then(|it| store.find_in_pack(*it));
+                let mut cached = cached
+                    .into_iter()
+                    .chain(in_pack.map(|it| it.row().version()));
                 item.outdated =
-                    cached.filter(|it| listed.version().is_some_and(|listed| listed != *it));
+                    cached.find(|it| listed.version().is_some_and(|listed| listed != *it));
                 item
             };
             let items: Vec<_> = page.entries.iter().map(item).collect();

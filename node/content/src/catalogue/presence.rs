@@ -154,6 +154,12 @@ async fn has_file(node: &Handle, who: Principal, url: &Url) -> bool {
         if stored.is_some_and(|it| it.is_whole()) && hooks.may_see(who, vec![task]).await {
             return true;
         }
+        let in_pack = hooks.store().and_then(|store| store.find_in_pack(task));
+        if let Some(found) = in_pack
+            && hooks.may_see(who, vec![found.pack]).await
+        {
+            return true;
+        }
     }
     let blobs = visible(node, who, tasks_at(url).map(Vec::from).unwrap_or_default()).await;
     blobs

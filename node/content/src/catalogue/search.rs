@@ -233,7 +233,7 @@ impl Search<'_> {
     }
 }
 
-/// The task that has all of `item`, in a version that is not known to be outdated.
+/// The task or pack that has all of `item`, in a version that is not known to be outdated.
 pub(super) fn holder(store: &Store, entry: &Entry, item: &Item) -> Option<TaskId> {
     let is_current = |task, outdated| {
         let stored = store.summary(task);
@@ -244,5 +244,10 @@ pub(super) fn holder(store: &Store, entry: &Entry, item: &Item) -> Option<TaskId
         })
     };
     let mut tasks = item.tasks.iter().copied();
-    tasks.find(|task| store.has_all(*task) && item.outdated.is_none_or(|it| is_current(*task, it)))
+    let alone = tasks
+        .find(|task| store.has_all(*task) && item.outdated.is_none_or(|it| is_current(*task, it)));
+    alone.or_else(|| {
+        let found = store.find_in_pack(*item.tasks.first()?)?;
+        (Some(found.row().version()) != item.outdated).then_some(found.pack)
+    })
 }

@@ -140,7 +140,7 @@ impl Callers {
     /// Fails the callers whose requests the policy blocks.
     pub(in crate::driver) fn end_blocked(&self, machines: &mut Machines) {
         for (caller, waiting) in &self.waiting {
-            if let Err(blocked) = self.context.policy.check_request(&waiting.request) {
+            if let Err(blocked) = self.context.policy.check_fetch(&waiting.request) {
                 let why = Dismissal::Failed(blocked.into());
                 machines.access.dismiss(*caller, why);
             }

@@ -52,7 +52,7 @@ impl Callers {
             job.sender.fail(GetError::Usage { what });
             return;
         }
-        if let Err(blocked) = self.context.policy.check_request(&job.request) {
+        if let Err(blocked) = self.context.policy.check_fetch(&job.request) {
             return job.sender.fail(blocked.into());
         }
         self.context.stats.downloads.add(1);

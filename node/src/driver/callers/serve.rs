@@ -40,6 +40,8 @@ struct Serving {
     returns: Returns,
     /// How many wrong copies of a hub's file it has met.
     wrong_copies: u32,
+    /// Whether the members have been asked to unpack its file.
+    has_searched_packs: bool,
 }
 
 pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
@@ -49,6 +51,7 @@ pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
         has_waited: false,
         returns: Returns::default(),
         wrong_copies: 0,
+        has_searched_packs: false,
     };
     let mut next = Some(first);
     while let Some(stage) = next {
@@ -147,12 +150,21 @@ impl Serving {
     }
 
     async fn leave_for_earlier(
-        &self,
+        &mut self,
         caller: CallerId,
         why: Unavailable,
         has_started: bool,
     ) -> Option<Stage> {
         self.context.report(Report::Left(caller)).await;
+        if !std::mem::replace(&mut self.has_searched_packs, true)
+            && let Some(unpacker) = self.context.news.unpacker.get()
+            && unpacker.ask_members(Arc::clone(&self.job.request)).await
+        {
+            if has_started {
+                self.job.sender.send(GetEvent::Restarted).ok()?;
+            }
+            return Some(Stage::Route(None));
+        }
         let wanted = WantedVersion {
             task: caller.task,
             only: self.job.request.version(),

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dfnode_api::access::{CallerId, Decision, Destination, Unavailable};
@@ -422,6 +423,15 @@ impl Session {
 
     /// Adds what the task knows to `summary`, and ends the download with it.
     pub(super) fn succeed(&self, state: &TaskState, mut summary: GetSummary) -> Result<(), Gone> {
+        if let Some(pack) = self.request.pack() {
+            for (reused, count) in [
+                (&pack.reused.from_cache, &mut summary.from_cache),
+                (&pack.reused.from_peers, &mut summary.from_peers),
+            ] {
+                let bytes = reused.load(Ordering::Relaxed).min(summary.from_source);
+                (*count, summary.from_source) = (*count + bytes, summary.from_source - bytes);
+            }
+        }
         self.context.stats.from_cache.add(summary.from_cache);
         let is_confirmed = self
             .admission

@@ -16,7 +16,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dfnode_api::access::{Access, CallerId, Separation};
+use dfnode_api::access::{Access, CallerId, Separation, is_denial};
 use dfnode_api::get::Fetch;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
@@ -402,7 +402,10 @@ impl Reads {
             run.start = run.start.max(cut.block.0.saturating_add(1)).min(run.end);
         }
         let (flow, length) = (Flow::Source(key.lease), cut.bytes.len() as u64);
-        self.context.stats.from_source.add(length);
+        let applicant = machines.access.applicant(running.caller);
+        let pack = applicant.and_then(|it| it.request.pack());
+        let reused = pack.map_or(0, |it| it.reused.discount(length));
+        self.context.stats.from_source.add(length - reused);
         let from_parent = running.from_parent.load(Ordering::Relaxed).min(length);
         running
             .from_parent
@@ -469,6 +472,12 @@ impl Reads {
         {
             self.start(now, machines, tasks, task, Lease { id: lease, extent });
             return None;
+        }
+        if is_denial(&failure)
+            && access.may_publish(caller)
+            && let Some(unpacker) = self.context.news.unpacker.get()
+        {
+            self.context.spawn(unpacker.withdraw(task));
         }
         access.handle_read_failure(caller, &failure);
         if matches!(&extent, Extent::Validate { meta } if meta.single)

@@ -12,6 +12,7 @@ mod removal;
 mod state;
 mod streaming;
 mod superseded;
+mod unpacked;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -2,6 +2,7 @@
 
 use dfnode_api::names::TaskUrl;
 use dfnode_gossip::Now;
+use dfnode_source::pack::is_pack;
 use dfnode_store::StoredTask;
 use dfnode_store::outside::{HashedFile, OfferError};
 use dfnode_tracker::{TaskId, VersionId};
@@ -142,6 +143,14 @@ impl Tasks {
             complete,
             used_at_ms,
         } = stored;
+        // Without its table, no ban and no removal would find the files of a pack.
+        if about.url.as_deref().is_some_and(is_pack)
+            && !self.context.store.is_pack(task)
+            && !self.context.store.is_held(task)
+        {
+            self.context.store.remove(task);
+            return;
+        }
         // The node may have stopped between storing a block and signing it. It could neither verify nor offer that
         // block, and the coordinator would lease it to nobody while this node claims to hold it.
         let mut unsigned = have.clone();

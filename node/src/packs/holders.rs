@@ -1,0 +1,204 @@
+//! Finds the host whose pack has a file that a caller wants alone, and has it unpack the file.
+//!
+//! No coordinator knows of a packed file. A host that asks for packs therefore leaves a *hint*: a note of the bucket,
+//! which names the host and a hash of the folder. Only a download that would fail otherwise asks further members.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use dfnode_api::access::task_of;
+use dfnode_api::get::{Fetch, SourcePolicy};
+use dfnode_api::principal::Principal;
+use dfnode_gossip::PeerId;
+use dfnode_source::pack::is_in_store;
+use dfnode_store::TaskSummary;
+use dfnode_store::notes::{Note, Reach};
+use dfnode_tracker::TaskId;
+use futures::FutureExt as _;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout, timeout_at};
+use url::Url;
+
+use super::Hints;
+use super::unpack::unpack;
+use crate::driver::Command;
+use crate::ops::{Call, OpError, Operations, Topic};
+
+/// The name of a bucket's note. Its text has a line for each hint, the newest first.
+const NOTE: &str = "packs";
+/// The limit on the hints of a bucket. They fit into one note.
+const MAX_HINTS: usize = 12;
+/// How long downloads wait for the hints, and then for the hinted host, while all is calm.
+const HINT_TIMEOUT: Duration = Duration::from_millis(250);
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(1);
+/// After this many requests in a row that brought nothing, the hints are ignored until they are read again.
+const MAX_MISSES: u32 = 16;
+
+/// Has a member unpack a file. It replies whether it has the file as a task, and has had it in a pack.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UnpackFile(TaskId);
+
+pub(crate) async fn unpack_here(
+    node: Arc<Operations>,
+    _: Principal,
+    UnpackFile(task): UnpackFile,
+) -> Result<bool, OpError> {
+    if node.packs.upload.is_none() {
+        return Ok(false);
+    }
+    unpack(&node, task).await;
+    let store = node.store.upgrade();
+    Ok(store.is_some_and(|it| it.may_be_in_pack(task) && it.has_all(task)))
+}
+
+impl Hints {
+    async fn read(topic: &Topic<'_>) -> Self {
+        let found = topic.find(&[NOTE.to_owned()], Reach::Keepers).await.pop();
+        let text = found.and_then(|it| it.youngest).map(|it| it.text);
+        let hint = |line: &str| {
+            let (folder, peer) = line.split_once(' ')?;
+            Some((folder.to_owned(), peer.parse().ok()?))
+        };
+        let lines = text.iter().flat_map(|text| text.lines());
+        Self {
+            folders: lines.filter_map(hint).take(MAX_HINTS).collect(),
+            misses: AtomicU32::new(0),
+        }
+    }
+
+    /// The hosts with packs of a folder around `url`.
+    fn hosts(&self, url: &Url) -> Vec<PeerId> {
+        if self.folders.is_empty() || self.misses.load(Ordering::Relaxed) >= MAX_MISSES {
+            return Vec::new();
+        }
+        let path = url.path();
+        let around = path.match_indices('/').map(|(at, _)| hash(&path[..=at]));
+        let around: Vec<_> = around.collect();
+        let fitting = self.folders.iter().filter(|it| around.contains(&it.0));
+        fitting.map(|it| it.1).collect()
+    }
+}
+
+fn hash(folder: &str) -> String {
+    let hash = blake3::derive_key("dfnode 1 folder with packs", folder.as_bytes());
+    hex::encode(&hash[..8])
+}
+
+/// The topic of the bucket that `url` is in.
+pub(super) fn bucket_of(url: &Url) -> Url {
+    let mut bucket = url.clone();
+    bucket.set_path("/");
+    bucket
+}
+
+/// Tells the keepers that this host has packs of `folder`.
+pub(super) fn leave_hint(node: &Arc<Operations>, folder: &Url) {
+    if node.packs.upload.is_none() || node.packs.hinted.has(&folder.to_string()) {
+        return;
+    }
+    node.packs.hinted.insert(folder.to_string(), ());
+    let (node, folder) = (Arc::clone(node), folder.clone());
+    let leaving = async move {
+        let me = node.ask_driver(Command::ClusterView).await.ok()?.me.peer;
+        let topic = Topic::of(&node, &bucket_of(&folder)).await;
+        let (own, mut folders) = ((hash(folder.path()), me), Hints::read(&topic).await.folders);
+        // One other host of the same folder stays, in case this one leaves or does not get the packs.
+        let mut others = 0;
+        folders.retain(|it| {
+            others += usize::from(it.0 == own.0 && it.1 != me);
+            it.0 != own.0 || it.1 != me && others == 1
+        });
+        let all = [own].into_iter().chain(folders).take(MAX_HINTS);
+        let lines: Vec<_> = all
+            .map(|(folder, peer)| format!("{folder} {peer}"))
+            .collect();
+        let mut hints = Note::new(lines.join("\n"));
+        hints.travels = true;
+        topic.write(vec![(NOTE.to_owned(), hints)]).await;
+        Some(())
+    };
+    tokio::spawn(leaving.boxed());
+}
+
+/// The hints of a bucket, unless they take too long.
+async fn hints_of(node: &Arc<Operations>, bucket: Url) -> Option<Arc<Hints>> {
+    let name = bucket.to_string();
+    let (began, search) = node.packs.hints.get(&name).unwrap_or_else(|| {
+        let own = Arc::clone(node);
+        // The search goes on without its callers, and so finds out which keepers are silent.
+        let search = async move { Hints::read(&Topic::of(&own, &bucket).await).await };
+        let search = tokio::spawn(search.boxed()).map(|it| Arc::new(it.unwrap_or_default()));
+        let shared = (Instant::now(), search.boxed().shared());
+        node.packs.hints.insert(name, shared.clone());
+        shared
+    });
+    let deadline = began + HINT_TIMEOUT * node.news.heartbeat.stretch();
+    timeout_at(deadline, search).await.ok()
+}
+
+/// Has the store's file of a prepared `request` unpacked, here or on a hinted host, before its download begins.
+#[dfnode_base::compiled_once]
+pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
+    if request.source == SourcePolicy::Only {
+        return;
+    }
+    let task = task_of(request, None);
+    unpack(node, task).await;
+    // Another host's pack may have a later version.
+    if !node.joined.is_cancelled() {
+        return;
+    }
+    let bucket = bucket_of(&request.url);
+    let Some(hints) = hints_of(node, bucket.clone()).await else {
+        return;
+    };
+    let hosts = hints.hosts(&request.url);
+    let max_age = request.max_age;
+    let max_age = max_age.unwrap_or_else(|| node.settings.borrow().max_age());
+    let is_cached = || {
+        let store = node.store.upgrade()?;
+        let stored = store.summary(task).filter(TaskSummary::is_whole)?;
+        Some(store.clock().age_of(stored.about.validated_at_ms) < max_age)
+    };
+    if hosts.is_empty() || is_cached() == Some(true) {
+        return;
+    }
+    let asking = async {
+        let mut members = node.ask_driver(Command::ClusterView).await.ok()?.members;
+        members.retain(|it| hosts.contains(&it.peer));
+        members.sort_by_key(|it| hosts.iter().position(|host| *host == it.peer));
+        let (topic, call) = (
+            Topic::of(node, &bucket).await,
+            Call::of(&UnpackFile(task)).ok()?,
+        );
+        for member in &members {
+            if topic.ask::<UnpackFile>(member, &call).await == Ok(true) {
+                return Some(());
+            }
+        }
+        None
+    };
+    let limit = UNPACK_TIMEOUT * node.news.heartbeat.stretch();
+    match timeout(limit, asking.boxed()).await {
+        Ok(Some(())) => hints.misses.store(0, Ordering::Relaxed),
+        Ok(None) => drop(hints.misses.fetch_add(1, Ordering::Relaxed)),
+        Err(_) => hints.misses.store(MAX_MISSES, Ordering::Relaxed),
+    }
+}
+
+/// Has the members unpack a file that neither the source nor a coordinator can give. Returns whether one has it.
+#[dfnode_base::compiled_once]
+pub(super) async fn ask_members(node: &Operations, request: &Fetch) -> bool {
+    let call = Call::of(&UnpackFile(task_of(request, None))).ok();
+    let Some(call) = call.filter(|_| is_in_store(&request.url) && request.pack().is_none()) else {
+        return false;
+    };
+    let (topic, mut asks) = (Topic::of(node, &bucket_of(&request.url)).await, Vec::new());
+    for member in topic.members() {
+        asks.push(topic.ask::<UnpackFile>(member, &call).boxed());
+    }
+    let replies = join_all(asks).await;
+    replies.contains(&Ok(true))
+}

@@ -1,0 +1,74 @@
+//! Packs, in which a store's small files travel together. `ARCHITECTURE.md` has their rule.
+//!
+//! - `listed` remembers what stores have just listed for whom, and `request` turns such entries into a pack's request.
+//! - `reader` gets a pack's files from the source, and `reuse` those that the cluster has.
+//! - `unpack` makes a packed file a task of its own, and `holders` finds the member that can do that.
+//! - `for_driver` does such work for the event loop.
+
+mod for_driver;
+mod holders;
+mod listed;
+mod reader;
+mod request;
+mod reuse;
+mod unpack;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::time::Duration;
+
+use dfnode_base::limits::Limiter;
+use dfnode_gossip::PeerId;
+use dfnode_http::Recent;
+use futures::future::{BoxFuture, Shared};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
+use self::listed::Listed;
+pub(crate) use self::request::prepare;
+pub(crate) use self::reuse::{ReadFiles, SentFile, read_here};
+pub use self::unpack::{IsMeant, Singled};
+pub(crate) use self::unpack::{single_out, single_out_task};
+
+/// The folder of the packs' tables, in the data folder.
+pub(crate) const FOLDER: &str = "packs";
+
+/// For how long the hints of a bucket are used before they are read again.
+const HINTS_LIFETIME: Duration = Duration::from_secs(5);
+
+/// What the keepers have said of a bucket.
+#[derive(Default)]
+struct Hints {
+    /// The hash of each folder, and its host.
+    folders: Vec<(String, PeerId)>,
+    misses: AtomicU32,
+}
+
+/// The search for the hints of a bucket, after the time at which it began.
+type SharedHints = (Instant, Shared<BoxFuture<'static, Arc<Hints>>>);
+
+/// A node's state for packs, apart from what the store has.
+pub(crate) struct Packs {
+    pub(crate) listed: Listed,
+    /// The turns of each user's readers. A user's slow store must not hold up other users.
+    turns: Recent<u32, Arc<Semaphore>>,
+    /// The hints of each bucket.
+    hints: Recent<String, SharedHints>,
+    /// The folders of which this host has lately left a hint.
+    hinted: Recent<String>,
+    /// The node's limit on uploads, unless it never uploads.
+    upload: Option<Limiter>,
+}
+
+impl Packs {
+    pub(crate) fn new(upload: Option<Limiter>) -> Self {
+        Self {
+            listed: Listed::new(),
+            turns: Recent::new(Duration::MAX),
+            hints: Recent::new(HINTS_LIFETIME),
+            hinted: Recent::new(Duration::from_mins(1)),
+            upload,
+        }
+    }
+}

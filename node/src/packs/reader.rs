@@ -1,0 +1,290 @@
+//! Gets the files of a pack side by side, with one caller's credentials, and compares each with the listing.
+//!
+//! Any file that fails ends the read for good. The caller then asks for the files one by one, and those downloads have
+//! the patience, the fallbacks and the messages.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dfnode_api::get::Fetch;
+use dfnode_api::policy::Policy;
+use dfnode_base::limits::Limiter;
+use dfnode_source::pack::{Errand, Gathered, Pack, PackReader, PackedFile};
+use dfnode_source::{HeadAt, Source, SourceEvent};
+use dfnode_store::packs::Awaited;
+use dfnode_store::whole_digest::{Algorithm, Hasher};
+use dfnode_tracker::{Digest, Extent, Freshness, SourceFailure, TaskId};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::reuse;
+use crate::ops::Operations;
+
+/// How many packs are read at once for one user. Each is held in memory.
+pub(super) const TURNS: usize = 3;
+/// How long a pack waits for its turn.
+const TURN_TIMEOUT: Duration = Duration::from_mins(1);
+/// How many files of a pack are requested at once.
+const FILES_AT_ONCE: usize = 32;
+/// The pauses before further requests for a file.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
+/// A busy store that asks for a longer pause ends the read.
+const MAX_BUSY_PAUSE: Duration = Duration::from_secs(2);
+/// How many files are tried in the search for a private one.
+const MAX_WITNESSES: usize = 3;
+
+pub(super) struct Reader {
+    pub(super) node: Weak<Operations>,
+    /// The request for the folder.
+    pub(super) request: Fetch,
+    /// The task of each file.
+    pub(super) tasks: Vec<TaskId>,
+    /// Whether the operator has said that all files have the same readers.
+    pub(super) has_same_readers: bool,
+    pub(super) turns: Arc<Semaphore>,
+    pub(super) _awaited: Awaited,
+}
+
+/// What is known of a file.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Found {
+    pub(super) bytes: Bytes,
+    pub(super) is_public: bool,
+    pub(super) freshness: Freshness,
+}
+
+impl PackReader for Reader {
+    fn gather<'a>(
+        &'a self,
+        pack: &'a Pack,
+        errand: Errand,
+    ) -> BoxFuture<'a, Result<Gathered, SourceFailure>> {
+        Box::pin(self.run(pack, errand))
+    }
+}
+
+fn gives_up(what: &str) -> SourceFailure {
+    let what = format!("{what}, so the files of this pack come one by one");
+    SourceFailure::Final { what }
+}
+
+impl Reader {
+    async fn run(&self, pack: &Pack, errand: Errand) -> Result<Gathered, SourceFailure> {
+        let turn = timeout(TURN_TIMEOUT, self.turns.acquire()).await;
+        let _turn = turn.map_err(|_| gives_up("other packs take long"))?;
+        let node = self.node.upgrade();
+        let node = node.ok_or_else(|| gives_up("the node is stopping"))?;
+        let (mut wanted, mut end, mut start) = (Vec::new(), 0, errand.range.start);
+        for (index, file) in pack.files.iter().enumerate() {
+            if errand.range.start < end + file.length && end < errand.range.end {
+                start = start.min(end);
+                wanted.push(index);
+            }
+            end += file.length;
+        }
+        let mut files = vec![None; pack.files.len()];
+        let reused = reuse::find(&node, pack, (&self.tasks, &wanted), &mut files).await;
+        let store = Store {
+            source: node.sources.source(),
+            request: &self.request,
+            limits: &errand.limits,
+            policy: &node.policy,
+        };
+        let is_anonymous = self.request.headers.is_empty() && !self.request.has_credentials();
+        let mut freshness = Freshness::default();
+        let mut may_read_all = false;
+        let is_read_whole = wanted.len() == files.len() && files.iter().all(Option::is_none);
+        if self.has_same_readers && self.request.has_credentials() && !is_read_whole {
+            let witnessed = store.check_private_file(&pack.files).await?;
+            (may_read_all, freshness) = (witnessed.is_some(), witnessed.unwrap_or_default());
+        }
+        let mut asks = Vec::new();
+        for (index, (file, found)) in pack.files.iter().zip(&files).enumerate() {
+            let is_public = found.as_ref().map_or(errand.is_public, |it| it.is_public);
+            let is_open = is_anonymous && is_public && !errand.is_validation;
+            let wants_bytes = found.is_none() && wanted.binary_search(&index).is_ok();
+            if wants_bytes || !(is_open || may_read_all) {
+                asks.push((index, file, wants_bytes));
+            }
+        }
+        let mut answers = stream::FuturesUnordered::new();
+        let mut asks = asks.into_iter();
+        loop {
+            for (index, file, wants_bytes) in asks.by_ref().take(FILES_AT_ONCE - answers.len()) {
+                let asking = store.ask(file, wants_bytes);
+                answers.push(async move { (index, wants_bytes, asking.await) }.boxed());
+            }
+            let Some((index, has_bytes, answer)) = answers.next().await else {
+                break;
+            };
+            let found = answer?;
+            freshness = sooner(freshness, found.freshness);
+            if has_bytes {
+                files[index] = Some(found);
+            }
+        }
+        let is_public =
+            |it: &Option<Found>| it.as_ref().map_or(errand.is_public, |it| it.is_public);
+        let is_public = is_anonymous && files.iter().all(is_public);
+        let mut bytes = BytesMut::new();
+        for found in files.into_iter().flatten() {
+            bytes.extend_from_slice(&found.bytes);
+        }
+        let within = |at: u64| usize::try_from(at - start).unwrap_or(usize::MAX);
+        let range = within(errand.range.start)..within(errand.range.end);
+        if range.end > bytes.len() {
+            return Err(SourceFailure::Changed);
+        }
+        let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
+        for (count, bytes) in counts.into_iter().zip(reused) {
+            count.fetch_add(bytes, Ordering::Relaxed);
+        }
+        Ok(Gathered {
+            bytes: bytes.freeze().slice(range),
+            is_public,
+            freshness,
+        })
+    }
+}
+
+/// A freshness that ends no later than either.
+fn sooner(one: Freshness, other: Freshness) -> Freshness {
+    Freshness {
+        age: one.age.max(other.age),
+        lifetime: one.lifetime.into_iter().chain(other.lifetime).min(),
+    }
+}
+
+/// One caller's way to the store.
+#[derive(Clone, Copy)]
+struct Store<'a> {
+    source: &'a Source,
+    request: &'a Fetch,
+    limits: &'a [Limiter],
+    policy: &'a Policy,
+}
+
+impl Store<'_> {
+    /// Has the caller read one of the first `files` that the store refuses without a login, if there is one.
+    async fn check_private_file(
+        self,
+        files: &[PackedFile],
+    ) -> Result<Option<Freshness>, SourceFailure> {
+        let mut anonymous = self.request.clone();
+        anonymous.drop_login();
+        let without_login = Store {
+            request: &anonymous,
+            ..self
+        };
+        for file in files.iter().take(MAX_WITNESSES) {
+            let (own, others) =
+                tokio::join!(self.ask(file, false), without_login.once(file, false));
+            let own = own?;
+            if let Err(SourceFailure::Refused { .. } | SourceFailure::NotFound) = others {
+                return Ok(Some(own.freshness));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Asks for a file's bytes, or else only whether the caller gets its version.
+    async fn ask(self, file: &PackedFile, wants_bytes: bool) -> Result<Found, SourceFailure> {
+        let mut pauses = RETRY_PAUSES.into_iter();
+        loop {
+            match self.once(file, wants_bytes).await {
+                // No caller can get such a pack, so no other host need try.
+                Err(SourceFailure::Changed) => return Err(SourceFailure::NotFound),
+                Err(failure @ SourceFailure::Transient { .. }) => {
+                    let pause = pauses.next();
+                    sleep(pause.ok_or_else(|| gives_up(&failure.to_string()))?).await;
+                }
+                Err(failure @ SourceFailure::Busy { retry_after_ms, .. }) => {
+                    let asked = Duration::from_millis(retry_after_ms);
+                    let pause = pauses.next().filter(|_| asked <= MAX_BUSY_PAUSE);
+                    sleep(
+                        pause
+                            .ok_or_else(|| gives_up(&failure.to_string()))?
+                            .max(asked),
+                    )
+                    .await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Fails with `Changed` unless the response is that of the listed file.
+    async fn once(self, file: &PackedFile, wants_bytes: bool) -> Result<Found, SourceFailure> {
+        let extent = if wants_bytes {
+            Extent::Probe
+        } else {
+            let meta = file.meta(false).ok_or(SourceFailure::Changed)?;
+            Extent::Validate { meta }
+        };
+        let mut request = self.request.clone();
+        request.url = file.url(&request.url);
+        let request = request.for_source(extent, self.limits.to_vec());
+        let mut read = self.source.fetch(request);
+        let (mut found, mut checksum, mut bytes) = (None, None, BytesMut::new());
+        loop {
+            match read.next().await {
+                Some(SourceEvent::Head(HeadAt {
+                    is_chosen: true, ..
+                })) => {
+                    return Err(gives_up("a response depends on the caller's headers"));
+                }
+                Some(SourceEvent::Head(HeadAt { head, offset, .. })) => {
+                    let is_listed =
+                        (head.named(), head.length) == (Some(file.version()), Some(file.length));
+                    if !is_listed || !wants_bytes || offset != 0 || found.is_some() {
+                        return Err(SourceFailure::Changed);
+                    }
+                    (found, checksum) = (Some((head.public, head.freshness)), head.checksum);
+                }
+                Some(SourceEvent::Unchanged(confirmed)) if confirmed.is_chosen => {
+                    return Err(gives_up("a response depends on the caller's headers"));
+                }
+                Some(SourceEvent::Unchanged(confirmed)) => {
+                    found = Some((false, confirmed.freshness));
+                }
+                Some(SourceEvent::Bytes(more))
+                    if (bytes.len() + more.len()) as u64 > file.length =>
+                {
+                    return Err(SourceFailure::Changed);
+                }
+                Some(SourceEvent::Bytes(more)) => bytes.extend_from_slice(&more),
+                Some(SourceEvent::End(end)) => break end.map(drop)?,
+                None => return Err(gives_up("the node is stopping")),
+            }
+        }
+        let is_whole = !wants_bytes || bytes.len() as u64 == file.length;
+        let Some((is_public, freshness)) = found.filter(|_| is_whole) else {
+            let what = "a response has ended early".to_owned();
+            return Err(SourceFailure::Transient { what });
+        };
+        if checksum
+            .iter()
+            .any(|it| self.policy.check_digest(it).is_err())
+        {
+            return Err(gives_up("the digest of a file is blocked"));
+        }
+        if checksum.is_some_and(|checksum| !has_digest(&bytes, &checksum)) {
+            return Err(gives_up("a file does not match its checksum"));
+        }
+        Ok(Found {
+            bytes: bytes.freeze(),
+            is_public,
+            freshness,
+        })
+    }
+}
+
+fn has_digest(bytes: &[u8], digest: &Digest) -> bool {
+    let mut hasher = Hasher::new(&[Algorithm::of(digest)]);
+    hasher.update(bytes);
+    hasher.finish().first() == Some(digest)
+}

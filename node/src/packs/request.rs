@@ -1,0 +1,139 @@
+//! Turns a caller's request for some files of a folder into the request for their pack.
+
+use std::sync::Arc;
+
+use dfnode_api::access::task_of;
+use dfnode_api::get::{Fetch, GetError, SourcePolicy};
+use dfnode_base::blocking::spawn_blocking;
+use dfnode_source::pack::{self, Pack, PackedFile, Reused};
+use dfnode_store::packs::{Row, Table};
+use tokio::sync::Semaphore;
+use url::Url;
+
+use super::holders;
+use super::reader::{Reader, TURNS};
+use crate::ops::Operations;
+
+fn unfit(why: &str) -> GetError {
+    let what = format!("these files cannot come as a pack: {why}");
+    GetError::Usage { what }
+}
+
+/// `request` is that for the folder, with its endpoint and credentials, but not yet marked as host-local.
+#[dfnode_base::compiled_once]
+pub(crate) async fn prepare(
+    node: &Arc<Operations>,
+    uid: u32,
+    mut request: Fetch,
+    files: Vec<PackedFile>,
+) -> Result<Fetch, GetError> {
+    let is_plain = request.source == SourcePolicy::Auto
+        && (&request.range, &request.digest) == (&None, &None)
+        && request.filter.is_empty()
+        && !request.has_choices()
+        && request.allowlist().is_none()
+        && request.descriptor().is_none();
+    if !is_plain || !pack::is_in_store(&request.url) {
+        return Err(unfit("the request has options for single files"));
+    }
+    if files.is_empty() || pack::cut(&files) < files.len() {
+        return Err(unfit("they are too many"));
+    }
+    let age = node.packs.listed.age(uid, &request, &files);
+    let age = age.ok_or_else(|| unfit("the store has not just listed them for this caller"))?;
+    node.host_local.localise(&mut request).await;
+    let (keys, prefixes) = {
+        let settings = node.settings.borrow();
+        (settings.source_keys(), settings.same_readers())
+    };
+    let (folder, mut one) = (request.url.clone(), request.clone());
+    let mut hasher = blake3::Hasher::new_derive_key("dfnode 1 pack");
+    let (mut rows, mut has_same_readers) = (Vec::new(), vec![true; prefixes.len()]);
+    for file in &files {
+        one.url = file.url(&folder);
+        node.policy.check_url(&one.url)?;
+        let mut keys = keys.values();
+        if keys.any(|key| key.covers(&one.url) != key.covers(&folder)) {
+            return Err(unfit("the node has a key for only some of them"));
+        }
+        for (prefix, has_all) in prefixes.iter().zip(&mut has_same_readers) {
+            *has_all &= is_below(prefix, &one.url);
+        }
+        let task = task_of(&one, None);
+        hasher.update(task.as_bytes());
+        hasher.update(file.version().as_bytes());
+        hasher.update(&file.length.to_le_bytes());
+        rows.push(Row {
+            task,
+            path: file.path.clone(),
+            length: file.length,
+            tag: file.tag.clone(),
+        });
+    }
+    let tag = hasher.finalize().to_hex().to_string();
+    let for_files = request.clone();
+    request.url = pack::url_of(&folder, &files, &tag);
+    let store = node.store.upgrade().ok_or(GetError::Cancelled)?;
+    let (id, tasks) = (
+        task_of(&request, None),
+        rows.iter().map(|it| it.task).collect(),
+    );
+    let table = Table {
+        folder: folder.to_string(),
+        listed_at_ms: store.clock().before(age),
+        rows,
+    };
+    let awaited = spawn_blocking(move || store.add_pack(id, &table)).await;
+    let awaited = awaited.map_err(|_| GetError::Cancelled)?;
+    let awaited = awaited.map_err(|error| unfit(&format!("cannot save its table: {error}")))?;
+    holders::leave_hint(node, &folder);
+    let turns = node.packs.turns.get(&uid);
+    let turns = turns.unwrap_or_else(|| Arc::new(Semaphore::new(TURNS)));
+    node.packs.turns.insert(uid, Arc::clone(&turns));
+    let reader = Reader {
+        node: Arc::downgrade(node),
+        request: for_files,
+        tasks,
+        has_same_readers: has_same_readers.contains(&true),
+        turns,
+        _awaited: awaited,
+    };
+    Ok(request.with_pack(Pack {
+        folder,
+        files,
+        tag,
+        reused: Reused::default(),
+        reader: Box::new(reader),
+    }))
+}
+
+/// Whether `url` has the endpoint and the bucket of `prefix`, and lies in that folder. Both are normalized.
+fn is_below(prefix: &Url, url: &Url) -> bool {
+    (prefix.scheme(), prefix.authority(), prefix.query())
+        == (url.scheme(), url.authority(), url.query())
+        && prefix.path().ends_with('/')
+        && url.path().starts_with(prefix.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_covers_only_its_endpoint_and_folder() {
+        let prefix = "s3://b/set/?endpoint=e".parse().unwrap();
+        for (url, is_covered) in [
+            ("s3://b/set/a/b?endpoint=e", true),
+            ("s3://b/set2/a?endpoint=e", false),
+            ("s3://b/set/a?endpoint=x", false),
+            ("s3://c/set/a?endpoint=e", false),
+            ("gs://b/set/a?endpoint=e", false),
+        ] {
+            assert_eq!(
+                is_below(&prefix, &url.parse().unwrap()),
+                is_covered,
+                "{url}"
+            );
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Finds the files of a pack that the cluster has already, alone or in other packs, so that the source need not send them.
+//!
+//! The reader asks the members about a few of the files, and then those that have any of them for all.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use dfnode_api::principal::Principal;
+use dfnode_base::blocking::spawn_blocking;
+use dfnode_gossip::Member;
+use dfnode_source::pack::{self, MAX_FILE_BYTES, Pack};
+use dfnode_store::Store;
+use dfnode_tracker::{Freshness, TaskId, VersionId};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use serde::{Deserialize, Serialize};
+
+use super::holders::bucket_of;
+use super::reader::Found;
+use crate::ops::{Call, FindFiles, OpError, Operations, Topic};
+
+/// About how many files the members are asked.
+const SAMPLES: usize = 16;
+/// How many members are asked for bytes, one after another.
+const MAX_SUPPLIERS: usize = 4;
+/// The limits on the files of one request, and on the bytes of its reply before they are encoded.
+const MAX_FILES: usize = 192;
+const MAX_BYTES: u64 = MAX_FILE_BYTES;
+/// How many requests a member gets at once.
+const REQUESTS_AT_ONCE: usize = 2;
+
+/// Asks a member for the content of small files. Any member may read any task whose id it knows.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadFiles(Vec<(TaskId, VersionId)>);
+
+/// A file as it travels.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SentFile {
+    /// Its position in the request.
+    at: usize,
+    is_public: bool,
+    base64: String,
+}
+
+pub(crate) async fn read_here(
+    node: Arc<Operations>,
+    _: Principal,
+    ReadFiles(mut files): ReadFiles,
+) -> Result<Vec<SentFile>, OpError> {
+    let (Some(upload), Some(store)) = (&node.packs.upload, node.store.upgrade()) else {
+        return Ok(Vec::new());
+    };
+    files.truncate(MAX_FILES);
+    let (mut sent, mut bytes) = (Vec::new(), 0);
+    for (at, found) in read(&store, files, MAX_BYTES).await {
+        bytes += found.bytes.len() as u64;
+        sent.push(SentFile {
+            at,
+            is_public: found.is_public,
+            base64: pack::to_text(&found.bytes),
+        });
+    }
+    upload.take(bytes).await;
+    node.stats.to_peers.add(bytes);
+    Ok(sent)
+}
+
+/// Reads those of `files` that this host has, up to `room` bytes. Returns each with its position.
+async fn read(
+    store: &Store,
+    files: Vec<(TaskId, VersionId)>,
+    mut room: u64,
+) -> Vec<(usize, Found)> {
+    let own = store.clone();
+    let place = move |(at, (task, version))| {
+        if let Some(stored) = own
+            .find_version(task, version)
+            .and_then(|id| own.summary(id))
+        {
+            return Some((at, 0..stored.meta.layout.length()?, stored));
+        }
+        let found = own.find_bytes_in_pack(task, version)?;
+        Some((at, found.range(), own.summary(found.pack)?))
+    };
+    let places = move || {
+        files
+            .into_iter()
+            .enumerate()
+            .filter_map(place)
+            .collect::<Vec<_>>()
+    };
+    let mut all = Vec::new();
+    for (at, range, stored) in spawn_blocking(places).await.unwrap_or_default() {
+        let length = range.end - range.start;
+        if length <= room.min(MAX_FILE_BYTES)
+            && let Some(bytes) = store.read_bytes(stored.task, &stored.meta, range).await
+        {
+            room -= length;
+            let found = Found {
+                bytes,
+                is_public: stored.meta.public,
+                freshness: Freshness::default(),
+            };
+            all.push((at, found));
+        }
+    }
+    all
+}
+
+/// A search for some files of a pack.
+struct Search<'a> {
+    pack: &'a Pack,
+    tasks: &'a [TaskId],
+    wanted: &'a [usize],
+    files: &'a mut [Option<Found>],
+}
+
+/// Puts those of the `wanted` files that it finds into `files`. Returns their bytes from this host and from peers.
+pub(super) async fn find(
+    node: &Operations,
+    pack: &Pack,
+    (tasks, wanted): (&[TaskId], &[usize]),
+    files: &mut [Option<Found>],
+) -> [u64; 2] {
+    let Some(store) = node.store.upgrade().filter(|_| !wanted.is_empty()) else {
+        return [0; 2];
+    };
+    let mut search = Search {
+        pack,
+        tasks,
+        wanted,
+        files,
+    };
+    let mut bytes = [0; 2];
+    for (at, found) in read(&store, search.names(wanted), u64::MAX).await {
+        bytes[0] += search.take(wanted[at], found);
+    }
+    drop(store);
+    let topic = Topic::of(node, &bucket_of(&pack.folder)).await;
+    for member in search.suppliers(&topic).await {
+        bytes[1] += search.ask(&topic, member).await;
+    }
+    node.stats.from_peers.add(bytes[1]);
+    bytes
+}
+
+impl Search<'_> {
+    fn names(&self, indexes: &[usize]) -> Vec<(TaskId, VersionId)> {
+        let name = |&index: &usize| (self.tasks[index], self.pack.files[index].version());
+        indexes.iter().map(name).collect()
+    }
+
+    fn lacking(&self) -> Vec<usize> {
+        let wanted = self.wanted.iter().copied();
+        wanted.filter(|it| self.files[*it].is_none()).collect()
+    }
+
+    /// Returns how many bytes it has taken.
+    fn take(&mut self, index: usize, found: Found) -> u64 {
+        let length = self.pack.files[index].length;
+        if found.bytes.len() as u64 != length || self.files[index].is_some() {
+            return 0;
+        }
+        self.files[index] = Some(found);
+        length
+    }
+
+    /// The members that have the most of the samples.
+    async fn suppliers<'t>(&self, topic: &'t Topic<'_>) -> Vec<&'t Member> {
+        let lacking = self.lacking();
+        let step = lacking.len().div_ceil(SAMPLES).max(1);
+        let samples: Vec<_> = lacking.into_iter().step_by(step).collect();
+        let sought = self.names(&samples).into_iter();
+        let sought = sought.map(|(task, version)| (task, Some(version)));
+        let call = Call::of(&FindFiles(sought.collect())).ok();
+        let Some(call) = call.as_ref().filter(|_| !samples.is_empty()) else {
+            return Vec::new();
+        };
+        let (mut replies, mut suppliers) = (FuturesUnordered::new(), Vec::new());
+        for member in topic.members().iter().filter(|it| !it.labels.leech) {
+            let asking = async move { (member, topic.ask::<FindFiles>(member, call).await) };
+            replies.push(asking.boxed());
+        }
+        while let Some((member, reply)) = replies.next().await {
+            let count = reply.map_or(0, |found| found.len());
+            suppliers.extend((count > 0).then_some((count, member)));
+            if count >= samples.len() {
+                break;
+            }
+        }
+        suppliers.sort_by_key(|it| Reverse(it.0));
+        let best = suppliers.into_iter().take(MAX_SUPPLIERS);
+        best.map(|it| it.1).collect()
+    }
+
+    /// Asks a member for all that is lacking, until it fails. Returns how many bytes it has sent.
+    async fn ask(&mut self, topic: &Topic<'_>, member: &Member) -> u64 {
+        let (mut batches, mut room) = (Vec::<Vec<usize>>::new(), 0);
+        for index in self.lacking() {
+            let length = self.pack.files[index].length;
+            match batches.last_mut() {
+                Some(batch) if length <= room && batch.len() < MAX_FILES => batch.push(index),
+                Some(_) | None => {
+                    batches.push(vec![index]);
+                    room = MAX_BYTES;
+                }
+            }
+            room = room.saturating_sub(length);
+        }
+        let (mut batches, mut replies, mut bytes) =
+            (batches.into_iter(), FuturesUnordered::new(), 0);
+        loop {
+            for batch in batches.by_ref().take(REQUESTS_AT_ONCE - replies.len()) {
+                let call = Call::of(&ReadFiles(self.names(&batch)));
+                let asking = async move {
+                    let sent = topic.ask::<ReadFiles>(member, &call?).await?;
+                    Ok::<_, OpError>((batch, sent))
+                };
+                replies.push(asking.boxed());
+            }
+            let Some(Ok((batch, sent))) = replies.next().await else {
+                return bytes;
+            };
+            for file in sent {
+                if let Some((index, content)) =
+                    batch.get(file.at).zip(pack::from_text(&file.base64))
+                {
+                    let found = Found {
+                        bytes: content,
+                        is_public: file.is_public,
+                        freshness: Freshness::default(),
+                    };
+                    bytes += self.take(*index, found);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Makes a packed file a task of its own, so that all that concerns one file needs no second implementation.
+
+use std::sync::Arc;
+
+use dfnode_api::get::{RemoveError, RemoveRequest, TaskName};
+use dfnode_api::policy::plain;
+use dfnode_api::principal::Principal;
+use dfnode_base::blocking::spawn_blocking;
+use dfnode_source::authority;
+use dfnode_source::pack::PackedFile;
+use dfnode_store::packs::{InPack, Table};
+use dfnode_store::{About, Store};
+use dfnode_tracker::TaskId;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use url::Url;
+
+use crate::driver::Command;
+use crate::ops::{OpError, Operations};
+use crate::unpacker::Unpacked;
+
+/// How many files of a pack are unpacked at once.
+const FILES_AT_ONCE: usize = 16;
+
+/// Says of a URL whether a removal means it.
+pub type IsMeant = Arc<dyn Fn(&Url) -> bool + Send + Sync>;
+
+/// A pack that must go with some files: it has no others, or it is in use.
+#[derive(Debug, Clone)]
+pub struct Singled {
+    /// The pack.
+    pub pack: TaskId,
+    /// One of those files.
+    pub file: Url,
+}
+
+fn store_of(node: &Operations) -> Option<Store> {
+    node.store.upgrade().map(|store| Store::clone(&store))
+}
+
+/// Unpacks a file, if a pack stands for it. The version that the source has named later stays.
+#[dfnode_base::compiled_once]
+pub(super) async fn unpack(node: &Operations, task: TaskId) -> Option<()> {
+    let store = store_of(node).filter(|store| store.may_be_in_pack(task))?;
+    let own = store.clone();
+    let found = spawn_blocking(move || own.find_in_pack(task)).await;
+    unpack_from(node, &store, found.ok()??).await
+}
+
+async fn unpack_from(node: &Operations, store: &Store, found: InPack) -> Option<()> {
+    let (row, pack) = (found.row(), store.summary(found.pack)?);
+    let file = PackedFile {
+        path: row.path.clone(),
+        length: row.length,
+        tag: row.tag.clone(),
+    };
+    let (task, url) = (row.task, file.url(&found.table.folder.parse().ok()?));
+    let _in_use = store.pin(task);
+    let unpacked = Unpacked {
+        from: (pack.task, pack.meta.version),
+        task,
+        meta: file.meta(pack.meta.public)?,
+        about: About {
+            url: Some(plain(&url)),
+            digest: None,
+            credentialed: !pack.meta.public,
+            authorities: [authority(&url)].into(),
+            validated_at_ms: found.table.listed_at_ms,
+        },
+        bytes: store
+            .read_bytes(pack.task, &pack.meta, found.range())
+            .await?,
+    };
+    let command = |reply| Command::Unpack(Box::new(unpacked), reply);
+    let storing = node.ask_driver(command).await.ok()??;
+    // The driver must learn of a failure even if the caller leaves.
+    let (commands, store) = (node.commands.clone(), store.clone());
+    let from = pack.task;
+    let finishing = async move {
+        let is_stored = storing.await;
+        let needless = if is_stored {
+            let note = move || {
+                store.note_unpacked(task);
+                // Otherwise a folder that comes file by file would need twice its room.
+                (store.file_count(from) == 0).then_some(from)
+            };
+            spawn_blocking(note).await.ok()?
+        } else {
+            Some(task)
+        };
+        if let Some(needless) = needless {
+            let (reply, _) = tokio::sync::oneshot::channel();
+            let command = Command::Remove(Principal::Program, removal(needless), reply);
+            drop(commands.send(command).await);
+        }
+        is_stored.then_some(())
+    };
+    tokio::spawn(finishing.boxed()).await.ok()?
+}
+
+const fn removal(task: TaskId) -> RemoveRequest {
+    RemoveRequest {
+        what: TaskName::Id(task),
+        cluster: false,
+    }
+}
+
+/// Unpacks all files of a pack, and removes it. Returns whether it is gone.
+async fn dissolve(node: &Operations, store: &Store, pack: TaskId) -> Result<bool, OpError> {
+    let own = store.clone();
+    let find = move || {
+        let table = own.pack_table(pack)?;
+        let found = table.rows.iter().filter_map(|it| own.find_in_pack(it.task));
+        Some(found.filter(|it| it.pack == pack).collect::<Vec<_>>())
+    };
+    let files = spawn_blocking(find).await.ok().flatten();
+    let (mut files, mut running) = (
+        files.unwrap_or_default().into_iter(),
+        FuturesUnordered::new(),
+    );
+    loop {
+        for found in files.by_ref().take(FILES_AT_ONCE - running.len()) {
+            running.push(unpack_from(node, store, found).boxed());
+        }
+        if running.next().await.is_none() {
+            break;
+        }
+    }
+    let command = |reply| Command::Remove(Principal::Program, removal(pack), reply);
+    let removed = node.ask_driver(command).await?;
+    Ok(matches!(removed, Ok(_) | Err(RemoveError::NotFound)))
+}
+
+async fn may_see(node: &Operations, who: Principal, pack: TaskId) -> Result<bool, OpError> {
+    node.ask_driver(|reply| Command::MaySee(who, vec![pack], reply))
+        .await
+}
+
+/// Dissolves the packs that have bytes of a file, if `who` may see them. Returns `false` if one stays, because it is in use.
+#[dfnode_base::compiled_once]
+pub(crate) async fn single_out_task(
+    node: &Operations,
+    who: Principal,
+    task: TaskId,
+) -> Result<bool, OpError> {
+    let Some(store) = store_of(node).filter(|store| store.may_be_in_pack(task)) else {
+        return Ok(true);
+    };
+    let (own, mut are_gone) = (store.clone(), true);
+    let packs = spawn_blocking(move || own.packs_with(task)).await;
+    for pack in packs.map_err(|_| OpError::stopping())? {
+        if may_see(node, who, pack).await? {
+            are_gone &= dissolve(node, &store, pack).await?;
+        }
+    }
+    Ok(are_gone)
+}
+
+/// See [`Hooks::single_out`](crate::hooks::Hooks::single_out).
+#[dfnode_base::compiled_once]
+pub(crate) async fn single_out(
+    node: &Operations,
+    (who, until_ms): (Principal, u64),
+    is_meant: IsMeant,
+) -> Result<Vec<Singled>, OpError> {
+    let store = store_of(node).ok_or_else(OpError::stopping)?;
+    let own = store.clone();
+    let search = move || {
+        let judge = |pack| Some((pack, meant_of(&*own.pack_table(pack)?, &*is_meant)?));
+        own.cached_packs()
+            .into_iter()
+            .filter_map(judge)
+            .collect::<Vec<_>>()
+    };
+    let mut left = Vec::new();
+    for (pack, (file, are_all)) in spawn_blocking(search).await.unwrap_or_default() {
+        let stays_whole = are_all || node.removals.was_asked_for(pack, until_ms);
+        if may_see(node, who, pack).await? && (stays_whole || !dissolve(node, &store, pack).await?)
+        {
+            left.push(Singled { pack, file });
+        }
+    }
+    Ok(left)
+}
+
+/// The first file of a pack that is meant, and whether all are.
+fn meant_of(table: &Table, is_meant: &dyn Fn(&Url) -> bool) -> Option<(Url, bool)> {
+    let mut url: Url = table.folder.parse().ok()?;
+    let (mut first, mut are_all) = (None, true);
+    for row in &table.rows {
+        url.set_path(&row.path);
+        if is_meant(&url) {
+            first.get_or_insert_with(|| url.clone());
+        } else {
+            are_all = false;
+        }
+    }
+    Some((first?, are_all))
+}
