@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::PathBuf;
+use std::task::Poll;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -16,9 +17,11 @@ use url::Url;
 
 use super::item::fetch;
 use super::output::is_stdout;
+use super::packs::Feed;
 use super::plan::{self, Plan};
 use super::progress::Progress;
 use super::report::Report;
+use super::rounds::Rest;
 use super::shared::{Shared, options};
 use super::{dry_run, listed, name, request, unlisted};
 use crate::args::{GetArgs, GetOptions};
@@ -59,11 +62,15 @@ pub(crate) fn is_batch(args: &GetArgs) -> bool {
 /// The outcome of all files.
 struct Tally {
     total: Report,
+    /// The files of all rounds so far.
+    planned: usize,
     files: usize,
     unchanged: usize,
     missing: Vec<(PathBuf, Failure)>,
     notes: BTreeSet<String>,
     is_json: bool,
+    /// Whether further files are not tried.
+    is_hopeless: bool,
 }
 
 pub(crate) async fn command(args: &GetArgs, mut manner: Manner) -> Result<Exit, Failure> {
@@ -143,15 +150,16 @@ async fn run(
     progress: &mut Progress,
 ) -> Result<Exit, Failure> {
     let started = Clock::now();
-    let making = plan::make(shared, (args, options), urls, &manner.selection).boxed();
-    let limited =
-        tokio::time::timeout(options.timeout.map_or(Duration::MAX, |span| span.0), making);
+    let may_stream = !args.folder.dry_run && manner.max_files.is_none();
+    let making = plan::make(shared, (args, options), urls, &manner.selection, may_stream).boxed();
+    let limit = options.timeout.map_or(Duration::MAX, |span| span.0);
+    let limited = tokio::time::timeout(limit, making);
     let plan = shared
         .stop
         .run_until_cancelled(limited)
         .await
         .ok_or_else(interrupted)?;
-    let mut plan = plan.map_err(|_| dfnode_node::get::GetError::Timeout)??;
+    let (mut plan, mut rest) = plan.map_err(|_| dfnode_node::get::GetError::Timeout)??;
     let count = plan.items.len();
     if manner.max_files.is_some_and(|most| count > most) {
         return Err(anyhow!("the folder has {count} files; raise --max-files").into());
@@ -163,27 +171,27 @@ async fn run(
     }
     let mut tally = Tally {
         total: Report::new(&urls[0], &plan.folder),
+        planned: 0,
         files: 0,
         unchanged: 0,
         missing: Vec::new(),
         notes: BTreeSet::new(),
         is_json: options.json == Some(true),
+        is_hopeless: false,
     };
     let is_json = tally.is_json;
-    for (base, path, failure) in std::mem::take(&mut plan.missing) {
-        tally.print(&Report::failed(&urls[base], &path, &failure))?;
-        tally.missing.push((path, failure));
-    }
+    tally.admit(&mut plan, rest.as_mut(), urls)?;
     if args.folder.dry_run {
         print_plan(&plan, manner, is_json, shared.is_quiet)?;
-        return tally.outcome(count);
+        return tally.outcome();
     }
     let checking = shared
         .stop
         .run_until_cancelled(plan.check_going_back().boxed());
     checking.await.ok_or_else(interrupted)??;
     // A new folder costs no search if that comes before the download.
-    let unlisted = (!shared.is_quiet).then(|| unlisted::warning(&plan, &manner.selection));
+    let mut unlisted = (!shared.is_quiet && rest.is_none())
+        .then(|| unlisted::warning(&plan, &manner.selection, &|it| plan.items.contains_key(it)));
     // A snapshot's folder is named by its commit.
     let model = args.folder.hub_cache.then(|| name::of_folder(&urls[0]));
     let label = model.as_ref().unwrap_or(&plan.folder);
@@ -192,9 +200,17 @@ async fn run(
         .folder
         .parallel
         .map_or(FILES_AT_ONCE, |count| count.get().into());
-    tally
-        .download(shared, &plan, manner, (&*progress, at_once))
-        .await?;
+    let rounds = (&mut plan, &mut rest);
+    let downloading =
+        tally.download_rounds(shared, rounds, (manner, urls, limit), (&*progress, at_once));
+    Box::pin(downloading).await?;
+    if let Some(rest) =
+        rest.filter(|it| it.may_have_unlisted() && !shared.is_quiet && tally.missing.is_empty())
+    {
+        unlisted = Some(unlisted::warning(&plan, &manner.selection, &|it| {
+            rest.has(it)
+        }));
+    }
     if tally.missing.is_empty() {
         for snapshot in plan
             .bases
@@ -213,7 +229,7 @@ async fn run(
         print::note(note);
     }
     print::warnings(unlisted.flatten());
-    tally.outcome(count)
+    tally.outcome()
 }
 
 /// Names a complete snapshot. Returns a note if it must stay without a name, which misleads no program.
@@ -274,6 +290,70 @@ impl Tally {
         }
     }
 
+    /// Counts the files of a plan, and those that it cannot have.
+    fn admit(
+        &mut self,
+        plan: &mut Plan,
+        rest: Option<&mut Rest<'_>>,
+        urls: &[Url],
+    ) -> Result<(), Failure> {
+        if let Some(rest) = rest {
+            rest.admit(plan);
+        }
+        self.planned += plan.items.len();
+        for (base, path, failure) in std::mem::take(&mut plan.missing) {
+            self.print(&Report::failed(&urls[base], &path, &failure))?;
+            self.missing.push((path, failure));
+        }
+        Ok(())
+    }
+
+    /// Downloads the files of `plan`, and lists each further round of its folder meanwhile, within the `limit`.
+    async fn download_rounds(
+        &mut self,
+        shared: &Shared,
+        (plan, rest): (&mut Plan, &mut Option<Rest<'_>>),
+        (manner, urls, limit): (&Manner, &[Url], Duration),
+        (progress, at_once): (&Progress, usize),
+    ) -> Result<(), Failure> {
+        loop {
+            let is_last = rest.as_ref().is_none_or(Rest::has_ended);
+            let lengths = plan.items.values().map(|item| item.entry.length);
+            let total: Option<u64> = lengths.chain([Some(self.total.bytes())]).sum();
+            progress.show_total(total.filter(|_| is_last));
+            let listing = async {
+                Ok::<_, Failure>(match &mut *rest {
+                    Some(rest) => Box::pin(rest.next(shared, plan, limit)).await,
+                    None => Ok(None),
+                })
+            };
+            let downloading = self.download(shared, plan, manner, (progress, at_once));
+            let ((), next) = futures::future::try_join(downloading, listing).await?;
+            match next {
+                Ok(None) => {
+                    // A pattern may match only on the last page.
+                    if rest.is_some() {
+                        print::warnings(manner.selection.warnings());
+                    }
+                    return Ok(());
+                }
+                Ok(Some(_)) if self.is_hopeless => {
+                    let why = anyhow!("the rest of the folder was not tried");
+                    self.missing.insert(1, (plan.folder.clone(), why.into()));
+                    return Ok(());
+                }
+                Ok(Some(next)) => *plan = next,
+                Err(failure) if failure.exit == Exit::Interrupted => return Err(failure),
+                Err(failure) => {
+                    self.print(&Report::failed(&urls[0], &plan.folder, &failure))?;
+                    self.missing.insert(0, (plan.folder.clone(), failure));
+                    return Ok(());
+                }
+            }
+            self.admit(plan, rest.as_mut(), urls)?;
+        }
+    }
+
     async fn download(
         &mut self,
         shared: &Shared,
@@ -281,20 +361,32 @@ impl Tally {
         manner: &Manner,
         (progress, at_once): (&Progress, usize),
     ) -> Result<(), Failure> {
-        progress.show_total(plan.items.values().map(|item| item.entry.length).sum());
-        let (mut waiting, mut running) = (plan.items.iter(), FuturesUnordered::new());
+        // A pack's reader would not keep to a lower number.
+        let mut feed = Feed::new(shared, plan, at_once >= FILES_AT_ONCE);
+        let mut running = FuturesUnordered::new();
         let (mut left, mut failed_in_a_row) = (plan.items.iter().collect::<BTreeMap<_, _>>(), 0);
         loop {
-            for (path, item) in waiting.by_ref().take(at_once - running.len()) {
-                running.push(fetch(
-                    shared,
-                    (plan, manner.keeps_files),
-                    path,
-                    item,
-                    progress.part(),
-                ));
-            }
-            let Some((path, report, outcome)) = running.next().await else {
+            let next = std::future::poll_fn(|cx| {
+                feed.advance(cx);
+                while running.len() < at_once
+                    && let Some((path, item, slice)) = feed.next(cx)
+                {
+                    running.push(fetch(
+                        shared,
+                        (plan, manner.keeps_files),
+                        path,
+                        (item, slice),
+                        progress.part(),
+                    ));
+                }
+                match running.poll_next_unpin(cx) {
+                    Poll::Ready(None) if feed.is_waiting() => Poll::Pending,
+                    polled @ (Poll::Ready(_) | Poll::Pending) => polled,
+                }
+            });
+            // Files from packs need no waiting, and would keep signals and the listing from their turn.
+            tokio::task::consume_budget().await;
+            let Some((path, report, outcome)) = next.await else {
                 break;
             };
             left.remove(&path.to_owned());
@@ -310,6 +402,7 @@ impl Tally {
                 let link = plan.items[path].links.first();
                 let shown = link.map_or_else(|| path.to_owned(), PathBuf::from);
                 self.missing.push((shown, failure));
+                self.is_hopeless |= is_hopeless;
                 if is_hopeless && !left.is_empty() {
                     let why =
                         |what: &str| Failure::from(anyhow!("{what} not tried, or not finished"));
@@ -328,12 +421,10 @@ impl Tally {
             self.total.add(&report);
             let note = report.note().filter(|_| self.notes.len() < MAX_NAMED);
             self.notes.extend(note.map(str::to_owned));
-            progress.show_count(self.files, plan.items.len());
+            progress.show_count(self.files, self.planned);
         }
         for path in listed::merged(plan.items.keys()) {
-            let failure = Failure::from(anyhow!(
-                "the output's file system treats its name as that of another file in this download; download to a case-sensitive file system"
-            ));
+            let failure = Failure::from(anyhow!(listed::MERGED));
             self.print(&Report::failed(&plan.items[path].entry.url, path, &failure))?;
             self.missing.push((path.clone(), failure));
         }
@@ -341,7 +432,8 @@ impl Tally {
     }
 
     /// Fails with the exit code of the first file that is missing.
-    fn outcome(self, planned: usize) -> Result<Exit, Failure> {
+    fn outcome(self) -> Result<Exit, Failure> {
+        let planned = self.planned;
         let Some((_, first)) = self.missing.first() else {
             return Ok(Exit::Ok);
         };

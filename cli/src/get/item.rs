@@ -23,10 +23,11 @@ use super::report::Report;
 use super::right::{Places, Wanted, has_links};
 use super::session::{Session, unwritable};
 use super::shared::Shared;
+use super::slice::Slice;
 use crate::exit::{Exit, Failure};
 
 /// The `max-age` of a file whose version a listing has just named.
-const ANY_AGE: Duration = Duration::from_hours(365 * 24);
+pub(super) const ANY_AGE: Duration = Duration::from_hours(365 * 24);
 
 /// An item, with what follows from its listing.
 struct Listed<'a> {
@@ -45,13 +46,14 @@ pub(super) async fn fetch<'a>(
     shared: &Shared,
     (plan, keeps_files): (&Plan, bool),
     path: &'a Path,
-    item: &Item,
+    (item, slice): (&Item, Option<Slice>),
     progress: Progress,
 ) -> (&'a Path, Report, Result<Exit, Failure>) {
     let (listed, request) = Listed::new(plan, item);
     let mut session = Session::new(shared, plan.bound(item, request), path, progress);
     session.listed_digest = item.entry.tag.clone().filter(|_| item.is_pinned);
     session.report.unconfirmed = plan.unconfirmed.contains(&item.base);
+    session.slice = slice;
     let destination = destination_of(path, item);
     let outcome = if keeps_files && path.is_file() {
         Err(anyhow!("it exists; use --overwrite to replace it").into())
@@ -113,7 +115,16 @@ impl<'a> Listed<'a> {
     /// What `destination` must hold, or `None` if it is written whatever it holds.
     fn wanted(&self, destination: &Destination) -> Option<Wanted> {
         let (entry, url) = (&self.item.entry, self.name);
-        let will_change = || self.places().will_change(&destination.path, entry);
+        // A later round may change the file to which a link leads.
+        let stays_inside = || {
+            let real = destination.path.canonicalize().ok();
+            let both = real.zip(self.plan.folder.canonicalize().ok());
+            both.is_some_and(|(real, folder)| real.starts_with(folder))
+        };
+        let will_change = || {
+            self.plan.is_round && stays_inside()
+                || self.places().will_change(&destination.path, entry)
+        };
         if self.is_always_written || has_links(destination) && will_change() {
             return None;
         }

@@ -67,16 +67,21 @@ pub(super) fn make_empty(destination: &Destination, entry: &Entry, is_exact: boo
         && matches!(destination.hold(), Ok(Some(held)) if fs::File::create_new(held.path()).is_ok())
 }
 
+/// Why a file is missing whose name has become that of another.
+pub(super) const MERGED: &str = "the output's file system treats its name as that of another file in this download; download to a case-sensitive file system";
+
+/// What is left of a path on the file system that tells the fewest apart.
+pub(super) fn folded(path: &Path) -> String {
+    let folded = path.to_string_lossy().to_lowercase();
+    // FAT and SMB also drop the dots and spaces at the end of a name.
+    folded.trim_end_matches(['.', ' ']).to_owned()
+}
+
 /// Those of `paths` that have become one file with another, as on a file system that ignores case.
 pub(super) fn merged<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
     let mut by_name = BTreeMap::<_, Vec<_>>::new();
     for path in paths {
-        let folded = path.to_string_lossy().to_lowercase();
-        // FAT and SMB also drop the dots and spaces at the end of a name.
-        by_name
-            .entry(folded.trim_end_matches(['.', ' ']).to_owned())
-            .or_default()
-            .push(path);
+        by_name.entry(folded(path)).or_default().push(path);
     }
     let mut by_file = BTreeMap::<_, Vec<_>>::new();
     for path in by_name.into_values().filter(|it| it.len() > 1).flatten() {

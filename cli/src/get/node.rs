@@ -16,6 +16,7 @@ use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
 use dfnode_node::ops::{
     Inspect, ListFolder, OpError, Operation, Principal, Recall, ShowReason, ShowUpstreamHub,
+    TakesPacks,
 };
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
@@ -121,7 +122,14 @@ macro_rules! errands {
     )*};
 }
 
-errands!(Inspect, ListFolder, Recall, ShowReason, ShowUpstreamHub);
+errands!(
+    Inspect,
+    ListFolder,
+    Recall,
+    ShowReason,
+    ShowUpstreamHub,
+    TakesPacks
+);
 
 /// A running download.
 #[derive(Debug)]

@@ -174,9 +174,10 @@ impl Output {
         &self.path
     }
 
-    /// Whether it is a regular file.
-    pub(super) const fn is_file(&self) -> bool {
-        matches!(self.sink, Sink::File(_))
+    /// Undoes [`Self::start_part`].
+    pub(super) fn take_all(&mut self) {
+        self.part = part_of(None);
+        self.restart();
     }
 
     /// Whether it is a file that can only be overwritten in place, and so not from a pipe.
@@ -225,6 +226,21 @@ impl Output {
             }
         };
         outcome.map_err(|source| self.failed(source))
+    }
+
+    /// Like [`Self::start`], for an output that is only a `part` of that content.
+    pub(super) fn start_part(
+        &mut self,
+        started: &Started,
+        part: (u64, u64),
+    ) -> Result<(), OutputError> {
+        self.part = part;
+        self.start(started)
+    }
+
+    /// Whether it is a regular file.
+    pub(super) const fn is_file(&self) -> bool {
+        matches!(self.sink, Sink::File(_))
     }
 
     /// The draft, if the output is a regular file.

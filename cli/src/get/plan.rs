@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use anyhow::anyhow;
 use dfnode_content::destination::Destination;
 use dfnode_content::hub_cache::Snapshot;
-use dfnode_content::{Contents, File, Selection, Target, moved, resolve, stamp};
+use dfnode_content::{Contents, File, Rounds, Selection, Target, moved, resolve, stamp};
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::{Entry, Meaning};
 use dfnode_source::hubs::Place;
@@ -17,6 +17,7 @@ use url::Url;
 
 use super::listing::Listing;
 use super::right::Places;
+use super::rounds::Rest;
 use super::shared::Shared;
 use super::{hub_tree, listed, name, request};
 use crate::args::{GetArgs, GetOptions};
@@ -55,6 +56,8 @@ pub(super) struct Plan {
     pub(super) folder: PathBuf,
     /// Where the items really lie. It is filled when a link in the output is met.
     pub(super) places: OnceLock<Places>,
+    /// Whether these are only some files of a long listing.
+    pub(super) is_round: bool,
 }
 
 /// Whether `url` is downloaded as a folder.
@@ -62,13 +65,15 @@ pub(super) fn is_folder(args: &GetArgs, url: &Url) -> bool {
     args.folder.recursive || Target::of_url(url, false).is_folder()
 }
 
-/// Lists the folders among `urls`.
-pub(super) async fn make(
+/// Lists the folders among `urls`. If it `may_stream`, the plan of one folder in a store is only that of its first round.
+pub(super) async fn make<'a>(
     shared: &Shared,
     (args, options): (&GetArgs, &GetOptions),
     urls: &[Url],
-    selection: &Selection,
-) -> Result<Plan, Failure> {
+    selection: &'a Selection,
+    may_stream: bool,
+) -> Result<(Plan, Option<Rest<'a>>), Failure> {
+    let mut rest = None;
     let mut plan = Plan {
         folder: args.output.clone().unwrap_or_else(|| ".".into()),
         ..Plan::default()
@@ -94,7 +99,11 @@ pub(super) async fn make(
             if is_alone {
                 plan.folder.clone_from(&folder.path);
             }
-            let added = plan.add_folder(shared, &base, selection, &folder).await;
+            let mut rounds = Rounds::of(&base, selection).filter(|_| is_alone && may_stream);
+            let listing = (selection, rounds.as_mut());
+            let added = plan.add_folder(shared, &base, listing, &folder).await;
+            rest = rounds.and_then(|it| Rest::after(it, selection, folder.clone()));
+            plan.is_round = rest.is_some();
             added.map(|()| None)
         } else {
             let name = name::of(url);
@@ -132,8 +141,10 @@ pub(super) async fn make(
         );
         return Err(anyhow!("found no matching file; {advice}").into());
     }
-    crate::print::warnings(selection.warnings());
-    Ok(plan)
+    if rest.is_none() {
+        crate::print::warnings(selection.warnings());
+    }
+    Ok((plan, rest))
 }
 
 fn check_is_no_file(folder: &Path) -> Result<(), Failure> {
@@ -184,6 +195,26 @@ impl Plan {
         }
     }
 
+    /// Lists the round that follows this one.
+    pub(super) async fn following(
+        &self,
+        shared: &Shared,
+        rounds: &mut Rounds<'_>,
+        selection: &Selection,
+        folder: &Destination,
+    ) -> Result<Self, Failure> {
+        let mut plan = Self {
+            folder: self.folder.clone(),
+            is_round: true,
+            ..Self::default()
+        };
+        let base = self.bases[0].0.clone();
+        plan.add_folder(shared, &base, (selection, Some(rounds)), folder)
+            .await?;
+        plan.bases.push((base, None));
+        Ok(plan)
+    }
+
     /// Fails if a file would be replaced with a version that may be older.
     pub(super) async fn check_going_back(&self) -> Result<(), Failure> {
         for (path, item) in &self.items {
@@ -229,15 +260,19 @@ impl Plan {
         &mut self,
         shared: &Shared,
         base: &Fetch,
-        selection: &Selection,
+        (selection, rounds): (&Selection, Option<&mut Rounds<'_>>),
         folder: &Destination,
     ) -> Result<(), Failure> {
         check_is_no_file(&folder.path)?;
         let missed = self.missing.len();
         let contents = self
-            .list(shared, base, [selection; 2], &folder.path)
+            .list(shared, base, ([selection; 2], rounds), &folder.path)
             .await?;
-        if contents.files.is_empty() && self.missing.len() == missed && !contents.is_filtered {
+        if contents.files.is_empty()
+            && self.missing.len() == missed
+            && !contents.is_filtered
+            && !self.is_round
+        {
             // A store has no empty folders.
             let is_there = is_web(&base.url);
             return Err(no_file(if is_there {
@@ -327,7 +362,12 @@ impl Plan {
         folder.url = place.url_like(&located).map_err(Failure::usage)?;
         let (missed, everything) = (self.missing.len(), Selection::default());
         let mut contents = self
-            .list(shared, &folder, [&everything, &selection], Path::new(""))
+            .list(
+                shared,
+                &folder,
+                ([&everything, &selection], None),
+                Path::new(""),
+            )
             .await?;
         let is_whole = place.path.is_empty() && self.missing.len() == missed;
         let all: Option<Vec<_>> =
@@ -401,7 +441,7 @@ impl Plan {
         &mut self,
         shared: &Shared,
         base: &Fetch,
-        [selection, wanted]: [&Selection; 2],
+        ([selection, wanted], rounds): ([&Selection; 2], Option<&mut Rounds<'_>>),
         output: &Path,
     ) -> Result<Contents, Failure> {
         let mut listing = Listing {
@@ -412,7 +452,10 @@ impl Plan {
             missing: Vec::new(),
             is_unconfirmed: false,
         };
-        let contents = resolve(&Target::Folder(base.url.clone()), selection, &mut listing).await;
+        let contents = match rounds {
+            Some(rounds) => rounds.next(&mut listing).await,
+            None => resolve(&Target::Folder(base.url.clone()), selection, &mut listing).await,
+        };
         self.unconfirmed
             .extend(listing.is_unconfirmed.then_some(self.bases.len()));
         self.meanings

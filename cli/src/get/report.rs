@@ -91,6 +91,11 @@ impl Report {
         (self.unchanged, self.bytes) = (true, length.unwrap_or_default());
     }
 
+    /// The bytes that were written.
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub(super) fn took(&self) -> Duration {
         Duration::from_secs_f64(self.seconds)
     }

@@ -1,6 +1,7 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
 mod checks;
+mod packed;
 mod resume;
 mod small_files;
 mod turn;
@@ -30,6 +31,7 @@ use super::progress::Progress;
 use super::report::Report;
 use super::retry::Retries;
 use super::shared::Shared;
+use super::slice::Slice;
 use super::sums_place::SumsPlace;
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
@@ -50,6 +52,8 @@ pub(super) struct Session<'a> {
     /// The digest that a hub lists, in hexadecimal.
     pub(super) listed_digest: Option<String>,
     pub(super) keep: Option<Keep>,
+    /// The content, if it has come in a pack.
+    pub(super) slice: Option<Slice>,
     output: Option<Output>,
     /// It comes after `output`, so that a draft is removed before the next writer begins.
     lock: Option<Lock>,
@@ -92,6 +96,7 @@ impl<'a> Session<'a> {
             checksum: None,
             listed_digest: None,
             keep: None,
+            slice: None,
             output: None,
             lock: None,
             progress,
@@ -149,6 +154,11 @@ impl<'a> Session<'a> {
     }
 
     async fn attempts(&mut self) -> Result<Exit, Failure> {
+        if let Some(slice) = self.slice.take()
+            && let Some(outcome) = self.write_slice(slice).await
+        {
+            return outcome;
+        }
         let mut retries = Retries::default();
         loop {
             let (mut request, before) = (self.remaining_request()?, self.reached);

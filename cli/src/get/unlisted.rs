@@ -17,13 +17,17 @@ const MAX_NAMED: usize = 10;
 const MAX_OTHERS: usize = 10_000;
 
 /// Names the files that `selection` would take if the source listed them. It ignores links and hidden names.
-pub(super) fn warning(plan: &Plan, selection: &Selection) -> Option<String> {
+pub(super) fn warning(
+    plan: &Plan,
+    selection: &Selection,
+    is_listed: &dyn Fn(&Path) -> bool,
+) -> Option<String> {
     // A file that is not listed has no URL for these filters.
     if selection.accept.is_some() || selection.reject.is_some() {
         return None;
     }
     let mut search = Search {
-        plan,
+        is_listed,
         selection,
         found: BTreeSet::new(),
         others: 0,
@@ -45,7 +49,7 @@ pub(super) fn warning(plan: &Plan, selection: &Selection) -> Option<String> {
 }
 
 struct Search<'a> {
-    plan: &'a Plan,
+    is_listed: &'a dyn Fn(&Path) -> bool,
     selection: &'a Selection,
     found: BTreeSet<PathBuf>,
     others: usize,
@@ -58,7 +62,7 @@ impl Search<'_> {
         while let Some((folder, prefix)) = folders.pop_front() {
             for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
                 let (path, name) = (entry.path(), entry.file_name());
-                if self.plan.items.contains_key(&path) {
+                if (self.is_listed)(&path) {
                     continue;
                 }
                 self.others += 1;

@@ -23,6 +23,7 @@ mod ops;
 pub mod registry;
 pub mod replaced;
 mod resolve;
+mod rounds;
 mod selection;
 pub mod share;
 pub mod stamp;
@@ -31,5 +32,6 @@ pub mod upstream;
 mod walk;
 
 pub use self::resolve::{Access, Contents, File, moved, resolve};
+pub use self::rounds::Rounds;
 pub use self::selection::Selection;
 pub use self::target::Target;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::hubs::Place;
+use dfnode_source::pack::is_in_store;
 use dfnode_source::share::Address;
 use dfnode_source::{Entry, Page, is_web};
 use dfnode_tracker::VersionId;
@@ -121,7 +122,7 @@ impl File {
         Self::new(String::new(), entry, Source::Url(Arc::new(request)))
     }
 
-    const fn new(path: String, entry: Entry, source: Source) -> Self {
+    pub(crate) const fn new(path: String, entry: Entry, source: Source) -> Self {
         Self {
             path,
             entry,
@@ -219,6 +220,9 @@ async fn folder<A: Access>(
         base.url.set_path(&path);
     }
     let mut walk = Walk::new(base.url.clone(), selection);
+    if is_in_store(&base.url) && !A::IS_JOB {
+        walk = walk.of_store();
+    }
     let mut pages = Pages::default();
     while let Some((path, url, cursor)) = walk.next_page() {
         let page = access.page(&path, moved(&base, url), cursor).await?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use dfnode_source::file_names::{extension, is_page, is_same_path};
+use dfnode_source::pack::PackedFile;
 use dfnode_source::{Entry, Page, is_web};
 use url::Url;
 
@@ -11,6 +12,10 @@ use crate::Selection;
 
 /// The limit on the entries and pages of all folders together.
 const MAX_ENTRIES: usize = 1_000_000;
+/// The same for a command that lists a store.
+const MAX_STORE_ENTRIES: usize = 10_000_000;
+/// How many files at the end of a round are searched for the end of a pack.
+const MAX_UNSETTLED: usize = 4096;
 /// What a page counts toward that limit, beside its entries.
 const PAGE_COST: usize = 10;
 /// The limit on nested folders that are listed one by one.
@@ -46,6 +51,7 @@ pub(crate) struct Walk<'a> {
     /// The path, URL and cursor of the pages to read, the next one last.
     pending: Vec<(String, Url, Option<String>)>,
     seen: usize,
+    max_entries: usize,
     /// The URL of each folder that was or will be listed. Several pages may link to one.
     entered: BTreeMap<String, Url>,
     /// The hash of the first page of each folder.
@@ -62,11 +68,18 @@ impl<'a> Walk<'a> {
             selection,
             pending: vec![(String::new(), folder, None)],
             seen: 0,
+            max_entries: MAX_ENTRIES,
             entered: BTreeMap::new(),
             listings: BTreeMap::new(),
             strays: BTreeSet::new(),
             files: Files::default(),
         }
+    }
+
+    /// Allows as many entries as a store's folder may have.
+    pub(crate) const fn of_store(mut self) -> Self {
+        self.max_entries = MAX_STORE_ENTRIES;
+        self
     }
 
     /// The path and URL of the folder to read next, and the cursor of its page.
@@ -99,9 +112,10 @@ impl<'a> Walk<'a> {
             self.cut_loop(alike.get(1).copied().unwrap_or(&parent));
             return Ok(());
         }
-        if self.seen > MAX_ENTRIES || is_too_deep {
+        if self.seen > self.max_entries || is_too_deep {
             return Err(format!(
-                "the folder has over {MAX_ENTRIES} entries or {MAX_DEPTH} levels; download its parts, or exclude some"
+                "the folder has over {} entries or {MAX_DEPTH} levels; download its parts, or exclude some",
+                self.max_entries
             ));
         }
         if page.next.is_some() {
@@ -173,6 +187,44 @@ impl<'a> Walk<'a> {
         files.loops.push(folder.to_owned());
     }
 
+    /// Takes the files on which no later page of an ordered listing has a bearing. `None` if there are none, or no later
+    /// page. The files after the last end of a pack stay, so that packs do not depend on where the pages end.
+    pub(crate) fn take_settled(&mut self) -> Option<Files> {
+        let files = &mut self.files;
+        files.drop_folders_namesakes();
+        let last = files.found.last_key_value()?.0.clone();
+        let mut earlier = files.found.iter().rev().skip(1);
+        let ends_pack = |entry: &Entry| PackedFile::of(entry).is_some_and(|it| it.ends_pack());
+        let end = earlier
+            .by_ref()
+            .take(MAX_UNSETTLED)
+            .find(|it| ends_pack(it.1));
+        let has_packs = files.found.values().any(|it| PackedFile::of(it).is_some());
+        let end = match end.or_else(|| earlier.next()) {
+            Some((end, _)) => end,
+            None if has_packs => return None,
+            None => &last,
+        };
+        // A later entry may yet show that these are folders.
+        let is_settled = |path: &String| path <= end && !last.starts_with(path);
+        let settled: Vec<_> = files
+            .found
+            .keys()
+            .filter(|it| is_settled(it))
+            .cloned()
+            .collect();
+        if settled.is_empty() || self.pending.is_empty() {
+            return None;
+        }
+        let found = settled.iter().filter_map(|it| files.found.remove_entry(it));
+        Some(Files {
+            found: found.collect(),
+            unusable: std::mem::take(&mut files.unusable),
+            is_filtered: files.is_filtered,
+            ..Files::default()
+        })
+    }
+
     /// Returns the files, once there is no next page.
     pub(crate) fn finish(self) -> Files {
         let mut files = self.files;
@@ -185,24 +237,7 @@ impl<'a> Walk<'a> {
                 files.unusable.push((path, NOT_FOLLOWED));
             }
         }
-        let is_folder_too = |path: &&String| {
-            let folder = format!("{path}/");
-            let mut later = files.found.range(folder.clone()..);
-            later
-                .next()
-                .is_some_and(|(other, _)| other.starts_with(&folder))
-        };
-        let both: Vec<_> = files.found.keys().filter(is_folder_too).cloned().collect();
-        for path in both {
-            // Some tools mark each folder of a store with an empty object.
-            if files
-                .found
-                .remove(&path)
-                .is_some_and(|it| it.length != Some(0))
-            {
-                files.unusable.push((path, "a folder has the same name"));
-            }
-        }
+        files.drop_folders_namesakes();
         files
     }
 }
@@ -227,6 +262,28 @@ fn is_same_file(one: &Entry, other: &Entry) -> bool {
 }
 
 impl Files {
+    /// Leaves out the files that have the name of a folder.
+    fn drop_folders_namesakes(&mut self) {
+        let is_folder_too = |path: &&String| {
+            let folder = format!("{path}/");
+            let mut later = self.found.range(folder.clone()..);
+            later
+                .next()
+                .is_some_and(|(other, _)| other.starts_with(&folder))
+        };
+        let both: Vec<_> = self.found.keys().filter(is_folder_too).cloned().collect();
+        for path in both {
+            // Some tools mark each folder of a store with an empty object.
+            if self
+                .found
+                .remove(&path)
+                .is_some_and(|it| it.length != Some(0))
+            {
+                self.unusable.push((path, "a folder has the same name"));
+            }
+        }
+    }
+
     fn add(&mut self, listed: String, entry: Entry) {
         let parts: Vec<_> = listed.split('/').filter(|part| !part.is_empty()).collect();
         let path = parts.join("/");
@@ -361,6 +418,21 @@ mod tests {
         marked.entries[0].length = Some(0);
         let files = walk(&Selection::default(), vec![marked]).unwrap();
         assert_eq!((files.found.len(), files.unusable.len()), (1, 0));
+    }
+
+    #[test]
+    fn a_file_that_may_be_a_folder_waits() {
+        let all = Selection::default();
+        let mut walk = Walk::new("s3://b/".parse().unwrap(), &all);
+        walk.add(page(&["a", "b", "b-1", "b-2"], Some("2")))
+            .unwrap();
+        let settled = walk.take_settled().unwrap();
+        assert_eq!(settled.found.keys().collect::<Vec<_>>(), ["a", "b-1"]);
+        walk.add(page(&["b/c", "d"], None)).unwrap();
+        assert!(walk.take_settled().is_none());
+        let rest = walk.finish();
+        assert_eq!(rest.found.keys().collect::<Vec<_>>(), ["b-2", "b/c", "d"]);
+        assert_eq!(rest.unusable.len(), 1);
     }
 
     #[test]

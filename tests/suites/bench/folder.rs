@@ -1,17 +1,17 @@
-//! Measures a folder of small public files that a neighbour has, against a distant source.
+//! Measures a folder of small files that a neighbour has, against a distant source.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::time::Duration;
 
 use dfnode_node::limits::ByteSize;
-use dfnode_tests::cluster::{Cluster, Node};
+use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::files::noise;
 use dfnode_tests::lab::{Job, Lab, Shape};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::stores::{Kind, Store, tool};
+use dfnode_tests::stores::{ENDPOINT, Kind, Store, tool};
 
-use crate::figures::{Report, length, median};
+use crate::figures::{Report, float, length, median};
 use crate::memory::prepare_transfer;
 
 /// The options of this benchmark.
@@ -20,6 +20,12 @@ pub(crate) struct Plan {
     /// Read a hub's repository beside `hf download`, instead of an index page beside `curl --parallel`.
     #[arg(long)]
     hub: bool,
+    /// Read private objects from MinIO beside `s5cmd cp`.
+    #[arg(long, conflicts_with = "hub")]
+    store: bool,
+    /// Tell the hosts that those objects have the same readers.
+    #[arg(long, requires = "store")]
+    same_readers: bool,
     /// The number of files.
     #[arg(long, default_value_t = 4000)]
     files: u64,
@@ -42,6 +48,8 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         .collect();
     let runs = if plan.hub {
         from_hub(plan, &lab, &files)
+    } else if plan.store {
+        from_store(plan, &lab, &files)
     } else {
         from_index(plan, &lab, &files)
     };
@@ -50,20 +58,48 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         plan.files, plan.file, plan.source_delay
     );
     let mut report = Report::new(title, &["dfnode s", "tool s", "dfnode / tool", "worst"]);
-    let of = |figure: fn(&[f64; 2]) -> f64| runs.iter().map(figure).collect::<Vec<_>>();
-    let ratios = of(|run| run[0] / run[1]);
+    let of = |figure: fn(&Run) -> f64| runs.iter().map(figure).collect::<Vec<_>>();
+    let ratios = of(|run| run.ours / run.tool);
     let worst = ratios.iter().copied().reduce(f64::max);
-    let medians = [of(|run| run[0]), of(|run| run[1]), ratios].map(|it| Some(median(it)));
+    let medians = [of(|run| run.ours), of(|run| run.tool), ratios].map(|it| Some(median(it)));
     let label = if plan.hub {
         "hf download"
+    } else if plan.store {
+        "s5cmd cp"
     } else {
         "curl --parallel"
     };
     report.row(label, [&medians[..], &[worst]].concat());
+    report.fact(
+        "the first host / tool",
+        median(of(|run| run.first / run.tool)),
+    );
+    let per_file = median(of(|run| run.processor)) * 1e3 / float(plan.files);
+    report.fact("processor time of the daemon for a file, ms", per_file);
     report
 }
 
-fn from_index(plan: &Plan, lab: &Lab, files: &[(String, Vec<u8>)]) -> Vec<[f64; 2]> {
+/// The seconds of one run.
+struct Run {
+    /// Those of the host that reads the source.
+    first: f64,
+    ours: f64,
+    /// The processor time of the daemon during `ours`.
+    processor: f64,
+    tool: f64,
+}
+
+fn from_store(plan: &Plan, lab: &Lab, files: &[(String, Vec<u8>)]) -> Vec<Run> {
+    let store = Store::start(lab, Kind::Minio);
+    let objects: Vec<_> = files.iter().map(|it| (&*it.0, &it.1[..])).collect();
+    store.put(&objects);
+    let copy = format!("s5cmd --log error --endpoint-url {ENDPOINT} cp \"$URL/*\" out/");
+    let ours = |node: &Node<'_>| Job::new(store.shell(node, "dfnode get -q $URL/ -o out"));
+    let theirs = |node: &Node<'_>| Job::new(store.shell(node, &copy));
+    compare(plan, lab, files, [&ours, &theirs])
+}
+
+fn from_index(plan: &Plan, lab: &Lab, files: &[(String, Vec<u8>)]) -> Vec<Run> {
     let (origin, mut list) = (Origin::start(lab.source()), String::new());
     fs::create_dir_all(origin.file("tree")).unwrap();
     for (name, content) in files {
@@ -86,7 +122,7 @@ fn from_index(plan: &Plan, lab: &Lab, files: &[(String, Vec<u8>)]) -> Vec<[f64; 
     compare(plan, lab, files, [&ours, &theirs])
 }
 
-fn from_hub(plan: &Plan, lab: &Lab, files: &[(String, Vec<u8>)]) -> Vec<[f64; 2]> {
+fn from_hub(plan: &Plan, lab: &Lab, files: &[(String, Vec<u8>)]) -> Vec<Run> {
     let hub = Store::start(lab, Kind::StandIn("hf"));
     let objects: Vec<_> = files.iter().map(|it| (&*it.0, &it.1[..])).collect();
     hub.put(&objects);
@@ -109,9 +145,14 @@ fn compare(
     lab: &Lab,
     files: &[(String, Vec<u8>)],
     contenders: [Contender<'_>; 2],
-) -> Vec<[f64; 2]> {
+) -> Vec<Run> {
     let _relay = lab.delay([lab.source()], plan.source_delay);
-    let cluster = Cluster::start(lab);
+    let setting = format!("--same-readers=s3://bucket/?endpoint={ENDPOINT}");
+    let options = Options {
+        run: plan.same_readers.then_some(setting).into_iter().collect(),
+        ..Options::default()
+    };
+    let cluster = Cluster::start_with(lab, &options);
     let [holder, requester] = cluster.nodes() else {
         unreachable!("two hosts")
     };
@@ -129,10 +170,17 @@ fn compare(
         took.as_secs_f64()
     };
     let run = |_| {
-        let emptied = Job::new(requester.command(&["rm", "--all"])).run();
-        emptied.expect_success("rm");
-        time(holder, contenders[0]);
-        contenders.map(|contender| time(requester, contender))
+        for node in [holder, requester] {
+            let emptied = Job::new(node.command(&["rm", "--all"])).run();
+            emptied.expect_success("rm");
+        }
+        let (first, before) = (time(holder, contenders[0]), requester.usage().cpu);
+        Run {
+            first,
+            ours: time(requester, contenders[0]),
+            processor: requester.usage().cpu.saturating_sub(before).as_secs_f64(),
+            tool: time(requester, contenders[1]),
+        }
     };
     (0..plan.runs).map(run).collect()
 }

@@ -22,6 +22,7 @@ mod mixed;
 mod names;
 mod offers;
 mod outages;
+mod packs;
 mod pins;
 mod preheat;
 mod problems;

@@ -1,0 +1,258 @@
+//! Downloads a store's small files in packs, and gives each to its own download as a [`Slice`].
+//!
+//! A pack is only a shortcut. Whatever goes wrong with one, its files are then asked for one by one.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+
+use dfnode_content::moved;
+use dfnode_content::stamp::Stamp;
+use dfnode_node::get::{Fetch, GetEvent, GetSummary, SourcePolicy, Started};
+use dfnode_node::ops::TakesPacks;
+use dfnode_source::pack::{self, PackedFile};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::OnceCell;
+
+use super::item::ANY_AGE;
+use super::plan::{Item, Plan, lasting_name};
+use super::shared::Shared;
+use super::slice::Slice;
+
+/// A folder with fewer small files has no packs.
+const MIN_FILES: usize = 200;
+/// The limit on the packs that are being downloaded or written.
+const PACKS_AT_ONCE: usize = 12;
+/// A pack is downloaded if the output lacks at least one in this many of its files.
+const WORTH_ONE_IN: usize = 4;
+/// After this many failed packs in a row, a round tries no more.
+const MAX_FAILURES_IN_A_ROW: usize = 4;
+
+/// What one round has learned about packs.
+#[derive(Debug, Default)]
+struct Packing {
+    is_offered: OnceCell<bool>,
+    failures: AtomicUsize,
+}
+
+type Planned<'a> = (&'a PathBuf, &'a Item);
+/// A file that can be written or downloaded.
+pub(super) type Ready<'a> = (&'a PathBuf, &'a Item, Option<Slice>);
+
+/// The files of a plan, in the order in which their downloads can begin.
+pub(super) struct Feed<'a> {
+    shared: &'a Shared,
+    plan: &'a Plan,
+    packing: Arc<Packing>,
+    singles: VecDeque<Planned<'a>>,
+    waiting: VecDeque<Vec<(Planned<'a>, PackedFile)>>,
+    running: FuturesUnordered<BoxFuture<'a, Vec<Ready<'a>>>>,
+    arrived: VecDeque<std::vec::IntoIter<Ready<'a>>>,
+}
+
+/// Whether nothing in a folder's request is meant for each file by itself.
+fn may_pack(base: &Fetch) -> bool {
+    base.source == SourcePolicy::Auto
+        && base.filter.is_empty()
+        && base.local_limit.is_none()
+        && !base.has_choices()
+}
+
+impl<'a> Feed<'a> {
+    /// Without `uses_packs`, all files come one by one.
+    pub(super) fn new(shared: &'a Shared, plan: &'a Plan, uses_packs: bool) -> Self {
+        let mut small = vec![Vec::new(); plan.bases.len()];
+        let is_packed = |(index, (base, _)): (usize, &(Fetch, _))| {
+            uses_packs && may_pack(base) && !plan.unconfirmed.contains(&index)
+        };
+        let are_packed: Vec<_> = plan.bases.iter().enumerate().map(is_packed).collect();
+        let mut singles = Vec::new();
+        for (path, item) in &plan.items {
+            match PackedFile::of(&item.entry).filter(|_| are_packed[item.base]) {
+                Some(file) => small[item.base].push(((path, item), file)),
+                None => singles.push((path, item)),
+            }
+        }
+        let mut waiting = VecDeque::new();
+        for mut files in small {
+            if files.len() < MIN_FILES && !plan.is_round {
+                singles.extend(files.into_iter().map(|it| it.0));
+                continue;
+            }
+            files.sort_by(|one, other| one.0.1.entry.path.cmp(&other.0.1.entry.path));
+            let mut files = VecDeque::from(files);
+            while !files.is_empty() {
+                let count = pack::cut(files.iter().map(|it| &it.1)).max(1);
+                waiting.push_back(files.drain(..count).collect());
+            }
+        }
+        singles.sort_by_key(|it| it.0);
+        Self {
+            shared,
+            plan,
+            packing: Arc::default(),
+            singles: singles.into(),
+            waiting,
+            running: FuturesUnordered::new(),
+            arrived: VecDeque::new(),
+        }
+    }
+
+    /// Lets the downloads of packs go on. Call it whenever the task wakes.
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>) {
+        loop {
+            while self.running.len() + self.arrived.len() < PACKS_AT_ONCE
+                && let Some(files) = self.waiting.pop_front()
+            {
+                self.running
+                    .push(bring(self.shared, self.plan, Arc::clone(&self.packing), files).boxed());
+            }
+            match self.running.poll_next_unpin(cx) {
+                Poll::Ready(Some(files)) => self.arrived.push_back(files.into_iter()),
+                Poll::Ready(None) | Poll::Pending => return,
+            }
+        }
+    }
+
+    /// The next file, unless all that are left wait for their packs.
+    pub(super) fn next(&mut self, cx: &mut Context<'_>) -> Option<Ready<'a>> {
+        while let Some(files) = self.arrived.front_mut() {
+            if let Some(file) = files.next() {
+                return Some(file);
+            }
+            self.arrived.pop_front();
+            self.advance(cx);
+        }
+        let (path, item) = self.singles.pop_front()?;
+        Some((path, item, None))
+    }
+
+    /// Whether a pack has yet to arrive.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.running.is_empty()
+    }
+}
+
+/// Whether an output is probably not that of the listed version. Its own download decides.
+fn lacks(base: &Fetch, (path, item): Planned<'_>, file: &PackedFile) -> bool {
+    let stamp = || Stamp {
+        url: lasting_name(&moved(base, item.entry.url.clone()), false),
+        version: file.version(),
+    };
+    // Another tool may have written it, and its MD5 then shows that it is right.
+    let is_md5 = file.tag.len() == 32 && file.tag.bytes().all(|it| it.is_ascii_hexdigit());
+    let has_length = path.metadata().is_ok_and(|it| it.len() == file.length);
+    !(has_length && (is_md5 || stamp().is_on(path)))
+}
+
+async fn bring<'a>(
+    shared: &'a Shared,
+    plan: &'a Plan,
+    packing: Arc<Packing>,
+    files: Vec<(Planned<'a>, PackedFile)>,
+) -> Vec<Ready<'a>> {
+    let (base, failures) = (&plan.bases[files[0].0.1.base].0, &packing.failures);
+    let needed = files.len().div_ceil(WORTH_ONE_IN);
+    let lacking = files.iter().filter(|(it, file)| lacks(base, *it, file));
+    let is_worth = failures.load(Ordering::Relaxed) < MAX_FAILURES_IN_A_ROW
+        && files.len() > 1
+        && lacking.take(needed).count() == needed;
+    let (planned, files): (Vec<_>, Vec<_>) = files.into_iter().unzip();
+    let mut slices = Vec::new();
+    if is_worth {
+        let downloading = Box::pin(download(shared, &packing, base, files));
+        if let Some(Some(got)) = shared.stop.run_until_cancelled(downloading).await {
+            failures.store(0, Ordering::Relaxed);
+            slices = got;
+        } else {
+            failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    let mut slices = slices.into_iter();
+    let ready = |(path, item)| (path, item, slices.next());
+    planned.into_iter().map(ready).collect()
+}
+
+async fn download(
+    shared: &Shared,
+    packing: &Packing,
+    base: &Fetch,
+    files: Vec<PackedFile>,
+) -> Option<Vec<Slice>> {
+    let mut request = shared.opener.open(base.clone()).await.ok()?.request;
+    let ask = || async {
+        let errand = TakesPacks {
+            request: request.clone(),
+        };
+        let reply = Box::pin(shared.finder.lock().await.run(&errand)).await;
+        matches!(reply, Ok(Ok(())))
+    };
+    if !*packing.is_offered.get_or_init(ask).await {
+        return None;
+    }
+    let lengths: Vec<_> = files.iter().map(|it| it.length).collect();
+    (request.pipe, request.max_age) = (false, Some(ANY_AGE));
+    let request = request.for_files(files);
+    let begun = Box::pin(shared.finder.lock().await.run(&request)).await;
+    let (mut download, mut started) = (begun.ok()?, None);
+    let summary = loop {
+        match download.next().await {
+            Ok(GetEvent::Started(pack)) => {
+                download.offer(None).await;
+                started = Some(pack);
+            }
+            Ok(GetEvent::Progress(_)) => {}
+            Ok(GetEvent::Restarted) => started = None,
+            Ok(GetEvent::Done(summary)) => break summary,
+            Err(error) => {
+                tracing::debug!(?error, "a pack has failed; asking for its files");
+                return None;
+            }
+        }
+    };
+    let saved = download.saved();
+    if let Some(client) = download.into_client() {
+        shared.idle.keep(client);
+    }
+    let is_right = summary.note.is_none() && summary.bytes == lengths.iter().sum::<u64>();
+    let pack = started.filter(|_| is_right)?;
+    Some(slices(&pack, &lengths, summary, saved))
+}
+
+/// Gives each file its place, and a part of the figures. Their sums are exact.
+fn slices(
+    pack: &Started,
+    lengths: &[u64],
+    mut all: GetSummary,
+    mut saved: Option<u64>,
+) -> Vec<Slice> {
+    let take = |from: &mut u64, most: u64| {
+        let bytes = most.min(*from);
+        *from -= bytes;
+        bytes
+    };
+    let mut end = 0;
+    let slice = |&bytes: &u64| {
+        let from_peers = take(&mut all.from_peers, bytes);
+        let from_source = take(&mut all.from_source, bytes - from_peers);
+        end += bytes;
+        Slice {
+            pack: pack.clone(),
+            offset: end - bytes,
+            summary: GetSummary {
+                bytes,
+                from_peers,
+                from_source,
+                from_cache: bytes - from_peers - from_source,
+                peers: all.peers.max(1) * u32::from(from_peers > 0),
+                ..GetSummary::default()
+            },
+            saved: saved.as_mut().map(|saved| take(saved, from_peers)),
+        }
+    };
+    lengths.iter().map(slice).collect()
+}
