@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use dfnode_tests::binary::dfnode_path;
 use dfnode_tests::checks::{expect_right, output};
 use dfnode_tests::cluster::{NO_WARNINGS, Node, Options, started, summary, write_key};
 use dfnode_tests::files::{noise, sha256};
@@ -209,10 +210,15 @@ fn slurm_gives_the_address_of_an_unknown_name() {
     fs::write(&scontrol, script).unwrap();
     fs::set_permissions(&scontrol, fs::Permissions::from_mode(0o755)).unwrap();
     let second = Node::new(&lab.hosts()[1], Options::default());
-    let mut get = second.get_command(&origin.url("file"), &output(&second));
-    let path = format!("{}:{}", lab.dir().display(), std::env::var("PATH").unwrap());
-    get.args(["--cluster-key", &key, "--linger", "0s"])
-        .envs([("PATH", path.as_str()), ("SLURM_STEP_NODELIST", "Gpu[1-2]")]);
+    let mut get = second.host().command("env");
+    get.args(["-i", "SLURM_STEP_NODELIST=Gpu[1-2]"])
+        .arg(format!("PATH={}", lab.dir().display()))
+        .arg(format!("HOME={}", second.host().dir().display()))
+        .args([dfnode_path(), "get", &origin.url("file"), "--json"])
+        .args(["--cluster-key", &key, "--linger", "0s", "--data"])
+        .arg(second.data())
+        .arg("-o")
+        .arg(output(&second));
     let done = Job::new(get).run();
     expect_right(&second, &done, &sha256(&content));
     assert_eq!(summary(&done)["from_peers"], content.len(), "{done:#?}");
