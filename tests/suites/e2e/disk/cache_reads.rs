@@ -1,11 +1,11 @@
 //! How much of the cache is read from the disk.
 
 use std::io::Read as _;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 use std::{fs, thread};
 
-use dfnode_tests::checks::output;
 use dfnode_tests::cluster::{Node, Options};
 use dfnode_tests::files::noise;
 use dfnode_tests::lab::{Lab, Shape, share_turn};
@@ -25,7 +25,8 @@ fn the_cache_is_verified_just_ahead_of_reads() {
     origin.publish("file", &content);
     let node = Node::new(&lab.hosts()[0], Options::default());
     let url = origin.url("file");
-    let first = node.get_with(&url, &output(&node), &["--linger", "0s"]);
+    // A file would hold the only copy.
+    let first = node.get_with(&url, Path::new("/dev/null"), &["--linger", "0s"]);
     first.run().expect_success("the first download");
     // A new process must verify all cached data.
     let mut again = node.command(&["get", &url, "--quiet", "--linger", "0s", "-o", "-"]);
