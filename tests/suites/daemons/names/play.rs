@@ -160,7 +160,12 @@ impl<'a> Player<'a> {
         wait_until("the request for the weights", || {
             source.registry.has_stalled() || source.hub.has_stalled() || source.store.has_stalled()
         });
-        self.restart(job.asker)?;
+        let asker = &self.world.cluster.nodes[job.asker];
+        asker.stop();
+        // Without its saved request the job cannot go on, like one that needs a login.
+        drop(std::fs::remove_dir_all(asker.data().join("reading")));
+        self.world.start(job.asker);
+        self.wait_for_members()?;
         self.world.recover();
         Ok(())
     }
