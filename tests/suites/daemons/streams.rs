@@ -217,7 +217,6 @@ fn a_stream_stores_again_once_there_is_room() {
         wait_until("it streams", || node.log().contains("streamed file"));
         let before = read();
         wait_until("the source sends", || read() > before);
-        cluster.source.publish("file", &content);
         node.fill_disk(false);
     });
     assert!(node.has(&url), "{}", node.log());
