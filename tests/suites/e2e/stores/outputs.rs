@@ -3,7 +3,8 @@
 //! A situation chooses the file system's abilities, what is there before, one to eight writers, and kills. Whenever the
 //! plain tool ends with the right tree, `get` must too, unless another user has planted files. It may take 1.1 times the
 //! tool's bytes from the source, and its disk holds only 1.1 times the tool's peak. Exit code 0 must mean the right tree.
-//! After a kill, and with a cache that is too small, only complete responses count. A kill may cost what came before it.
+//! After a kill, and with a cache that is too small, only complete responses count. A kill may cost what came before it,
+//! and such a cache one more response for each file.
 //!
 //! CI plays 20 situations, and `DFNODE_FULL=1` plays 500. `DFNODE_RANDOM_SEED` sets the first.
 

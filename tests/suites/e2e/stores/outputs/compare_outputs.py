@@ -224,7 +224,9 @@ def faults_of(plain: Side, get: Side, is_possible: bool) -> list[str]:
     if is_possible and it.before != "planted":
         checks["fails"] = get.has_failed
     if is_possible and not get.has_failed:
-        checks["takes more from the source"] = get.sent > 1.1 * plain.sent + SPARE_BYTES + get.gate
+        # A node drops the first response of a file that does not fit its cache, and the kernel may have all of it.
+        factor = 2.1 if it.cache == "1M" else 1.1
+        checks["takes more from the source"] = get.sent > factor * plain.sent + SPARE_BYTES + get.gate
         checks["writes a right file again"] = any(get.was_right[name] != get.is_right.get(name) for name in untouched)
     if not get.has_failed:
         # A kill may come while `get` tries the file system with an empty file.
