@@ -177,14 +177,7 @@ impl Node {
         let listeners = Listeners::bind(&config, options).await?;
         let listen = resources.transport.local_addr();
         let status = listeners.status_addr();
-        let about = NodeInfo {
-            role: config.role,
-            began: now,
-            listen,
-            status,
-            is_open: config.keys.is_open(),
-            has_fixed_addrs: !config.advertise.is_empty(),
-        };
+        let about = node_info(&config, now, listen, status);
         let (commands, commanded) = mpsc::channel(COMMANDS_AHEAD);
         let (settings, watched) = watch::channel(Settings::of(&config));
         let context = resources.context(&config, options, about, watched);
@@ -473,6 +466,22 @@ fn bind(
             Transport::bind_with(transport(any), standard_tls)
         }
         bound => bound,
+    }
+}
+
+fn node_info(
+    config: &Config,
+    began: Now,
+    listen: SocketAddr,
+    status: Option<SocketAddr>,
+) -> NodeInfo {
+    NodeInfo {
+        role: config.role,
+        began,
+        listen,
+        status,
+        is_open: config.keys.is_open(),
+        has_fixed_addrs: !config.advertise.is_empty(),
     }
 }
 

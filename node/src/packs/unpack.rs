@@ -79,12 +79,12 @@ async fn unpack_from(node: &Operations, store: &Store, found: InPack) -> Option<
     let finishing = async move {
         let is_stored = storing.await;
         let needless = if is_stored {
-            let note = move || {
+            let mark_unpacked = move || {
                 store.note_unpacked(task);
                 // Otherwise a folder that comes file by file would need twice its room.
                 (store.file_count(from) == 0).then_some(from)
             };
-            spawn_blocking(note).await.ok()?
+            spawn_blocking(mark_unpacked).await.ok()?
         } else {
             Some(task)
         };

@@ -189,9 +189,7 @@ impl Task {
                 let waits = self.waits();
                 self.registration.full(cx.now, waits);
             }
-            Outcome::Report => {
-                self.registration.report_wanted(cx.now);
-            }
+            Outcome::Report => self.registration.report_wanted(cx.now),
             Outcome::Failed { failure }
                 if registered.request == 0
                     && self.registration.may_be_outdated(is_outage(&failure)) => {}
