@@ -182,8 +182,9 @@ impl<'a> Listed<'a> {
         {
             return Ok(());
         }
-        // A hub's digest has had the last word.
-        let is_wrong = wanted.is_none() || item.is_pinned && version.is_some();
+        // The digest has had the last word on a hub's file, and on another user's.
+        let is_wrong = wanted.as_ref().is_none_or(|it| it.distrusts(path))
+            || item.is_pinned && version.is_some();
         session.keep = Some(Keep {
             is_stamped: true,
             needs_probe: !self.is_validated && !item.is_pinned,

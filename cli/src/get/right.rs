@@ -1,6 +1,7 @@
 //! Decides whether an output is right already. That needs no node and no right to write.
 //!
-//! A file is right if it has the wanted digest, and so is a link that leads to it. A stamp saves reading it.
+//! A file is right if it has the wanted digest, and so is a link that leads to it. A stamp saves reading it, unless
+//! the file is another user's.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -84,6 +85,12 @@ impl Wanted {
         self.stamp.is_some_and(|it| it.is_on(path))
     }
 
+    /// Whether only the digest counts for the file at `path`, because another user can have set its time.
+    pub(super) fn distrusts(&self, path: &Path) -> bool {
+        let trusted = [0, rustix::process::geteuid().as_raw()];
+        self.digest.is_some() && fs::metadata(path).is_ok_and(|it| !trusted.contains(&it.uid()))
+    }
+
     /// Whether `destination` is right. If `is_vouched`, it has not changed since it was last found right.
     pub(super) async fn is_at(&mut self, destination: &Destination, is_vouched: bool) -> bool {
         let path = &destination.path;
@@ -98,7 +105,7 @@ impl Wanted {
         if self.length == Some(0) {
             return has_length;
         }
-        if !self.is_always_read() && (is_vouched || self.has_stamp(path)) {
+        if !self.is_always_read() && (is_vouched || self.has_stamp(path)) && !self.distrusts(path) {
             return true;
         }
         let identity = Some((found.ino(), found.ctime(), found.ctime_nsec()));
@@ -287,6 +294,22 @@ mod tests {
             let found = [is_right(&theirs).await, is_right(&link).await];
             assert_eq!(found, expected, "{mode:o}");
         }
+    }
+
+    #[tokio::test]
+    async fn another_users_stamp_does_not_count() {
+        if !rustix::process::geteuid().is_root() {
+            return dfnode_testkit::skip::skip_unless_ci("needs root");
+        }
+        let folder = tempfile::tempdir().unwrap();
+        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o2775)).unwrap();
+        let path = folder.path().join("file");
+        fs::write(&path, "xyz").unwrap();
+        let stamp = wanted().stamp.unwrap();
+        stamp.put(&File::open(&path).unwrap(), true).unwrap();
+        assert!(is_right(&path).await);
+        lchown(&path, Some(4321), None).unwrap();
+        assert!(!is_right(&path).await);
     }
 
     #[test]
