@@ -54,6 +54,14 @@ pub(crate) async fn serve(
                 Err(why) => (Some(place), why),
             }
         }
+        Target::Access(top) => {
+            let asked = head(&request);
+            let answer = relay::relay(shared, &site.origin, request, Bypass::NoContent).await;
+            if let Some(hearing) = witness::hear(shared, &top, &asked, &answer) {
+                hearing.await;
+            }
+            return answer;
+        }
         Target::OtherFile => (None, Bypass::HubPath),
     };
     // With this header the hub describes a file of Xet instead of sending it.
