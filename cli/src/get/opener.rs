@@ -267,7 +267,7 @@ impl Opened {
                 if self.auth.is_some() && Place::of(url).is_some() =>
             {
                 let what = format!(
-                    "{what}{said}; if the model is gated or private, not even a pin serves it during an outage{upstream}"
+                    "{what}{said}; if the model is gated or private, only a pin with --keep-access serves it during an outage, to tokens that the hub has lately accepted{upstream}"
                 );
                 GetError::SourceFailed { what }.into()
             }

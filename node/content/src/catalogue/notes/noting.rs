@@ -1,7 +1,8 @@
 //! Notes what a hub has told a caller, as far as it tells that to anybody.
 
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::{File, may_be_on_display};
+use dfnode_source::Page;
+use dfnode_source::hubs::{File, Place, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 
 use super::repository::{Record, Repository};
@@ -28,6 +29,23 @@ pub(super) async fn note_file(
         Err(SourceFailure::Refused { .. }) => repository.check_refusal(&request).await,
         Ok(_) | Err(_) => {}
     }
+}
+
+/// A file in a `page` of `folder` that a gated model would not show to anybody.
+pub(super) fn guarded_file(folder: &Place, page: &Page) -> Option<Place> {
+    let revision = page.commit.as_ref().unwrap_or(&folder.revision);
+    page.entries
+        .iter()
+        .map(|it| format!("{}{}", folder.path, it.path))
+        .find(|path| !may_be_on_display(path) && !path.ends_with('/'))
+        .map(|path| folder.at(revision, &path))
+}
+
+/// Renews the kept access of a caller to whom `file` was listed, if the hub also gives it that file.
+pub(super) async fn note_access(mut repository: Repository, request: Fetch, file: Place) {
+    repository.place = file;
+    let revision = &repository.place.revision;
+    repository.saw_acceptance(&request, revision).await;
 }
 
 pub(super) async fn note_listing(

@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::folder;
 use super::meaning::page_of;
-use super::noting::{note_file, note_listing};
+use super::noting::{guarded_file, note_access, note_file, note_listing};
 use super::repository::{Recalled, Repository, Wanted, anonymous};
 use super::state::Notes;
 use super::topic::key_of;
@@ -259,6 +259,14 @@ impl Notes {
             Ok(answer) => answer,
             Err(page) => return Ok(page),
         };
+        if let Ok(page) = &answer
+            && request.has_credentials()
+            && is_ordinary(request)
+            && let Some(file) = guarded_file(place, page)
+        {
+            let noting = note_access(repository.clone(), request.clone(), file);
+            self.spawn(Box::pin(noting));
+        }
         match &answer {
             Err(SourceFailure::NotFound) => {
                 // This also ends the kept access of a token to which the hub denies the repository.
