@@ -49,6 +49,13 @@ impl Tasks {
             }
         };
         self.restore(now, machines, stored);
+        // The store does not keep the users of a private URL.
+        if self.contains(task) {
+            let url = &mut self.entry(task).url;
+            if url.note_request(&request, Some(uid)) {
+                store.update_about(task, |about| about.url = url.for_store());
+            }
+        }
         if is_secret {
             machines.access.add_user(task, uid);
         }
