@@ -17,6 +17,7 @@ use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
 use dfnode_node::ops::{ListTasksAfter, ShowParentBytes};
 use dfnode_proxy::{ShowPulls, ShowTools};
+use dfnode_source::pack::is_pack;
 use dfnode_tracker::TaskId;
 use dfnode_view::problems::Severity;
 
@@ -113,8 +114,10 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     let removal = match &args.what {
         None => {
             let (_, client) = node(&args.data_dir).await?;
-            let tasks = ids(&all_tasks(&args.data_dir).await?);
-            return removal::remove_all(client, tasks, args.json).await;
+            let mut tasks = all_tasks(&args.data_dir).await?;
+            // Packs go first, because removing one of their files would make new tasks of the others.
+            tasks.sort_by_cached_key(|view| !view.url.split('?').next().is_some_and(is_pack));
+            return removal::remove_all(client, ids(&tasks), args.json).await;
         }
         Some(RemoveTarget::Id(id)) => {
             let task = find_task(&ids(&all_tasks(&args.data_dir).await?), id)?;

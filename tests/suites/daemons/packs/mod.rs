@@ -205,6 +205,18 @@ fn rm_removes_one_file_or_all() {
 }
 
 #[test]
+fn rm_all_leaves_no_file_of_a_pack() {
+    let cluster = Cluster::start(&[""]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    for number in 0..8 {
+        assert_eq!(a.get(&url_of(number)), folder.content(number));
+    }
+    a.ok(&["rm", "--all"]);
+    assert!(!a.has(&url_of(8)) && !a.has(&url_of(FILES - 1)));
+}
+
+#[test]
 fn a_pack_without_its_table_is_dropped() {
     let cluster = Cluster::start(&[""]);
     let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
