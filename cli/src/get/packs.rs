@@ -20,6 +20,7 @@ use tokio::sync::OnceCell;
 
 use super::item::ANY_AGE;
 use super::plan::{Item, Plan, lasting_name};
+use super::right::Wanted;
 use super::shared::Shared;
 use super::slice::Slice;
 
@@ -29,6 +30,8 @@ const MIN_FILES: usize = 200;
 const PACKS_AT_ONCE: usize = 12;
 /// A pack is downloaded if the output lacks at least one in this many of its files.
 const WORTH_ONE_IN: usize = 4;
+/// The limit on the outputs that are read to judge whether a pack is worth its download.
+const MAX_SAMPLES: usize = 16;
 /// After this many failed packs in a row, a round tries no more.
 const MAX_FAILURES_IN_A_ROW: usize = 4;
 
@@ -137,16 +140,38 @@ impl<'a> Feed<'a> {
     }
 }
 
-/// Whether an output is probably not that of the listed version. Its own download decides.
-fn lacks(base: &Fetch, (path, item): Planned<'_>, file: &PackedFile) -> bool {
-    let stamp = || Stamp {
-        url: lasting_name(&moved(base, item.entry.url.clone()), false),
-        version: file.version(),
-    };
-    // Another tool may have written it, and its MD5 then shows that it is right.
-    let is_md5 = file.tag.len() == 32 && file.tag.bytes().all(|it| it.is_ascii_hexdigit());
-    let has_length = path.metadata().is_ok_and(|it| it.len() == file.length);
-    !(has_length && (is_md5 || stamp().is_on(path)))
+/// Whether enough outputs are probably not those of the listed versions. Each file's own download decides.
+async fn lacks_enough(base: &Fetch, files: &[(Planned<'_>, PackedFile)]) -> bool {
+    let needed = files.len().div_ceil(WORTH_ONE_IN);
+    let (mut lacking, mut unstamped) = (0, Vec::new());
+    for ((path, item), file) in files {
+        if path.metadata().is_ok_and(|it| it.len() == file.length) {
+            let stamp = Stamp {
+                url: lasting_name(&moved(base, item.entry.url.clone()), false),
+                version: file.version(),
+            };
+            if !stamp.is_on(path) {
+                unstamped.push((*path, *item));
+            }
+        } else {
+            lacking += 1;
+        }
+        if lacking >= needed {
+            return true;
+        }
+    }
+    // Another tool may have written them, and their MD5 then shows that they are right.
+    for alike in unstamped.chunks(unstamped.len().div_ceil(MAX_SAMPLES).max(1)) {
+        let (path, item) = alike[0];
+        let wanted = Wanted::of_object(&item.entry);
+        if !wanted.has_digest(path).await {
+            lacking += alike.len();
+        }
+        if lacking >= needed {
+            return true;
+        }
+    }
+    false
 }
 
 async fn bring<'a>(
@@ -156,11 +181,9 @@ async fn bring<'a>(
     files: Vec<(Planned<'a>, PackedFile)>,
 ) -> Vec<Ready<'a>> {
     let (base, failures) = (&plan.bases[files[0].0.1.base].0, &packing.failures);
-    let needed = files.len().div_ceil(WORTH_ONE_IN);
-    let lacking = files.iter().filter(|(it, file)| lacks(base, *it, file));
     let is_worth = failures.load(Ordering::Relaxed) < MAX_FAILURES_IN_A_ROW
         && files.len() > 1
-        && lacking.take(needed).count() == needed;
+        && lacks_enough(base, &files).await;
     let (planned, files): (Vec<_>, Vec<_>) = files.into_iter().unzip();
     let mut slices = Vec::new();
     if is_worth {
