@@ -4,13 +4,13 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use dfnode_content::moved;
 use dfnode_content::stamp::Stamp;
-use dfnode_node::get::{Fetch, GetEvent, GetSummary, SourcePolicy, Started};
+use dfnode_node::get::{Fetch, GetError, GetEvent, GetSummary, SourcePolicy, Started};
 use dfnode_node::ops::TakesPacks;
 use dfnode_source::pack::{self, PackedFile};
 use futures::future::BoxFuture;
@@ -19,6 +19,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::OnceCell;
 
 use super::item::ANY_AGE;
+use super::node::DownloadError;
 use super::plan::{Item, Plan, lasting_name};
 use super::right::Wanted;
 use super::shared::Shared;
@@ -40,6 +41,31 @@ const MAX_FAILURES_IN_A_ROW: usize = 4;
 struct Packing {
     is_offered: OnceCell<bool>,
     failures: AtomicUsize,
+}
+
+/// The packs of one command that have failed.
+#[derive(Debug, Default)]
+pub(super) struct FailedPacks {
+    count: AtomicUsize,
+    first_reason: OnceLock<String>,
+    /// Whether the cache had no room for one. The source would send further packs in vain.
+    lacks_room: AtomicBool,
+}
+
+impl FailedPacks {
+    fn add(&self, why: String) {
+        tracing::debug!(%why, "a pack has failed; asking for its files");
+        self.count.fetch_add(1, Ordering::Relaxed);
+        self.first_reason.get_or_init(|| why);
+    }
+
+    /// Logs how many there were, if any, and why the first has failed.
+    pub(super) fn log(&self) {
+        if let Some(why) = self.first_reason.get() {
+            let packs = self.count.load(Ordering::Relaxed);
+            tracing::warn!(packs, %why, "packs of small files failed, so their files were asked for one by one");
+        }
+    }
 }
 
 type Planned<'a> = (&'a PathBuf, &'a Item);
@@ -182,6 +208,7 @@ async fn bring<'a>(
 ) -> Vec<Ready<'a>> {
     let (base, failures) = (&plan.bases[files[0].0.1.base].0, &packing.failures);
     let is_worth = failures.load(Ordering::Relaxed) < MAX_FAILURES_IN_A_ROW
+        && !shared.failed_packs.lacks_room.load(Ordering::Relaxed)
         && files.len() > 1
         && lacks_enough(base, &files).await;
     let (planned, files): (Vec<_>, Vec<_>) = files.into_iter().unzip();
@@ -221,6 +248,8 @@ async fn download(
     (request.pipe, request.max_age) = (false, Some(ANY_AGE));
     let request = request.for_files(files);
     let begun = Box::pin(shared.finder.lock().await.run(&request)).await;
+    let failed = &shared.failed_packs;
+    let begun = begun.map_err(|it| failed.add(format!("{:#}", it.error)));
     let (mut download, mut started) = (begun.ok()?, None);
     let summary = loop {
         match download.next().await {
@@ -231,8 +260,14 @@ async fn download(
             Ok(GetEvent::Progress(_)) => {}
             Ok(GetEvent::Restarted) => started = None,
             Ok(GetEvent::Done(summary)) => break summary,
-            Err(error) => {
-                tracing::debug!(?error, "a pack has failed; asking for its files");
+            Err(DownloadError::Failed(error)) => {
+                let is_full = error == GetError::NoSpace;
+                failed.lacks_room.fetch_or(is_full, Ordering::Relaxed);
+                failed.add(error.to_string());
+                return None;
+            }
+            Err(DownloadError::Lost(error)) => {
+                failed.add(error.to_string());
                 return None;
             }
         }
@@ -242,7 +277,10 @@ async fn download(
         shared.idle.keep(client);
     }
     let is_right = summary.note.is_none() && summary.bytes == lengths.iter().sum::<u64>();
-    let pack = started.filter(|_| is_right)?;
+    let Some(pack) = started.filter(|_| is_right) else {
+        failed.add("the node could not confirm that the pack matches the listing".to_owned());
+        return None;
+    };
     Some(slices(&pack, &lengths, summary, saved))
 }
 

@@ -10,6 +10,7 @@ use url::Url;
 use super::idle::IdleConnections;
 use super::node::NodeFinder;
 use super::opener::{Opened, Opener};
+use super::packs::FailedPacks;
 use super::progress::Progress;
 use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::exit::{Exit, Failure};
@@ -27,6 +28,7 @@ pub(super) struct Shared {
     pub(super) has_told_of_writer: AtomicBool,
     /// Downloads share the output's disk, except one that has found it full.
     pub(super) disk: RwLock<()>,
+    pub(super) failed_packs: FailedPacks,
 }
 
 impl Shared {
@@ -50,6 +52,7 @@ impl Shared {
             is_quiet: options.quiet == Some(true),
             has_told_of_writer: AtomicBool::new(false),
             disk: RwLock::new(()),
+            failed_packs: FailedPacks::default(),
         })
     }
 
@@ -81,6 +84,7 @@ impl Shared {
     ) {
         let (mut finder, is_quiet) = (self.finder.into_inner(), self.is_quiet);
         if !is_quiet {
+            self.failed_packs.log();
             for note in finder.take_notes().await {
                 print::note(note);
             }
