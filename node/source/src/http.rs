@@ -116,6 +116,13 @@ impl HttpReader {
         self.hints.strategy(Key::of(request)) < Strategy::Whole
     }
 
+    /// Whether the server has given this host the requested version without a redirect.
+    pub(crate) fn is_direct(&self, request: &ReadRequest) -> bool {
+        let key = Key::of(request);
+        matches!(request.extent(), Extent::Blocks { meta, .. }
+            if self.hints.has_seen(key, meta.version) && self.hints.redirect(key, meta.version).is_none())
+    }
+
     /// Whether a plain GET for this request failed recently.
     pub(crate) fn has_plain_get_failed(&self, request: &ReadRequest) -> bool {
         self.hints.has_failed(Key::of(request))

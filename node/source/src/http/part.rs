@@ -212,7 +212,10 @@ impl Read<'_> {
             };
             // A pause that the source names holds for all hosts, so the coordinator must hear of it.
             if let Some(failure) = answer.named_pause() {
-                hints.pause(key, &failure);
+                // The refusal of a further connection only narrows its read.
+                if matches!(self.request.role, Role::Whole | Role::Needed) {
+                    hints.pause(key, &failure);
+                }
                 drain(answer.response).await;
                 return Err(failure);
             }

@@ -146,15 +146,16 @@ impl Plan<'_> {
             return Ok(true);
         };
         let request = &mut part.request;
-        if let Some(failure) = request.failure.take_if(|it| Pause::of(it).is_some()) {
+        // The server may have refused it because of the other parts. A long pause counts once it refuses a needed one.
+        let is_refused = !request.is_answered && request.role != Role::Needed;
+        let is_long_pause = request.failure.as_ref().and_then(Pause::of).is_some();
+        if let Some(failure) = request.failure.take_if(|_| is_long_pause && !is_refused) {
             return Err(failure);
         }
-        // The server may have refused it because of the other parts.
-        let is_refused = !request.is_answered && request.role != Role::Needed;
         let waited = request.heard.elapsed();
         if is_refused
             && (is_crowded && waited < DRAIN_TIME
-                || self.target.is_paused() && waited < Pause::SHORT)
+                || !is_long_pause && self.target.is_paused() && waited < Pause::SHORT)
         {
             return Ok(true);
         }

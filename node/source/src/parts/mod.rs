@@ -3,13 +3,13 @@
 //! Parts are requested ahead, wait in memory, and are delivered in order. `gauge` and `levels` find the width,
 //! `shape` the lengths, `requests` chooses the ranges, and `faults` handles refusals and silence.
 //!
-//! A response that is ended early has wasted all that is on its way. So a read from a store or registry begins with a
-//! short request, and tries a second one beside it for the bytes that follow. If that does not pay, nothing is lost, and
-//! one response brings the rest.
+//! A response that is ended early has wasted all that is on its way. So a read from a store, also behind a registry,
+//! begins with a short request, and tries a second one beside it for the bytes that follow. If that does not pay, nothing
+//! is lost, and one response brings the rest.
 //!
-//! A web server may refuse all later requests, because a token has expired or a quota is used up. Its last response
-//! therefore reaches to the end of the range. It is cut only when all requests that replace it have been answered. A
-//! trial costs one such cut, so only a long read makes it.
+//! A web server or a registry may refuse all later requests, because a token has expired or a quota is used up. Its last
+//! response therefore reaches to the end of the range. It is cut only when all requests that replace it have been
+//! answered. A trial costs one such cut, so only a long read makes it.
 
 mod faults;
 mod gauge;
@@ -100,7 +100,9 @@ pub(crate) async fn read(
         connections: connections.min(MAX_CONNECTIONS),
     };
     let share = Share::take(gauge, means);
-    Plan::new(&ask, request, range, share).run(sink).await
+    let mut plan = Plan::new(&ask, request, range, share);
+    plan.is_direct = source.http.is_direct(request);
+    plan.run(sink).await
 }
 
 /// Has the parts of other reads make way if they may have caused this `failure`, and waits for short reads if the
@@ -148,6 +150,8 @@ struct Plan<'a> {
     request: &'a ReadRequest,
     /// Whether the request has anything that may expire.
     has_secrets: bool,
+    /// Whether the server is known to give the file itself, without a redirect.
+    is_direct: bool,
     share: Share,
     range: Range<u64>,
     began: Instant,
@@ -218,6 +222,7 @@ impl<'a> Plan<'a> {
             ask,
             request,
             has_secrets: request.what.url.query().is_some() || !request.secrets().is_empty(),
+            is_direct: false,
             share,
             began: now,
             delivered: range.start,

@@ -58,10 +58,15 @@ impl Plan<'_> {
         self.bytes_up_to(|part| part.held_to.max(part.received))
     }
 
-    /// Whether a response must reach to the end by now. A registry takes many requests, and so does a server at which
-    /// they have paid. Any other may take no further one.
+    /// Whether a response must reach to the end by now. The store behind a registry takes many requests, but the
+    /// registry itself counts them. Any other server may take no further one, unless they have paid there.
     fn is_rest_due(&self, shape: &Shape) -> bool {
-        let takes_many = self.request.what.content.is_some() || shape.is_wide();
+        let is_layer = self.request.what.content.is_some();
+        let takes_many = if is_layer {
+            !self.is_direct
+        } else {
+            shape.is_wide()
+        };
         self.keeps_rest_open() && (!takes_many || self.began.elapsed() >= REST_AFTER)
     }
 

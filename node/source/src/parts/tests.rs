@@ -16,8 +16,14 @@ const MB: u64 = 1_000_000;
 const GB: u64 = 1000 * MB;
 const WEB: &str = "https://example.org/file";
 const LAYER: &str = "https://example.org/v2/app/blobs/layer";
+/// A layer that the registry gives without a redirect.
+const DIRECT_LAYER: &str = "https://example.org/v2/app/blobs/direct";
 const STORE: &str = "s3://bucket/file";
 const REFUSED: SourceFailure = SourceFailure::Refused { status: 403 };
+const LONG_PAUSE: SourceFailure = SourceFailure::Busy {
+    status: 429,
+    retry_after_ms: 30_000,
+};
 /// The content repeats with this period.
 const PERIOD: u64 = 251;
 static CONTENT: LazyLock<Bytes> =
@@ -152,7 +158,7 @@ impl Scene {
             from: 0,
             plain: false,
             cacert: None,
-            content: (self.url == LAYER)
+            content: matches!(self.url, LAYER | DIRECT_LAYER)
                 .then(|| ContentName::new(Digest::Sha256([0; 32]), &LAYER.parse().unwrap())),
             limits: Vec::new(),
         });
@@ -183,12 +189,13 @@ impl Scene {
             memory_bytes: self.memory,
             connections: MAX_CONNECTIONS,
         };
-        let plan = Plan::new(
+        let mut plan = Plan::new(
             &ask,
             &request,
             0..self.bytes,
             Share::take(Arc::clone(&gauge), means),
         );
+        plan.is_direct = self.url == DIRECT_LAYER;
         let (sender, mut events) = mpsc::channel(1);
         let receiving = async {
             let mut at = 0;
@@ -390,6 +397,59 @@ async fn a_busy_server_narrows_the_read() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_pause_for_a_further_connection_only_narrows() {
+    let faults: [fn(&Asked) -> Option<Fault>; 3] = [
+        |it| (it.open >= 2).then_some(Fault::Fails(LONG_PAUSE)),
+        |it| (it.open >= 4).then_some(Fault::Fails(LONG_PAUSE)),
+        |it| (it.open >= 8).then_some(Fault::Fails(LONG_PAUSE)),
+    ];
+    for url in [DIRECT_LAYER, LAYER] {
+        for fault in faults {
+            for bytes in [32 * MB, 200 * MB] {
+                let scene = Scene {
+                    url,
+                    bytes,
+                    rate: 4 * MB,
+                    fault,
+                    ..PACED
+                };
+                assert!(scene.play().await.0 >= scene.rate * 98 / 100);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_outlasts_its_registrys_quota() {
+    let faults: [fn(&Asked) -> Option<Fault>; 3] = [
+        |it| (it.number >= 1).then_some(Fault::Fails(LONG_PAUSE)),
+        |it| (it.number >= 3).then_some(Fault::Fails(LONG_PAUSE)),
+        |it| (it.number >= 10).then_some(Fault::Fails(LONG_PAUSE)),
+    ];
+    for fault in faults {
+        for bytes in [32 * MB, 200 * MB] {
+            let scene = Scene {
+                url: DIRECT_LAYER,
+                bytes,
+                rate: 4 * MB,
+                fault,
+                ..PACED
+            };
+            assert!(scene.play().await.0 >= scene.rate * 98 / 100);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_without_a_redirect_widens() {
+    let scene = Scene {
+        url: DIRECT_LAYER,
+        ..PACED
+    };
+    assert!(scene.play().await.0 >= 12 * PACED.rate);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_request_renews_an_expired_redirect() {
     let fault = |it: &Asked| (it.target_seconds >= 4).then_some(Fault::Fails(REFUSED));
     let (rate, counts) = Scene { fault, ..PACED }.play().await;
@@ -417,5 +477,18 @@ async fn one_bad_response_holds_up_little() {
                 .0 >= 8 * PACED.rate
             );
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_from_a_long_pause_is_asked_for_again() {
+    let fault = |it: &Asked| (it.number == 4).then_some(Fault::Fails(LONG_PAUSE));
+    for url in [STORE, LAYER, DIRECT_LAYER] {
+        let scene = Scene {
+            url,
+            fault,
+            ..PACED
+        };
+        assert!(scene.play().await.0 >= PACED.rate);
     }
 }
