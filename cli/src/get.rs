@@ -4,6 +4,7 @@
 pub(crate) mod batch;
 mod dry_run;
 pub(crate) mod embedded;
+mod failed_packs;
 mod file;
 mod hub_tree;
 mod idle;

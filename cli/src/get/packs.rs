@@ -4,8 +4,8 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use dfnode_content::moved;
@@ -41,31 +41,6 @@ const MAX_FAILURES_IN_A_ROW: usize = 4;
 struct Packing {
     is_offered: OnceCell<bool>,
     failures: AtomicUsize,
-}
-
-/// The packs of one command that have failed.
-#[derive(Debug, Default)]
-pub(super) struct FailedPacks {
-    count: AtomicUsize,
-    first_reason: OnceLock<String>,
-    /// Whether the cache had no room for one. The source would send further packs in vain.
-    lacks_room: AtomicBool,
-}
-
-impl FailedPacks {
-    fn add(&self, why: String) {
-        tracing::debug!(%why, "a pack has failed; asking for its files");
-        self.count.fetch_add(1, Ordering::Relaxed);
-        self.first_reason.get_or_init(|| why);
-    }
-
-    /// Logs how many there were, if any, and why the first has failed.
-    pub(super) fn log(&self) {
-        if let Some(why) = self.first_reason.get() {
-            let packs = self.count.load(Ordering::Relaxed);
-            tracing::warn!(packs, %why, "packs of small files failed, so their files were asked for one by one");
-        }
-    }
 }
 
 type Planned<'a> = (&'a PathBuf, &'a Item);

@@ -7,10 +7,10 @@ use tokio::sync::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
+use super::failed_packs::FailedPacks;
 use super::idle::IdleConnections;
 use super::node::NodeFinder;
 use super::opener::{Opened, Opener};
-use super::packs::FailedPacks;
 use super::progress::Progress;
 use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::exit::{Exit, Failure};

@@ -1,0 +1,29 @@
+//! Counts the packs whose files had to come one by one.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// The packs of one command that have failed.
+#[derive(Debug, Default)]
+pub(super) struct FailedPacks {
+    count: AtomicUsize,
+    first_reason: OnceLock<String>,
+    /// Whether the cache had no room for one. The source would send further packs in vain.
+    pub(super) lacks_room: AtomicBool,
+}
+
+impl FailedPacks {
+    pub(super) fn add(&self, why: String) {
+        tracing::debug!(%why, "a pack has failed; asking for its files");
+        self.count.fetch_add(1, Ordering::Relaxed);
+        self.first_reason.get_or_init(|| why);
+    }
+
+    /// Logs how many there were, if any, and why the first has failed.
+    pub(super) fn log(&self) {
+        if let Some(why) = self.first_reason.get() {
+            let packs = self.count.load(Ordering::Relaxed);
+            tracing::warn!(packs, %why, "packs of small files failed, so their files were asked for one by one");
+        }
+    }
+}
