@@ -15,8 +15,9 @@ use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::sizes::full;
 use dfnode_tracker::Rng;
 
-/// The extra source traffic allowed for pass-through: the extents in flight when the disk filled up.
-const GIVEN_UP_BYTES: u64 = 2 * 4 * 1024 * 1024;
+/// The extra source traffic allowed for pass-through: the extents in flight when the disk filled up, and what the
+/// kernel holds of a response that the trial of a second connection ends.
+const GIVEN_UP_BYTES: u64 = 4 * 4 * 1024 * 1024;
 
 /// `dfnode get URL -o -`, into a file.
 fn get_to_stdout(node: &Node<'_>, url: &str, path: &Path) -> Option<i32> {
