@@ -41,16 +41,9 @@ fn a_preheat_goes_on_under_a_long_pull() {
 
 #[test]
 fn a_preheat_alone_runs_at_full_speed() {
-    // Single runs differ by several percent in either direction.
     let [background, foreground] = [true, false].map(|has_priorities| {
-        let seconds = (0..6).map(|further| {
-            let report = run(|plan| {
-                (plan.pull_bytes, plan.has_priorities) = (None, has_priorities);
-                plan.seed += further;
-            });
-            report.preheat_s.expect("the preheat ends")
-        });
-        seconds.sum::<f64>()
+        let report = run(|plan| (plan.pull_bytes, plan.has_priorities) = (None, has_priorities));
+        report.preheat_s.expect("the preheat ends")
     });
     assert!(background < 1.02 * foreground, "{background} {foreground}");
 }

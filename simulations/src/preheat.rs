@@ -6,6 +6,8 @@ use crate::rollout::{Rollout, Work, ratio, run_rollout};
 
 /// The number of files that a host preheats at once.
 const FILES_AT_ONCE: usize = 8;
+/// Priorities share out the links, so those must be the limit. One processor would be about as busy as its link.
+const PROCESSORS: u64 = 4;
 /// The pull begins when the preheat is at full speed.
 const PULL_AT: Duration = Duration::from_millis(400);
 
@@ -62,6 +64,7 @@ impl Preheat {
         Rollout {
             host_mbit: 200,
             source_mbit: 4000,
+            processors: PROCESSORS,
             has_queues: false,
             message_limit: u64::MAX,
             ..Rollout::new(self.nodes, works, self.seed)
