@@ -10,6 +10,8 @@
 //!
 //! The answers also give each peer's response time, and the host's [`Stretch`]. So do small files, which may be all that
 //! a host receives while the queues fill.
+//!
+//! The ping is an `Inventory` because releases from ef1c14e on answer that from their event loop.
 
 mod estimate;
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! The union of the byte ranges that a task's callers want.
+//!
+//! Ranges are registered in bytes, because the version may be unknown, and are validated like files. The whole file is
+//! fetched for over 64 dense or 4,096 scattered ranges, a digest check, `--prefetch` or a content proof.
 
 use std::ops::Range;
 

@@ -2,6 +2,13 @@
 //!
 //! Nodes and coordinators keep what they know of a task's source in a [`Knowledge`], and ask it. ARCHITECTURE.md states
 //! the rule.
+//!
+//! A caller's `max-age` is its own or the node's setting, or the shortest lifetime that any hop of the source's reply
+//! gave, whichever is less. A running read, a partly cached file and a table that was copied from another coordinator
+//! confirm nothing.
+//!
+//! A node goes back to an older version only if a pin holds it or a folder's listing names it. It keeps a complete
+//! public version until it has all of the successor, or until the source refuses the file.
 
 use std::time::Duration;
 

@@ -2,6 +2,11 @@
 //!
 //! If the source gives neither the listing nor the file, the user gets the cluster's newest version even if its length
 //! differs, with a warning that names both lengths.
+//!
+//! The lengths that a store or WebDAV lists are compared, except for `gs://` URLs and for an object that its store
+//! unpacks on the way. A store shows that by sending the listed `ETag` as a weak one, or by naming the stored length as
+//! Google does. A download is not checked against a store's `ETag`, because that of an encrypted object looks like an
+//! MD5 but is not one.
 
 use std::collections::BTreeMap;
 use std::fs;

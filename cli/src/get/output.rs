@@ -2,6 +2,9 @@
 //!
 //! A regular file appears complete or not at all. Stdout and special files (pipes, `/dev/null`) are written
 //! sequentially during the download.
+//!
+//! The file system is asked once what it can do (`node/content/src/abilities.rs`), and the way of writing follows from
+//! its answers. `lock` lets one command at a time write.
 
 mod basics;
 mod copy;

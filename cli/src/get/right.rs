@@ -2,6 +2,9 @@
 //!
 //! A file is right if it has the wanted digest, and so is a link that leads to it. A stamp saves reading it, unless
 //! the file is another user's.
+//!
+//! Another user's file, link, lock or draft counts only if that user could replace the output anyway. A link may be
+//! accepted or replaced, but that gives no right to write through it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};

@@ -2,6 +2,8 @@
 //!
 //! The resolver waits seconds before it tries the next name server (resolv.conf(5)), so lookups have their own timeout,
 //! separate from the connect timeout.
+//!
+//! The lookup of a source may take minutes, because glibc tries each further server only after five seconds.
 
 use std::collections::BTreeMap;
 use std::fs;

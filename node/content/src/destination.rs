@@ -2,6 +2,12 @@
 //!
 //! A user who names a folder has not looked at what lies in it. Each further folder is therefore opened by itself and
 //! held by its descriptor, so that a link which appears during the download changes nothing either.
+//!
+//! Without `/proc`, only the file itself has that protection.
+//!
+//! dfnode chooses a part of the path for a default name, a list of URLs, a folder and `--hub-cache`. In that part,
+//! `get` writes through a link, pipe or device only if both it and its folder belong to the user or to root. It writes
+//! through no link whose name comes from a listing, and reads through one only if its owner could replace the output.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};

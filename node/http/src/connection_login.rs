@@ -1,6 +1,9 @@
 //! Logins that count for a whole connection, as NTLM and Negotiate do (RFC 4559).
 //!
 //! The server treats every later request on such a connection as that user's, so the connection never enters the pool.
+//!
+//! The same holds after `Persistent-Auth: true`. The proxy relays the requests of such a connection without sharing
+//! them. Extended Protection, which binds a login to the server's certificate, fails on an intercepted connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
 //! Follows redirects without leaking credentials to other origins.
 //!
 //! A [`RedirectChain`] does no I/O. Its user sends the request that it describes, and shows it the response.
+//!
+//! Only `Accept*` and `User-Agent` follow a redirect to another origin. A request with other headers or with user info
+//! does not follow a redirect from HTTPS to HTTP. Unlike curl, dfnode does not look up the target of a redirect in
+//! netrc.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};

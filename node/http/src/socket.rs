@@ -2,6 +2,9 @@
 //!
 //! A server may take minutes to respond, but its kernel acknowledges the request immediately. A missing ACK means that
 //! the connection is dead: the server's host is gone, a firewall dropped its state, or this host lost its address.
+//!
+//! A slow request is not repeated, because silence does not prove a dead connection. Only a request without a body
+//! moves from a pooled connection to a new one, if TCP has not acknowledged it within two seconds.
 
 use std::io;
 use std::pin::Pin;

@@ -2,6 +2,15 @@
 //!
 //! A certificate is accepted if a trusted CA issued it, or if it is itself in the system store or configured by the
 //! user. The second case covers `openssl req -x509`, which marks a server's certificate as a CA.
+//!
+//! The names, validity and purpose of such a certificate are still checked.
+//!
+//! For a source, the node trusts these certificates:
+//!
+//! - The system's, except for authorities that dfnode created.
+//! - The node's `--cacert`. A caller's `--cacert` counts only for that request, and becomes part of the task id.
+//! - The `ca_bundle` of one of the node's keys, for the requests with that key.
+//! - Those that container engines trust, as in `/etc/docker/certs.d`, for that host and port only.
 
 use std::sync::Arc;
 

@@ -2,6 +2,11 @@
 //!
 //! It uses range requests while the server behaves consistently, and otherwise falls back to simpler requests: see
 //! [`Strategy`]. A read fails only if a plain GET would.
+//!
+//! It tries ranges with `If-Match`, then unconditional ranges that must carry the validator, then one plain GET, and
+//! remembers a URL's step for ten minutes. It stays with the mirror that supplied the version. If no shareable version
+//! results, each caller gets its own GET. A store's 500 or 503 only repeats the range, because only a web server is
+//! likely to mean by it that it cannot handle ranges.
 
 mod first;
 mod location;

@@ -2,6 +2,10 @@
 //!
 //! A vendor's text may name accounts, keys and private paths, and a failure travels to peers, logs and other callers. The
 //! text therefore stays here, where only a caller with the same URL and credential finds it.
+//!
+//! If the node cannot obtain one of its own keys, a job's error likewise names only the key. It does not quote the
+//! token service or the credential program, because every member reads that error. `dfnode get` tells the reason to the
+//! key's users.
 
 use std::collections::VecDeque;
 use std::time::Duration;

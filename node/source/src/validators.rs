@@ -1,4 +1,11 @@
 //! Decides which validators of a response can name a version, and which URL they belong to.
+//!
+//! A file that has just changed has only a weak validator, and is thus read as a single response, for all hosts. If it
+//! has 256 MiB, or over 4 MiB and expires within seconds, the reader instead waits up to three seconds and asks again.
+//!
+//! A response is for one user if it, or a redirect that leads to it, has `Cache-Control: private` or `no-store`, or
+//! `Vary` on `Authorization`, `Cookie` or `*`. `Vary: Accept-Encoding` never counts, because the node always requests
+//! unencoded bytes.
 
 use std::time::{Duration, SystemTime};
 

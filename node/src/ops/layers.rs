@@ -1,4 +1,8 @@
 //! Offers files of this host to the cluster by reference, and containerd's layers among them.
+//!
+//! Such a file's version has no source. A lease for it ends at once as `Changed`, and a coordinator adopts it only from
+//! a holder of all blocks. When those are gone, a probe thus replaces it with a caller's own version. Older releases
+//! instead fail the download, and their proxy reads the registry.
 
 use std::io;
 use std::path::PathBuf;

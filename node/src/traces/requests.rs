@@ -1,4 +1,7 @@
 //! Starts the tracing of a node, sends its requests for spans to members, and answers theirs.
+//!
+//! A member that gets `trace-uploads` makes a span below `parent` of what it has sent the asker lately. If `known`
+//! lists the trace's nodes, it asks its own main supplier outside that list, up to twelve nodes in all.
 
 use std::sync::{Arc, Weak};
 

@@ -1,4 +1,9 @@
 //! The console: the files of the folder `console`, which show the JSON API in a browser.
+//!
+//! It belongs to the node, because a node in another program serves it too.
+//!
+//! Its Content-Security-Policy allows only the node's own scripts and requests. A token stays in the tab's session
+//! storage and travels in a header, never in a cookie.
 
 use bytes::Bytes;
 use hyper::Response;

@@ -1,4 +1,10 @@
 //! The QUIC endpoint and its transport parameters.
+//!
+//! Blocks fill at most three quarters of a link's window, because QUIC's flow control ignores priority, and peers would
+//! look dead.
+//!
+//! A restarted node ends its old links with stateless resets, to save a 5 s timeout. Connection ids are random, because
+//! quinn's would leak the persistent key. For a peer at a new address, gossip ends the link.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Limits concurrent handshakes.
+//!
+//! A connection may buffer 64 KiB before it is accepted, all together 4 MiB, and then 16 KiB until it is admitted
+//! (`endpoint.rs`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,7 @@
 //! Replay protection for sealed packets.
+//!
+//! Packets carry no time, so replays succeed against a node that has just started, or after the sender has started five
+//! times. If a sender has been silent for 3 s, a replay can also change its address until 3 s after the last replay.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

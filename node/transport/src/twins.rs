@@ -2,6 +2,9 @@
 //!
 //! Each start makes a certificate of its own. A handshake that proves this node's id with another certificate therefore
 //! proves a twin, of any release. Nobody can fake or replay that without the key.
+//!
+//! Twins are not supported. The key for QUIC's reset tokens derives from the identity, so they could reveal each
+//! other's tokens.
 
 use std::net::SocketAddr;
 

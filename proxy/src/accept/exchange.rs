@@ -1,4 +1,7 @@
 //! Routes a request with a known origin to its handler.
+//!
+//! A handler that cannot share returns a `Bypass`, which is counted. The listener for pods has a second context, whose
+//! dialer and downloads carry an `Allowlist`.
 
 use std::sync::Arc;
 

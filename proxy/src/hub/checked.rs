@@ -1,6 +1,9 @@
 //! Keeps a response with a hub's whole file from ending unless it has the length and the digest that the hub named.
 //!
 //! The node checks its own copy, but some bytes do not come from there: those of a relayed response, and of a failover.
+//!
+//! After a file has failed its check, the proxy refuses `Range: bytes=N-` for ten minutes, because the hub's clients
+//! would fetch the end and keep the wrong file.
 
 use std::sync::Arc;
 

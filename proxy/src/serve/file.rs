@@ -3,6 +3,11 @@
 //! A `--proxy-rule` file may have only a date as its validator. A client with credentials then gets the cached copy
 //! only if the response to its own request has the same date and length. Two users' files can have both in common, so
 //! the node also validates the copy with that client's credentials, and compares any checksum.
+//!
+//! The proxy's check also validates the URL, so a cached file needs no coordinator. For a just changed file of 1 MiB,
+//! the proxy waits for a strong validator, so that hosts share it. On the lease's holder the check also brings a small
+//! file. It takes no whole piece, because the node's own request shows a source that contradicts itself before the
+//! client has a byte.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

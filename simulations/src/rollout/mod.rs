@@ -2,6 +2,13 @@
 //!
 //! It follows the node's driver. Times are in µs, and hosts and files are numbers. The source is the last host of the
 //! network.
+//!
+//! Each host has one processor, on which messages, bytes, files and handshakes take time, and its timers wait behind
+//! them. With `--processors`, the others take all but the event loop's work. A slow processor runs evenly, whereas a
+//! real one runs in bursts.
+//!
+//! A link's queue holds a fixed number of bytes, so it takes longer on a slow link. Messages and host checks wait there
+//! behind blocks, and full queues drop packets.
 
 mod callers;
 mod host_checks;

@@ -2,6 +2,9 @@
 //!
 //! libtest cannot count a test as ignored once it has started, and cannot run some tests alone. `.cargo/config.toml`
 //! puts this program in front of every suite. It uses only the standard library, so that `start` needs only rustc.
+//!
+//! It runs one test per processor, up to two more while the processors have spare time, and up to six more while they
+//! stay mostly idle. The tests in `longest.txt` start first. It prints every duration of a second or more.
 #![expect(
     clippy::disallowed_methods,
     clippy::print_stdout,

@@ -5,6 +5,9 @@
 //! `RateLimit` follows each `Register` and `LeaseReport` of a limited node; released coordinators ignore it. At the
 //! limit, a lease with over a second left moves to a host with twice the limit that waits for the same blocks and may
 //! read. A response that cannot be resumed starts over, unless four fifths are read.
+//!
+//! Lifting the limit instead would break a promise. The cost is that the bytes in the old reader's socket are read
+//! twice.
 
 use dfnode_gossip::PeerId;
 

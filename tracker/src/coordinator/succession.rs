@@ -10,6 +10,8 @@
 //!    source, it asks the ranks once more.
 //!
 //! A new or inactive coordinator answers an unknown lease with `Report` instead of `LeaseGone`.
+//!
+//! A backup redirects only briefly, because the target may have died. A rank that cannot coordinate does not respond.
 
 use std::time::Duration;
 

@@ -4,6 +4,9 @@
 //! zone, which are introduced to each other and to other zones' gateways. Only gateways read the source. The first
 //! registrants of a zone are its gateways until they leave or stop taking part in the task. See `session/cross_zone.rs`
 //! for how gateways divide the work.
+//!
+//! A zone has six gateways, and one is replaced when the zone reports it dead. A node that wants only ranges is its own
+//! gateway.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! `Have` goes immediately to at most `URGENT_FANOUT` neighbours, if the blocks are rare or they have little else to
 //! request. Otherwise it waits for `LAZY_HAVE_DELAY`, or an offer that suggests one of its blocks.
+//!
+//! Batching saves much of the control traffic. The first blocks are not batched, because an empty swarm waits at every
+//! hop.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Derives a task's transfer concurrency from this node's progress relative to its neighbours.
+//!
+//! A host that falls behind while its messages queue uploads four blocks at once, and requests twelve. Its uploads
+//! would otherwise fill a deep outgoing queue, where its own requests wait.
 
 use std::time::Duration;
 

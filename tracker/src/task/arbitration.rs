@@ -3,6 +3,8 @@
 //! One lying member must not make every node download its own copy from the source. The comparison therefore has
 //! stages: one block per signer, then all blocks of the signers found to lie, and the whole file only if it still does
 //! not match.
+//!
+//! The first stage checks up to eight signers, beginning with those that others have accused.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

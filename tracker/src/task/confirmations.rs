@@ -5,6 +5,9 @@
 //! other hosts still download it, the caller reads by itself, because a new version would restart them. If the reader
 //! reports no lifetime, like the first 0.1.0, only callers that came before the request share it. In an outage, `get`
 //! receives the newest such response only on a host that has had one; the proxy does on any.
+//!
+//! A node whose version is current requests no further validation. Otherwise, with `--max-age 0`, its two registrations
+//! a second would reach the source.
 
 use std::collections::VecDeque;
 use std::time::Duration;

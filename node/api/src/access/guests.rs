@@ -6,6 +6,13 @@
 //!
 //! Nothing that another authority does can fail a guest. It leaves the digest's *common task* for the task of its own
 //! authority instead.
+//!
+//! The guest's node hashes the file itself, and again after a restart, so it relies on no member and on nothing that an
+//! older release stored. A version is read only from its own authority. An authority includes the query, the path
+//! before `/v2/` and unknown headers, because these may tell a mirror which registry is meant.
+//!
+//! An abandoned download stays in its host's cache, so that it can be resumed. A waiting guest of the proxy gets a few
+//! bytes from its own source now and then, so that it does not time out.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! What a node notes about the manifests and blobs that registries gave.
+//!
+//! If a caller had a login, the node repeats the request without it, unless a member has done so within ten minutes. It
+//! asks an engine's own mirrors without the client's login. A request with a query other than `ns` is not noted. If an
+//! image was deleted, the cluster forgets only the tag and the manifest that a pull asks for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

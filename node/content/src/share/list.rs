@@ -1,4 +1,7 @@
 //! The list of a shared folder. One that [`List::parse`] accepts leads nowhere outside its folder.
+//!
+//! The receiver refuses a path with `..`, a path through a link, a link that leaves the folder, and special mode bits.
+//! It creates the files anew in a private folder, and creates the links after all files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

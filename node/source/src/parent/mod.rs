@@ -3,6 +3,11 @@
 //! A parent only supplies bytes. Every read first asks the source for one byte with its caller's own request, and that
 //! response alone names the version and authorizes the caller. The parent's bytes count only if it names the same
 //! version. Whatever it does not deliver is read from the source.
+//!
+//! A child sends the parent no signed or host-local URL, and sends its token only over TLS or loopback. The parent
+//! learns the asking node's id and the range, but no version id. For a layer that is not exported, the registry must
+//! authorize each request. An exported layer is given only under the name of the registry from which it was pinned. A
+//! parent sends at most 512 responses at once, and a child remembers 4096 files that its parent refused.
 
 mod config;
 pub mod protocol;

@@ -1,5 +1,9 @@
 //! Uploads blocks from the store to peers. The blocks of a run share one background task, so that they reach the lane
 //! together.
+//!
+//! A block that waits to be written is sent from memory. The page cache is read in place, because a hand-over costs
+//! more; a read that must open the file, wait for the disk, look up a digest or hash over 1 MiB goes to a blocking
+//! thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;

@@ -1,4 +1,9 @@
 //! Manages links to peers: dialling, queued messages and idle timeouts.
+//!
+//! A packet without a route goes to the peer's other addresses. A link without a route closes if the other IP version
+//! has one, because an unplugged host loses its IPv6 address, and a timeout would cost a second copy. A peer that was
+//! last heard over the other version gets packets at both addresses and keeps its link, because that packet may be a
+//! replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

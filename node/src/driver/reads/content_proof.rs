@@ -3,6 +3,10 @@
 //! Anyone who knows a digest could run a server that authorizes every request. Bytes read from one authority are
 //! therefore served to callers of another only after it has returned a few random samples of them. That shows
 //! only that its callers may read the content; whether the bytes are right is for the digest to show.
+//!
+//! Content of only one block is compared whole. The blocks from which the samples come follow from the cluster key, the
+//! digest, the authority and the hour, so that all hosts can fetch those blocks first. The node does not know from
+//! which registry a layer of containerd came, so every authority needs a proof for it.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -10,6 +10,8 @@
 //! The receiver discards an unwanted block's bytes. A sender that hears nothing on the link for 150 ms sends a
 //! keep-alive. A link's first blocks wait 300 ms for a lane. QUIC streams carry the blocks in flight on a broken lane,
 //! and all for a minute after a lane fails.
+//!
+//! A broken lane's blocks are resent without a notice, which would cancel newer requests.
 
 mod budget;
 mod cipher;

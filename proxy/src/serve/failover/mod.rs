@@ -1,4 +1,8 @@
 //! A response body that streams from the node and fails over to the upstream.
+//!
+//! A failed node is retried after 2, 4, … 60 s, and a stalled or late one after 4 MiB, doubling. That needs a blob or a
+//! strong `ETag`. A node that has still not started by then has failed. A signed or long range has not stalled while
+//! others of its file advance, for up to 36 s.
 
 mod retry;
 mod stall;

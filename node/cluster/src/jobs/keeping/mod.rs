@@ -21,6 +21,10 @@
 //!   leaving. So two hosts that disagree about the members cannot leave a copy to each other.
 //! - **Replacement.** The operator signs the old pins' ends in advance, and the new pin carries them in `ends`. Any
 //!   node whose survey finds it ready applies them, so that needs neither the operator's key nor the asking host.
+//!
+//! A *replica* is the node's own verified and synced copy, with the synced entry that names it. Only a host that has
+//! one says that it is ready. Pins may use the free disk, and shares have a budget. Only a share's publisher may end
+//! its oldest version to make room. A new pin ends the old one of the same names, filters and hosts once it is ready.
 
 #[cfg(test)]
 mod histories;

@@ -1,4 +1,8 @@
 //! Notes what a hub has told a caller, as far as it tells that to anybody.
+//!
+//! The answer for one file counts for its whole commit. After a refusal, the whole repository counts as private.
+//! Requests with a caller's own `--cacert` have separate notes, and a `get` with further headers is not noted. A noted
+//! listing cannot name a URL outside its folder.
 
 use dfnode_node::get::Fetch;
 use dfnode_source::Page;
