@@ -1,4 +1,8 @@
 //! Outgoing TCP connections, direct or through an upstream proxy.
+//!
+//! A source cannot make the node bypass its proxy by sending status 508 (loop detected). The node believes in a loop
+//! only if its own proxy has received the request, or if a `CONNECT` got that status. It remembers at most 1024 such
+//! origins.
 
 use std::error::Error;
 use std::io;

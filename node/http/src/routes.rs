@@ -2,10 +2,6 @@
 //!
 //! A node and its proxy share one [`Routes`], so they follow the same rules, have the same id in `Via`, and keep one
 //! record of the upstreams' health.
-//!
-//! A source cannot make the node bypass its proxy by sending status 508 (loop detected). The node believes in a loop
-//! only if its own proxy has received the request, or if a `CONNECT` got that status. It remembers at most 1024 such
-//! origins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
