@@ -20,6 +20,7 @@ mod offer;
 pub(crate) mod opener;
 mod output;
 mod packs;
+mod piped_pack;
 mod plan;
 pub(crate) mod prepare;
 mod progress;

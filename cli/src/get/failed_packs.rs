@@ -1,15 +1,13 @@
 //! Counts the packs whose files had to come one by one.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The packs of one command that have failed.
 #[derive(Debug, Default)]
 pub(super) struct FailedPacks {
     count: AtomicUsize,
     first_reason: OnceLock<String>,
-    /// Whether the cache had no room for one. The source would send further packs in vain.
-    pub(super) lacks_room: AtomicBool,
 }
 
 impl FailedPacks {

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use dfnode_content::moved;
 use dfnode_content::stamp::Stamp;
-use dfnode_node::get::{Fetch, GetError, GetEvent, GetSummary, SourcePolicy, Started};
+use dfnode_node::get::{Fetch, GetEvent, GetSummary, SourcePolicy, Started};
 use dfnode_node::ops::TakesPacks;
 use dfnode_source::pack::{self, PackedFile};
 use futures::future::BoxFuture;
@@ -19,7 +19,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::OnceCell;
 
 use super::item::ANY_AGE;
-use super::node::DownloadError;
+use super::node::{ActiveDownload, DownloadError};
+use super::piped_pack::PipedPack;
 use super::plan::{Item, Plan, lasting_name};
 use super::right::Wanted;
 use super::shared::Shared;
@@ -183,7 +184,6 @@ async fn bring<'a>(
 ) -> Vec<Ready<'a>> {
     let (base, failures) = (&plan.bases[files[0].0.1.base].0, &packing.failures);
     let is_worth = failures.load(Ordering::Relaxed) < MAX_FAILURES_IN_A_ROW
-        && !shared.failed_packs.lacks_room.load(Ordering::Relaxed)
         && files.len() > 1
         && lacks_enough(base, &files).await;
     let (planned, files): (Vec<_>, Vec<_>) = files.into_iter().unzip();
@@ -220,33 +220,14 @@ async fn download(
         return None;
     }
     let lengths: Vec<_> = files.iter().map(|it| it.length).collect();
-    (request.pipe, request.max_age) = (false, Some(ANY_AGE));
+    (request.pipe, request.max_age) = (true, Some(ANY_AGE));
     let request = request.for_files(files);
     let begun = Box::pin(shared.finder.lock().await.run(&request)).await;
     let failed = &shared.failed_packs;
     let begun = begun.map_err(|it| failed.add(format!("{:#}", it.error)));
-    let (mut download, mut started) = (begun.ok()?, None);
-    let summary = loop {
-        match download.next().await {
-            Ok(GetEvent::Started(pack)) => {
-                download.offer(None).await;
-                started = Some(pack);
-            }
-            Ok(GetEvent::Progress(_)) => {}
-            Ok(GetEvent::Restarted) => started = None,
-            Ok(GetEvent::Done(summary)) => break summary,
-            Err(DownloadError::Failed(error)) => {
-                let is_full = error == GetError::NoSpace;
-                failed.lacks_room.fetch_or(is_full, Ordering::Relaxed);
-                failed.add(error.to_string());
-                return None;
-            }
-            Err(DownloadError::Lost(error)) => {
-                failed.add(error.to_string());
-                return None;
-            }
-        }
-    };
+    let mut download = begun.ok()?;
+    let ended = follow(shared, &mut download).await;
+    let (started, summary) = ended.map_err(|it| failed.add(format!("{it:#}"))).ok()?;
     let saved = download.saved();
     if let Some(client) = download.into_client() {
         shared.idle.keep(client);
@@ -257,6 +238,41 @@ async fn download(
         return None;
     };
     Some(slices(&pack, &lengths, summary, saved))
+}
+
+/// Waits for the end of a pack's download. The descriptor that it returns is never a pipe.
+async fn follow(
+    shared: &Shared,
+    download: &mut ActiveDownload,
+) -> anyhow::Result<(Option<Started>, GetSummary)> {
+    let (mut started, mut piped) = (None, None);
+    loop {
+        let event = download.next().await.map_err(|error| match error {
+            DownloadError::Failed(error) => anyhow::Error::from(error),
+            DownloadError::Lost(error) => error.into(),
+        })?;
+        let (end, summary) = match event {
+            GetEvent::Started(mut pack) => {
+                download.offer(None).await;
+                piped = PipedPack::replace(&mut pack.file)?;
+                started = Some(pack);
+                continue;
+            }
+            GetEvent::Restarted => {
+                (started, piped) = (None, None);
+                continue;
+            }
+            GetEvent::Progress(progress) => (progress.contiguous, None),
+            GetEvent::Done(summary) => (summary.bytes, Some(summary)),
+        };
+        if let Some(pipe) = piped.take() {
+            piped = Some(pipe.read_to(end, shared.stop.clone()).await?);
+        }
+        if let Some(summary) = summary {
+            let is_whole = piped.is_none_or(|it| it.length == summary.bytes);
+            return Ok((started.filter(|_| is_whole), summary));
+        }
+    }
 }
 
 /// Gives each file its place, and a part of the figures. Their sums are exact.

@@ -4,7 +4,7 @@
 //! [`PackReader`] that gets the files.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -163,19 +163,6 @@ pub struct Reused {
     pub from_cache: AtomicU64,
     /// Those from peers.
     pub from_peers: AtomicU64,
-    /// Those of both that the node's counters have been told of.
-    discounted: AtomicU64,
-}
-
-impl Reused {
-    /// How many of the next `bytes` of a read do not count as the source's. Only one thread may ask.
-    pub fn discount(&self, bytes: u64) -> u64 {
-        let [cache, peers, before] = [&self.from_cache, &self.from_peers, &self.discounted]
-            .map(|count| count.load(Ordering::Relaxed));
-        let discount = (cache + peers).saturating_sub(before).min(bytes);
-        self.discounted.fetch_add(discount, Ordering::Relaxed);
-        discount
-    }
 }
 
 /// What a read needs of a pack.

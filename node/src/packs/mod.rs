@@ -53,6 +53,8 @@ pub(crate) struct Packs {
     pub(crate) listed: Listed,
     /// The turns of each user's readers. A user's slow store must not hold up other users.
     turns: Recent<u32, Arc<Semaphore>>,
+    /// The places of the downloads that keep their pack's files.
+    kept: Arc<Semaphore>,
     /// The hints of each bucket.
     hints: Recent<String, SharedHints>,
     /// The folders of which this host has lately left a hint.
@@ -66,6 +68,7 @@ impl Packs {
         Self {
             listed: Listed::new(),
             turns: Recent::new(Duration::MAX),
+            kept: Arc::new(Semaphore::new(reader::MAX_KEPT)),
             hints: Recent::new(HINTS_LIFETIME),
             hinted: Recent::new(Duration::from_mins(1)),
             upload,

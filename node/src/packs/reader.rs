@@ -2,6 +2,9 @@
 //!
 //! Any file that fails ends the read for good. The caller then asks for the files one by one, and those downloads have
 //! the patience, the fallbacks and the messages.
+//!
+//! A download may read its pack several times, above all if the cache turns out to have no room. The reader therefore
+//! keeps the files until the download ends, so that the source sends each only once.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -9,23 +12,26 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dfnode_api::get::Fetch;
-use dfnode_api::policy::Policy;
 use dfnode_base::limits::Limiter;
 use dfnode_source::pack::{Errand, Gathered, Pack, PackReader, PackedFile};
-use dfnode_source::{HeadAt, Source, SourceEvent};
+use dfnode_source::{HeadAt, SourceEvent};
 use dfnode_store::packs::Awaited;
 use dfnode_store::whole_digest::{Algorithm, Hasher};
 use dfnode_tracker::{Digest, Extent, Freshness, SourceFailure, TaskId};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::reuse;
 use crate::ops::Operations;
 
 /// How many packs are read at once for one user. Each is held in memory.
 pub(super) const TURNS: usize = 3;
+/// How many downloads of a node keep their pack's files between reads. A further one asks the source again.
+pub(super) const MAX_KEPT: usize = 48;
+/// For how long the source's response for a kept file authorizes further reads of the same download.
+const AUTHORIZATION_LIFETIME: Duration = Duration::from_mins(1);
 /// How long a pack waits for its turn.
 const TURN_TIMEOUT: Duration = Duration::from_mins(1);
 /// How many files of a pack are requested at once.
@@ -46,7 +52,14 @@ pub(super) struct Reader {
     /// Whether the operator has said that all files have the same readers.
     pub(super) has_same_readers: bool,
     pub(super) turns: Arc<Semaphore>,
+    pub(super) kept: Mutex<Option<Kept>>,
     pub(super) _awaited: Awaited,
+}
+
+/// The files that the reads of one download have got.
+pub(super) struct Kept {
+    files: Vec<Option<Found>>,
+    _place: OwnedSemaphorePermit,
 }
 
 /// What is known of a file.
@@ -55,6 +68,8 @@ pub(super) struct Found {
     pub(super) bytes: Bytes,
     pub(super) is_public: bool,
     pub(super) freshness: Freshness,
+    /// When the source sent it to this caller, unless it is from the cluster.
+    pub(super) sent: Option<Instant>,
 }
 
 impl PackReader for Reader {
@@ -74,10 +89,32 @@ fn gives_up(what: &str) -> SourceFailure {
 
 impl Reader {
     async fn run(&self, pack: &Pack, errand: Errand) -> Result<Gathered, SourceFailure> {
+        let mut kept = self.kept.lock().await;
         let turn = timeout(TURN_TIMEOUT, self.turns.acquire()).await;
         let _turn = turn.map_err(|_| gives_up("other packs take long"))?;
         let node = self.node.upgrade();
         let node = node.ok_or_else(|| gives_up("the node is stopping"))?;
+        let mut files = vec![None; pack.files.len()];
+        if kept.is_none()
+            && let Ok(place) = Arc::clone(&node.packs.kept).try_acquire_owned()
+        {
+            *kept = Some(Kept {
+                files: files.clone(),
+                _place: place,
+            });
+        }
+        let files = kept.as_mut().map_or(&mut files, |it| &mut it.files);
+        self.read(&node, pack, errand, files).await
+    }
+
+    /// Adds to `files` those that the errand needs.
+    async fn read(
+        &self,
+        node: &Operations,
+        pack: &Pack,
+        errand: Errand,
+        files: &mut [Option<Found>],
+    ) -> Result<Gathered, SourceFailure> {
         let (mut wanted, mut end, mut start) = (Vec::new(), 0, errand.range.start);
         for (index, file) in pack.files.iter().enumerate() {
             if errand.range.start < end + file.length && end < errand.range.end {
@@ -86,13 +123,15 @@ impl Reader {
             }
             end += file.length;
         }
-        let mut files = vec![None; pack.files.len()];
-        let reused = reuse::find(&node, pack, (&self.tasks, &wanted), &mut files).await;
+        let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
+        let reused = reuse::find(node, pack, (&self.tasks, &wanted), files).await;
+        for (count, bytes) in counts.into_iter().zip(reused) {
+            count.fetch_add(bytes, Ordering::Relaxed);
+        }
         let store = Store {
-            source: node.sources.source(),
+            node,
             request: &self.request,
             limits: &errand.limits,
-            policy: &node.policy,
         };
         let is_anonymous = self.request.headers.is_empty() && !self.request.has_credentials();
         let mut freshness = Freshness::default();
@@ -103,11 +142,15 @@ impl Reader {
             (may_read_all, freshness) = (witnessed.is_some(), witnessed.unwrap_or_default());
         }
         let mut asks = Vec::new();
-        for (index, (file, found)) in pack.files.iter().zip(&files).enumerate() {
+        for (index, (file, found)) in pack.files.iter().zip(&*files).enumerate() {
             let is_public = found.as_ref().map_or(errand.is_public, |it| it.is_public);
             let is_open = is_anonymous && is_public && !errand.is_validation;
             let wants_bytes = found.is_none() && wanted.binary_search(&index).is_ok();
-            if wants_bytes || !(is_open || may_read_all) {
+            let is_recent = |sent: Instant| sent.elapsed() < AUTHORIZATION_LIFETIME;
+            let own = found.as_ref().filter(|it| it.sent.is_some_and(is_recent));
+            if let Some(own) = own.filter(|_| !errand.is_validation) {
+                freshness = sooner(freshness, own.freshness);
+            } else if wants_bytes || !(is_open || may_read_all) {
                 asks.push((index, file, wants_bytes));
             }
         }
@@ -131,17 +174,13 @@ impl Reader {
             |it: &Option<Found>| it.as_ref().map_or(errand.is_public, |it| it.is_public);
         let is_public = is_anonymous && files.iter().all(is_public);
         let mut bytes = BytesMut::new();
-        for found in files.into_iter().flatten() {
+        for found in wanted.iter().filter_map(|index| files[*index].as_ref()) {
             bytes.extend_from_slice(&found.bytes);
         }
         let within = |at: u64| usize::try_from(at - start).unwrap_or(usize::MAX);
         let range = within(errand.range.start)..within(errand.range.end);
         if range.end > bytes.len() {
             return Err(SourceFailure::Changed);
-        }
-        let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
-        for (count, bytes) in counts.into_iter().zip(reused) {
-            count.fetch_add(bytes, Ordering::Relaxed);
         }
         Ok(Gathered {
             bytes: bytes.freeze().slice(range),
@@ -162,10 +201,9 @@ fn sooner(one: Freshness, other: Freshness) -> Freshness {
 /// One caller's way to the store.
 #[derive(Clone, Copy)]
 struct Store<'a> {
-    source: &'a Source,
+    node: &'a Operations,
     request: &'a Fetch,
     limits: &'a [Limiter],
-    policy: &'a Policy,
 }
 
 impl Store<'_> {
@@ -228,7 +266,7 @@ impl Store<'_> {
         let mut request = self.request.clone();
         request.url = file.url(&request.url);
         let request = request.for_source(extent, self.limits.to_vec());
-        let mut read = self.source.fetch(request);
+        let mut read = self.node.sources.source().fetch(request);
         let (mut found, mut checksum, mut bytes) = (None, None, BytesMut::new());
         loop {
             match read.next().await {
@@ -251,12 +289,13 @@ impl Store<'_> {
                 Some(SourceEvent::Unchanged(confirmed)) => {
                     found = Some((false, confirmed.freshness));
                 }
-                Some(SourceEvent::Bytes(more))
-                    if (bytes.len() + more.len()) as u64 > file.length =>
-                {
-                    return Err(SourceFailure::Changed);
+                Some(SourceEvent::Bytes(more)) => {
+                    self.node.stats.from_source.add(more.len() as u64);
+                    if (bytes.len() + more.len()) as u64 > file.length {
+                        return Err(SourceFailure::Changed);
+                    }
+                    bytes.extend_from_slice(&more);
                 }
-                Some(SourceEvent::Bytes(more)) => bytes.extend_from_slice(&more),
                 Some(SourceEvent::End(end)) => break end.map(drop)?,
                 None => return Err(gives_up("the node is stopping")),
             }
@@ -268,7 +307,7 @@ impl Store<'_> {
         };
         if checksum
             .iter()
-            .any(|it| self.policy.check_digest(it).is_err())
+            .any(|it| self.node.policy.check_digest(it).is_err())
         {
             return Err(gives_up("the digest of a file is blocked"));
         }
@@ -279,6 +318,7 @@ impl Store<'_> {
             bytes: bytes.freeze(),
             is_public,
             freshness,
+            sent: Some(Instant::now()),
         })
     }
 }

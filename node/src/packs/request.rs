@@ -7,7 +7,7 @@ use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::pack::{self, Pack, PackedFile, Reused};
 use dfnode_store::packs::{Row, Table};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use url::Url;
 
 use super::holders;
@@ -96,6 +96,7 @@ pub(crate) async fn prepare(
         tasks,
         has_same_readers: has_same_readers.contains(&true),
         turns,
+        kept: Mutex::default(),
         _awaited: awaited,
     };
     Ok(request.with_pack(Pack {

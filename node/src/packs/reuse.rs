@@ -10,7 +10,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_gossip::Member;
 use dfnode_source::pack::{self, MAX_FILE_BYTES, Pack};
 use dfnode_store::Store;
-use dfnode_tracker::{Freshness, TaskId, VersionId};
+use dfnode_tracker::{TaskId, VersionId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
@@ -99,7 +99,7 @@ async fn read(
             let found = Found {
                 bytes,
                 is_public: stored.meta.public,
-                freshness: Freshness::default(),
+                ..Found::default()
             };
             all.push((at, found));
         }
@@ -132,8 +132,9 @@ pub(super) async fn find(
         files,
     };
     let mut bytes = [0; 2];
-    for (at, found) in read(&store, search.names(wanted), u64::MAX).await {
-        bytes[0] += search.take(wanted[at], found);
+    let lacking = search.lacking();
+    for (at, found) in read(&store, search.names(&lacking), u64::MAX).await {
+        bytes[0] += search.take(lacking[at], found);
     }
     drop(store);
     let topic = Topic::of(node, &bucket_of(&pack.folder)).await;
@@ -228,7 +229,7 @@ impl Search<'_> {
                     let found = Found {
                         bytes: content,
                         is_public: file.is_public,
-                        freshness: Freshness::default(),
+                        ..Found::default()
                     };
                     bytes += self.take(*index, found);
                 }

@@ -307,10 +307,14 @@ impl Fetch {
         };
     }
 
-    /// Whether the node may be able to write the caller's output. A caller that accepts no pipe needs the cache file.
+    /// Whether the node may be able to write the caller's output. A caller that accepts no pipe needs the cache file, and a
+    /// pack has many outputs.
     #[doc(hidden)]
     pub fn may_offer_draft(&self) -> bool {
-        self.draft == DraftOffer::Possible && self.pipe && self.range.is_none()
+        self.draft == DraftOffer::Possible
+            && self.pipe
+            && self.range.is_none()
+            && self.packing.is_none()
     }
 
     /// The caller's span, if it names one.

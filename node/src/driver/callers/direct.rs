@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::job::DownloadJob;
 use super::report::{Context, Report};
-use super::stream::{Origin, Recipient, Stream};
+use super::stream::{Origin, Recipient, Stream, credit_reused};
 
 /// The limits of a coordinator, but with longer pauses: each attempt may cost the source a whole copy.
 pub(super) const RETRIES: RetryPolicy = RetryPolicy::new(
@@ -174,10 +174,12 @@ impl Direct<'_> {
         Ok(())
     }
 
-    /// Whether a plain GET was not tried yet.
+    /// Whether a plain GET was not tried yet. A pack has none.
     fn can_try_plain_get(&self) -> bool {
         let request = self.to.request.for_source(Extent::Probe, Vec::new());
-        !self.is_plain && !self.to.context.source.has_plain_get_failed(&request)
+        !self.is_plain
+            && self.to.request.pack().is_none()
+            && !self.to.context.source.has_plain_get_failed(&request)
     }
 
     /// The first and last byte of the caller's range, if that gets a request of its own.
@@ -221,7 +223,7 @@ impl Direct<'_> {
                     at,
                     wanted,
                 }) => {
-                    self.to.context.stats.from_source.add(received);
+                    self.to.count_from_source(received);
                     wait.reset_source();
                     if let Some(stream) = &mut self.stream {
                         let next = stream.take(at, &wanted, Origin::Source);
@@ -313,6 +315,7 @@ impl Direct<'_> {
         };
         stream.verify_git().await?;
         let mut summary = stream.summary();
+        credit_reused(self.to.request, &mut summary);
         let unshared = self.to.request.unshared();
         summary.note = unshared.map(|why| format!("not shared with other hosts: {why}"));
         let is_announced = self.to.named_digests().is_empty();

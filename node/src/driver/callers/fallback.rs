@@ -82,6 +82,7 @@ impl Session {
         let request = self.request.for_source(Extent::Probe, Vec::new());
         self.request.source == SourcePolicy::Auto
             && self.request.content.is_none()
+            && self.request.pack().is_none()
             && (self.request.digest.is_none() || can_check)
             && !self.context.source.has_plain_get_failed(&request)
     }

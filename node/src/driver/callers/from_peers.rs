@@ -348,7 +348,7 @@ impl<'a> Supplier<'a> {
                 at,
                 wanted,
             }) => {
-                self.context.stats.from_source.add(received);
+                self.to.count_from_source(received);
                 read.at = at + wanted.len() as u64;
                 return Some((at, wanted));
             }

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dfnode_api::access::{CallerId, Decision, Destination, Unavailable};
@@ -23,6 +22,7 @@ use super::hub_check::{HubCheck, Verdict};
 use super::report::Context;
 use super::reported::LastReported;
 use super::runs::{beyond, bytes_in, clip};
+use super::stream::credit_reused;
 use super::waits::{at, changed};
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
@@ -423,15 +423,7 @@ impl Session {
 
     /// Adds what the task knows to `summary`, and ends the download with it.
     pub(super) fn succeed(&self, state: &TaskState, mut summary: GetSummary) -> Result<(), Gone> {
-        if let Some(pack) = self.request.pack() {
-            for (reused, count) in [
-                (&pack.reused.from_cache, &mut summary.from_cache),
-                (&pack.reused.from_peers, &mut summary.from_peers),
-            ] {
-                let bytes = reused.load(Ordering::Relaxed).min(summary.from_source);
-                (*count, summary.from_source) = (*count + bytes, summary.from_source - bytes);
-            }
-        }
+        credit_reused(&self.request, &mut summary);
         self.context.stats.from_cache.add(summary.from_cache);
         let is_confirmed = self
             .admission

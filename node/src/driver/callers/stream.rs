@@ -3,6 +3,7 @@
 //! `direct` supplies a stream from the source, `from_peers` from peers, and `referenced` from a sharer's file.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -52,6 +53,20 @@ pub(super) struct Stream<'a> {
     progress: GetProgress,
 }
 
+/// Takes the bytes that a pack's reader has found in the cluster out of those from the source.
+pub(super) fn credit_reused(request: &Fetch, summary: &mut GetSummary) {
+    let Some(pack) = request.pack() else {
+        return;
+    };
+    for (reused, count) in [
+        (&pack.reused.from_cache, &mut summary.from_cache),
+        (&pack.reused.from_peers, &mut summary.from_peers),
+    ] {
+        let bytes = reused.load(Ordering::Relaxed).min(summary.from_source);
+        (*count, summary.from_source) = (*count + bytes, summary.from_source - bytes);
+    }
+}
+
 impl<'a> Recipient<'a> {
     /// Runs `work` until the caller leaves or its time is up.
     pub(super) async fn attend<T, E: From<GetError>>(
@@ -69,6 +84,13 @@ impl<'a> Recipient<'a> {
 
     pub(super) fn tell(self, event: GetEvent) -> Result<(), GetError> {
         self.sender.send(event).map_err(|_| GetError::Cancelled)
+    }
+
+    /// Counts bytes of a read of the source. The reader of a pack has counted those that the source has sent.
+    pub(super) fn count_from_source(self, bytes: u64) {
+        if self.request.pack().is_none() {
+            self.context.stats.from_source.add(bytes);
+        }
     }
 
     /// A pipe if the caller accepts one, because the content may be larger than this host's disk.

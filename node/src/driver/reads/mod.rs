@@ -70,6 +70,8 @@ struct Running {
     unanswered: Option<Unanswered>,
     /// Whether the read only races slow peers.
     is_race: bool,
+    /// Whether it reads a pack, whose reader counts the source's bytes.
+    is_pack: bool,
 }
 
 /// What the callers of a task should hear about its source.
@@ -147,7 +149,7 @@ impl Reads {
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
-        let part = part_of(request);
+        let (part, is_pack) = (part_of(request), request.pack().is_some());
         let first = request.claim().and_then(|it| it.response_for(lease.id));
         let read_ahead_limit = Arc::new(AtomicU64::new(tracker.read_ahead_limit(&task, lease.id)));
         let is_authorized = matches!(&extent, Extent::Validate { meta } if access.outlasts_silence(now, caller, meta.version));
@@ -178,6 +180,7 @@ impl Reads {
             pace,
             unanswered,
             is_race,
+            is_pack,
         };
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
@@ -402,10 +405,9 @@ impl Reads {
             run.start = run.start.max(cut.block.0.saturating_add(1)).min(run.end);
         }
         let (flow, length) = (Flow::Source(key.lease), cut.bytes.len() as u64);
-        let applicant = machines.access.applicant(running.caller);
-        let pack = applicant.and_then(|it| it.request.pack());
-        let reused = pack.map_or(0, |it| it.reused.discount(length));
-        self.context.stats.from_source.add(length - reused);
+        if !running.is_pack {
+            self.context.stats.from_source.add(length);
+        }
         let from_parent = running.from_parent.load(Ordering::Relaxed).min(length);
         running
             .from_parent
