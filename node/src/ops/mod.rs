@@ -44,7 +44,7 @@ pub use self::local::ShowParentBytes;
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 #[doc(hidden)]
 pub use self::notes::Sought;
-pub(crate) use self::notes::{FindFiles, Silent, Topic};
+pub(crate) use self::notes::{FindAnyFiles, FindFiles, Silent, Topic};
 use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 #[doc(hidden)]
@@ -98,6 +98,7 @@ crate::operations! {
         "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
         "keep-notes":        KeepNotes        => (),                                  Member, notes::keep_here;
         "find-files":        FindFiles        => Vec<usize>,                          Member, notes::files_here;
+        "find-any-files":    FindAnyFiles     => Vec<usize>,                          Member, notes::any_files_here;
         "read-files":        ReadFiles        => Vec<SentFile>,                       Member, packs::read_here;
         "unpack-file":       UnpackFile       => bool,                                Member, packs::unpack_here;
         "find-ranges":       FindRanges       => Vec<Range<u64>>,                     Member, ranges::find_here;
@@ -198,6 +199,7 @@ mod tests {
                 "find-notes",
                 "keep-notes",
                 "find-files",
+                "find-any-files",
                 "read-files",
                 "unpack-file",
                 "find-ranges",

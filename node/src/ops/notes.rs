@@ -19,7 +19,7 @@ use url::Url;
 
 use super::cluster::ask;
 use super::dispatch::Operations;
-use super::operation::{Call, OpError, Operation};
+use super::operation::{Call, OpError, OpErrorKind, Operation};
 use crate::driver::Command;
 
 /// How many members keep a topic's notes.
@@ -66,9 +66,13 @@ impl Silent {
 /// A task, and the version that it must have, if any.
 pub type Sought = (TaskId, Option<VersionId>);
 
-/// Asks a member for the positions of the files that are whole in its cache.
+/// Asks a member for the positions of the files that are whole tasks in its cache. Every release can fetch those.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FindFiles(pub(crate) Vec<Sought>);
+pub(crate) struct FindFiles(Vec<Sought>);
+
+/// Like [`FindFiles`], for an asker that can also get files out of packs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FindAnyFiles(pub(crate) Vec<Sought>);
 
 /// Asks a member for the notes with these ids.
 #[derive(Debug, Serialize, Deserialize)]
@@ -128,12 +132,28 @@ pub(super) fn files_here(
     _: Principal,
     FindFiles(files): FindFiles,
 ) -> impl Future<Output = Result<Vec<usize>, OpError>> {
+    positions(node, files, false)
+}
+
+pub(super) fn any_files_here(
+    node: Arc<Operations>,
+    _: Principal,
+    FindAnyFiles(files): FindAnyFiles,
+) -> impl Future<Output = Result<Vec<usize>, OpError>> {
+    positions(node, files, true)
+}
+
+fn positions(
+    node: Arc<Operations>,
+    files: Vec<Sought>,
+    with_packs: bool,
+) -> impl Future<Output = Result<Vec<usize>, OpError>> {
     let files = files.into_iter().take(MAX_TASKS).enumerate();
-    let whole = files.filter(move |(_, file)| is_here(&node, *file));
+    let whole = files.filter(move |(_, file)| is_here(&node, *file, with_packs));
     std::future::ready(Ok(whole.map(|(at, _)| at).collect()))
 }
 
-fn is_here(node: &Operations, (task, version): Sought) -> bool {
+fn is_here(node: &Operations, (task, version): Sought, with_packs: bool) -> bool {
     let Some(store) = node.store.upgrade() else {
         return false;
     };
@@ -142,7 +162,7 @@ fn is_here(node: &Operations, (task, version): Sought) -> bool {
         None => store.has_all(task),
     };
     let in_pack = || store.find_in_pack(task).map(|it| it.row().version());
-    is_alone || in_pack().is_some_and(|found| version.is_none_or(|it| it == found))
+    is_alone || with_packs && in_pack().is_some_and(|found| version.is_none_or(|it| it == found))
 }
 
 /// The notes of one topic, and the members in its order.
@@ -255,7 +275,7 @@ impl<'a> Topic<'a> {
         let mut lacking = BTreeSet::new();
         let mut sought = Vec::new();
         for (at, tasks) in files.iter().enumerate() {
-            if !tasks.iter().any(|it| is_here(self.node, *it)) {
+            if !tasks.iter().any(|it| is_here(self.node, *it, true)) {
                 lacking.insert(at);
                 sought.extend(tasks.iter().map(|it| (at, *it)));
             }
@@ -265,12 +285,25 @@ impl<'a> Topic<'a> {
             && sought.len() <= MAX_SEARCHED_TASKS;
         sought.truncate(MAX_SEARCHED_TASKS);
         for batch in sought.chunks(MAX_TASKS) {
-            let Ok(call) = Call::of(&FindFiles(batch.iter().map(|it| it.1).collect())) else {
+            let files: Vec<_> = batch.iter().map(|it| it.1).collect();
+            let (Ok(any), Ok(alone)) = (
+                Call::of(&FindAnyFiles(files.clone())),
+                Call::of(&FindFiles(files)),
+            ) else {
                 continue;
             };
+            let (any, alone) = (&any, &alone);
             let mut replies = FuturesUnordered::new();
             for member in &self.members {
-                replies.push(self.ask::<FindFiles>(member, &call).boxed());
+                let asking = async move {
+                    match self.ask::<FindAnyFiles>(member, any).await {
+                        Err(error) if error.kind == OpErrorKind::TooOld => {
+                            self.ask::<FindFiles>(member, alone).await
+                        }
+                        reply => reply,
+                    }
+                };
+                replies.push(asking.boxed());
             }
             while !lacking.is_empty()
                 && let Some(reply) = replies.next().await

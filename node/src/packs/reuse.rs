@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::holders::bucket_of;
 use super::reader::Found;
-use crate::ops::{Call, FindFiles, OpError, Operations, Topic};
+use crate::ops::{Call, FindAnyFiles, OpError, Operations, Topic};
 
 /// About how many files the members are asked.
 const SAMPLES: usize = 16;
@@ -173,13 +173,13 @@ impl Search<'_> {
         let samples: Vec<_> = lacking.into_iter().step_by(step).collect();
         let sought = self.names(&samples).into_iter();
         let sought = sought.map(|(task, version)| (task, Some(version)));
-        let call = Call::of(&FindFiles(sought.collect())).ok();
+        let call = Call::of(&FindAnyFiles(sought.collect())).ok();
         let Some(call) = call.as_ref().filter(|_| !samples.is_empty()) else {
             return Vec::new();
         };
         let (mut replies, mut suppliers) = (FuturesUnordered::new(), Vec::new());
         for member in topic.members().iter().filter(|it| !it.labels.leech) {
-            let asking = async move { (member, topic.ask::<FindFiles>(member, call).await) };
+            let asking = async move { (member, topic.ask::<FindAnyFiles>(member, call).await) };
             replies.push(asking.boxed());
         }
         while let Some((member, reply)) = replies.next().await {
