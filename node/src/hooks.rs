@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
-use dfnode_api::policy::Policy;
+use dfnode_api::policy::{Blocked, Policy};
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
 pub use dfnode_http::{Incident, Incidents, Occurrences};
@@ -18,7 +18,8 @@ pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use dfnode_store::notes::Note;
 use dfnode_store::notes::book::Book;
 pub use dfnode_store::notes::book::JobNote;
-use dfnode_tracker::{Detour, TaskId, VersionId};
+use dfnode_store::whole_digest::Algorithm;
+use dfnode_tracker::{Detour, Digest, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
 use url::Url;
@@ -368,6 +369,15 @@ impl<'a> Hooks<'a> {
         is_meant: IsMeant,
     ) -> Result<Vec<Singled>, OpError> {
         crate::packs::single_out(&self.0.ops, (who, until_ms), is_meant).await
+    }
+
+    /// Hashes all packed files, one pack at a time, with the algorithms of these `digests`. Returns the tasks that must be
+    /// removed for the files whose digests are blocked.
+    pub async fn blocked_in_packs(self, digests: &[Digest]) -> Vec<(Blocked, TaskId)> {
+        let mut algorithms: Vec<_> = digests.iter().map(Algorithm::of).collect();
+        algorithms.sort_unstable();
+        algorithms.dedup();
+        crate::packs::find_blocked(&self.0.ops, &algorithms).await
     }
 
     /// Whether a task has had a caller on this node since this time, so that an earlier removal spares it.

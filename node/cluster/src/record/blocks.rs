@@ -12,6 +12,7 @@ use dfnode_node::ops::Principal;
 use dfnode_node::store::TaskSummary;
 use dfnode_record::Entry;
 use dfnode_source::is_web;
+use dfnode_tracker::Digest;
 use tokio::time::{sleep, timeout};
 use url::Url;
 
@@ -81,7 +82,9 @@ pub(super) async fn enforce(record: Arc<RecordStore>) {
                 .iter()
                 .filter(|(key, it)| !swept.contains_key(*key) && at_start.get(*key) != Some(it));
             let servers = new.flat_map(|(_, it)| servers_of(&it.1)).collect();
-            for (rule, mut found) in find(&record, servers).await {
+            let unswept = blocks.iter().filter(|(key, _)| !swept.contains_key(*key));
+            let digests: Vec<_> = unswept.filter_map(|(_, it)| it.1.parse().ok()).collect();
+            for (rule, mut found) in find(&record, servers, &digests).await {
                 // Keep the tasks that were found earlier: once a manifest is removed, its remaining layers cannot be
                 // found again.
                 found.tasks.extend(
@@ -135,7 +138,11 @@ fn servers_of(rule: &str) -> Vec<String> {
     urls.map(|it| it.origin().ascii_serialization()).collect()
 }
 
-async fn find(record: &RecordStore, servers: BTreeSet<String>) -> BTreeMap<Arc<str>, Covered> {
+async fn find(
+    record: &RecordStore,
+    servers: BTreeSet<String>,
+    digests: &[Digest],
+) -> BTreeMap<Arc<str>, Covered> {
     let (node, store) = (record.cx.node.clone(), record.cx.node.hooks().store());
     let own = node.clone();
     let is_blocked = Arc::new(move |url: &Url| own.hooks().policy().check_url(url).is_err());
@@ -143,6 +150,7 @@ async fn find(record: &RecordStore, servers: BTreeSet<String>) -> BTreeMap<Arc<s
         .hooks()
         .single_out((Principal::Program, u64::MAX), is_blocked)
         .await;
+    let packed = node.hooks().blocked_in_packs(digests).await;
     let listed = spawn_blocking(move || store.map(|store| store.list())).await;
     let mut stored = listed.ok().flatten().unwrap_or_default();
     for server in &servers {
@@ -155,14 +163,10 @@ async fn find(record: &RecordStore, servers: BTreeSet<String>) -> BTreeMap<Arc<s
     let find = move || {
         let policy = node.hooks().policy();
         let mut covered = sweep::find(policy, &stored, &groups, &jobs);
-        for left in packs.unwrap_or_default() {
-            if let Err(block) = policy.check_url(&left.file) {
-                covered
-                    .entry(block.rule)
-                    .or_default()
-                    .tasks
-                    .insert(left.pack);
-            }
+        let left = packs.into_iter().flatten();
+        let left = left.filter_map(|it| Some((policy.check_url(&it.file).err()?, it.pack)));
+        for (block, task) in left.chain(packed) {
+            covered.entry(block.rule).or_default().tasks.insert(task);
         }
         covered
     };
