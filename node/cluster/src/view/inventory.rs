@@ -7,7 +7,6 @@ use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
-use dfnode_node::store::Store;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
@@ -15,7 +14,11 @@ use dfnode_view::content::{File, Kind, Version};
 
 use super::View;
 use super::names::{self, Address, is_public_image, kind_of};
+use super::packed::{self, Content};
 use crate::jobs::pinned_ids;
+
+/// The limit on the packed files that are listed one by one.
+const MAX_PACKED_FILES: usize = 50_000;
 
 /// The cached files, and the layers that cached manifests list.
 pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
@@ -29,11 +32,9 @@ pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
             let Some(store) = store else {
                 return Vec::new();
             };
-            let (pinned, tasks) = (
-                pinned_ids(&store, &jobs),
-                with_files_of_packs(&store, tasks),
-            );
-            list(&tasks, groups, &shares, pinned, &readers)
+            let pinned = pinned_ids(&store, &jobs);
+            let content = packed::expand(&store, tasks, groups, MAX_PACKED_FILES);
+            list(content, &shares, pinned, &readers)
         })
         .await
         .unwrap_or_default();
@@ -43,41 +44,12 @@ pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
     view.files.get(&view.cx, make).await
 }
 
-/// Replaces each pack with the files that it stands for.
-fn with_files_of_packs(store: &Store, tasks: Vec<TaskView>) -> Vec<TaskView> {
-    let (packs, mut tasks): (Vec<_>, Vec<_>) =
-        tasks.into_iter().partition(|it| store.is_pack(it.task));
-    for pack in packs {
-        let Some(table) = store.pack_table(pack.task) else {
-            continue;
-        };
-        let bucket = pack
-            .url
-            .splitn(4, '/')
-            .take(3)
-            .collect::<Vec<_>>()
-            .join("/");
-        for row in &table.rows {
-            let stands_for_it = store
-                .find_in_pack(row.task)
-                .is_some_and(|it| it.pack == pack.task);
-            tasks.extend(
-                (stands_for_it && !store.has_all(row.task)).then(|| TaskView {
-                    task: row.task,
-                    url: format!("{bucket}{}", row.path),
-                    length: Some(row.length),
-                    done: row.length,
-                    ..pack.clone()
-                }),
-            );
-        }
-    }
-    tasks
-}
-
 fn list(
-    tasks: &[TaskView],
-    groups: Vec<Group>,
+    Content {
+        tasks,
+        groups,
+        counts,
+    }: Content,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
     pinned: BTreeSet<TaskId>,
     readers: &[(u32, String, String)],
@@ -86,6 +58,7 @@ fn list(
     let mut list = List {
         tasks: cached.map(|it| (it.task, it)).collect(),
         pinned,
+        counts,
         ..List::default()
     };
     for group in &groups {
@@ -117,6 +90,8 @@ struct List<'a> {
     tasks: BTreeMap<TaskId, &'a TaskView>,
     /// The tasks that pins keep.
     pinned: BTreeSet<TaskId>,
+    /// The number of files of each pack that is listed in their place.
+    counts: BTreeMap<TaskId, u32>,
     /// The repositories of images that need no login.
     public: BTreeSet<String>,
     /// The tasks that need no row for their own URL.
@@ -205,6 +180,7 @@ impl<'a> List<'a> {
             );
             (file.bytes, file.is_group_whole) =
                 (task.length.unwrap_or(task.done), Some(group.is_whole));
+            file.count = self.count(task);
             // A web server lists each folder by itself and a job lists all together, but all hosts must have the same rows.
             if group.target.url().is_some_and(is_web) {
                 file.group = member.name.trim_end_matches(|it| it != '/').into();
@@ -243,6 +219,7 @@ impl<'a> List<'a> {
                 name: address.name().into(),
                 variant: address.has_query.then(|| task.task.prefix()),
                 bytes: task.length.unwrap_or(task.done),
+                count: self.count(task),
                 is_complete: task.complete,
                 is_pinned: self.pinned.contains(&task.task),
                 is_group_whole: None,
@@ -251,6 +228,10 @@ impl<'a> List<'a> {
             };
             self.add(file, audience.clone());
         }
+    }
+
+    fn count(&self, task: &TaskView) -> u32 {
+        self.counts.get(&task.task).copied().unwrap_or(1)
     }
 
     fn add(&mut self, mut file: File, audience: Audience) {
@@ -280,6 +261,7 @@ fn file_in(
         name: member.name.as_str().into(),
         variant: None,
         bytes: member.length,
+        count: 1,
         is_complete: member.is_whole,
         is_pinned: member.tasks.iter().any(|task| pinned.contains(task)),
         is_group_whole: None,

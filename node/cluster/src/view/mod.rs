@@ -15,6 +15,7 @@ mod history;
 mod inventory;
 pub(crate) mod members;
 mod names;
+mod packed;
 pub(crate) mod problems;
 mod processor;
 mod runs;

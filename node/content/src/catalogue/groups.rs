@@ -33,7 +33,8 @@ pub struct Group {
     pub audience: Audience,
     /// Whether this host is known to have all of it.
     pub is_whole: bool,
-    /// Its files, and for an image those of each platform whose manifest is here.
+    /// Its files, and for an image those of each platform whose manifest is here. Of the files that are only in a
+    /// pack, it has just the first of each pack, because there can be millions.
     pub members: Vec<Member>,
 }
 
@@ -50,6 +51,8 @@ pub struct Member {
     pub is_whole: bool,
     /// Whether it is a manifest of an image.
     pub is_manifest: bool,
+    /// The pack that has it, unless it is a task of its own.
+    pub pack: Option<TaskId>,
 }
 
 impl Group {
@@ -430,7 +433,7 @@ fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeS
     let place = group.target.place();
     let is_commit = place.as_ref().is_some_and(|it| is_hash(&it.revision));
     let (mut members, mut optional) = (BTreeMap::<_, Member>::new(), BTreeSet::new());
-    let (mut is_listed, mut lacks_folder) = (false, false);
+    let (mut is_listed, mut lacks_folder, mut packs) = (false, false, BTreeSet::new());
     for entry in entries {
         if is_listed && !is_commit && entry.head.form != Form::Asked {
             continue;
@@ -445,6 +448,9 @@ fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeS
             }
             optional.extend(item.is_optional.then(|| key.clone()));
             let new = member(store, entry, key.clone(), &item);
+            if new.is_whole && new.pack.is_some_and(|pack| !packs.insert(pack)) {
+                continue;
+            }
             let old = members.entry(key).or_insert_with(|| new.clone());
             (old.length, old.is_whole) = (old.length.max(new.length), old.is_whole || new.is_whole);
             old.tasks.retain(|task| !new.tasks.contains(task));
@@ -467,17 +473,16 @@ fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> Member {
         .filter(|id| store.is_held(*id) && store.has_all(*id))
         .collect();
     let is_whole = !tasks.is_empty() || holder(store, entry, item).is_some();
-    tasks.extend(
-        item.tasks
-            .iter()
-            .copied()
-            .filter(|task| store.has_any(*task) || store.find_in_pack(*task).is_some()),
-    );
+    tasks.extend(item.tasks.iter().filter(|task| store.has_any(**task)));
+    let packed = item.tasks.first().filter(|_| tasks.is_empty());
+    let packed = packed.and_then(|task| store.find_in_pack(*task));
+    tasks.extend(packed.iter().map(|it| it.row().task));
     Member {
         name,
         length: item.length,
         tasks,
         is_whole,
         is_manifest: false,
+        pack: packed.map(|it| it.pack),
     }
 }

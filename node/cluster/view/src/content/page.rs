@@ -145,7 +145,7 @@ impl Page {
             by_name(files).filter(|it| !(is_folder && reveal(Row::of_file(host, it), None)))
         {
             for file in alike.iter().filter(|it| it.is_complete) {
-                add(&mut self.hidden.files, 1);
+                add(&mut self.hidden.files, file.count.into());
                 add(&mut self.hidden.bytes, file.bytes);
             }
         }
@@ -238,6 +238,7 @@ mod tests {
             aliases: Vec::new(),
             version: None,
             is_group_whole: None,
+            count: 1,
             is_pinned: false,
             is_complete: true,
             last_used_unix_ms: 1,

@@ -69,7 +69,7 @@ impl Row {
             name: name.clone(),
             kind,
             bytes: files.iter().fold(0, |sum, it| sum.saturating_add(it.bytes)),
-            files: files.len() as u64,
+            files: files.iter().map(|it| u64::from(it.count)).sum(),
             last_used_unix_ms: files
                 .iter()
                 .map(|it| it.last_used_unix_ms)

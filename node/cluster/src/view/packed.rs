@@ -1,0 +1,93 @@
+//! Puts the files of packs into a host's list of content, in bounded memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dfnode_content::catalogue::{Group, Member};
+use dfnode_node::get::TaskView;
+use dfnode_node::store::Store;
+use dfnode_tracker::TaskId;
+
+/// What a host has.
+pub(super) struct Content {
+    pub(super) tasks: Vec<TaskView>,
+    pub(super) groups: Vec<Group>,
+    /// The number of files of each pack that is still among the `tasks`.
+    pub(super) counts: BTreeMap<TaskId, u32>,
+}
+
+/// Replaces packs with the files that they stand for, up to `room` files. Each further pack stays one entry.
+pub(super) fn expand(
+    store: &Store,
+    tasks: Vec<TaskView>,
+    mut groups: Vec<Group>,
+    mut room: usize,
+) -> Content {
+    let (mut packs, mut tasks): (Vec<_>, Vec<_>) =
+        tasks.into_iter().partition(|it| store.is_pack(it.task));
+    // Hosts with the same packs must expand the same ones.
+    packs.sort_by(|one, other| (&one.url, one.task).cmp(&(&other.url, other.task)));
+    let (mut places, mut counts) = (BTreeMap::new(), BTreeMap::new());
+    for pack in packs {
+        let (id, start, files) = (pack.task, tasks.len(), files_of(store, &pack));
+        if files.len() <= room {
+            room -= files.len();
+            tasks.extend(files);
+        } else {
+            let bytes = files.iter().map(|it| it.done).sum();
+            // The URLs of two packs may differ only in their queries.
+            let path = pack.url.split('?').next().unwrap_or_default();
+            let folder = path.rsplit_once('/').map_or(path, |it| it.0);
+            counts.insert(id, files.len().try_into().unwrap_or(u32::MAX));
+            tasks.push(TaskView {
+                url: format!("{folder}/{}.dfnode-pack", id.short()),
+                length: Some(bytes),
+                done: bytes,
+                ..pack
+            });
+        }
+        places.insert(id, start..tasks.len());
+    }
+    for group in &mut groups {
+        let packs: BTreeSet<_> = group.members.iter().filter_map(|it| it.pack).collect();
+        group.members.retain(|it| it.pack.is_none());
+        let places = packs.iter().filter_map(|pack| places.get(pack));
+        let files = places.flat_map(|place| &tasks[place.clone()]);
+        let inside = files.filter(|it| it.url.starts_with(&group.name));
+        group.members.extend(inside.map(member_of));
+    }
+    Content {
+        tasks,
+        groups,
+        counts,
+    }
+}
+
+fn files_of(store: &Store, pack: &TaskView) -> Vec<TaskView> {
+    let bucket: Vec<_> = pack.url.splitn(4, '/').take(3).collect();
+    let (bucket, table) = (bucket.join("/"), store.pack_table(pack.task));
+    let mut files = Vec::new();
+    for row in table.iter().flat_map(|it| &it.rows) {
+        let found = store.find_in_pack(row.task);
+        if found.is_some_and(|it| it.pack == pack.task) && !store.has_all(row.task) {
+            files.push(TaskView {
+                task: row.task,
+                url: format!("{bucket}{}", row.path),
+                length: Some(row.length),
+                done: row.length,
+                ..pack.clone()
+            });
+        }
+    }
+    files
+}
+
+fn member_of(file: &TaskView) -> Member {
+    Member {
+        name: file.url.clone(),
+        length: file.done,
+        tasks: vec![file.task],
+        is_whole: true,
+        is_manifest: false,
+        pack: None,
+    }
+}
