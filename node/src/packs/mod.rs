@@ -54,6 +54,7 @@ type SharedHints = (Instant, Shared<BoxFuture<'static, Arc<Hints>>>);
 /// A node's state for packs, apart from what the store has.
 pub(crate) struct Packs {
     pub(crate) listed: Listed,
+    started: Instant,
     /// The turns of each user's readers. A user's slow store must not hold up other users.
     turns: Recent<u32, Arc<Semaphore>>,
     /// The places of the downloads that keep their pack's files.
@@ -70,6 +71,7 @@ impl Packs {
     pub(crate) fn new(upload: Option<Limiter>) -> Self {
         Self {
             listed: Listed::new(),
+            started: Instant::now(),
             turns: Recent::new(Duration::MAX),
             kept: Arc::new(Semaphore::new(reader::MAX_KEPT)),
             hints: Recent::new(HINTS_LIFETIME),

@@ -67,6 +67,8 @@ pub(super) struct Kept {
 pub(super) struct Found {
     pub(super) bytes: Bytes,
     pub(super) is_public: bool,
+    /// Whether its holder has restarted since the source last confirmed it. Like a single file, it then needs a request.
+    pub(super) is_unconfirmed: bool,
     pub(super) freshness: Freshness,
     /// When the source sent it to this caller, unless it is from the cluster.
     pub(super) sent: Option<Instant>,
@@ -143,7 +145,9 @@ impl Reader {
         }
         let mut asks = Vec::new();
         for (index, (file, found)) in pack.files.iter().zip(&*files).enumerate() {
-            let is_public = found.as_ref().map_or(errand.is_public, |it| it.is_public);
+            let is_public = found
+                .as_ref()
+                .map_or(errand.is_public, |it| it.is_public && !it.is_unconfirmed);
             let is_open = is_anonymous && is_public && !errand.is_validation;
             let wants_bytes = found.is_none() && wanted.binary_search(&index).is_ok();
             let is_recent = |sent: Instant| sent.elapsed() < AUTHORIZATION_LIFETIME;
@@ -318,6 +322,7 @@ impl Store<'_> {
             bytes: bytes.freeze(),
             is_public,
             freshness,
+            is_unconfirmed: false,
             sent: Some(Instant::now()),
         })
     }

@@ -39,6 +39,7 @@ pub(crate) struct SentFile {
     /// Its position in the request.
     at: usize,
     is_public: bool,
+    is_unconfirmed: bool,
     base64: String,
 }
 
@@ -52,11 +53,12 @@ pub(crate) async fn read_here(
     };
     files.truncate(MAX_FILES);
     let (mut sent, mut bytes) = (Vec::new(), 0);
-    for (at, found) in read(&store, files, MAX_BYTES).await {
+    for (at, found) in read(&node, &store, files, MAX_BYTES).await {
         bytes += found.bytes.len() as u64;
         sent.push(SentFile {
             at,
             is_public: found.is_public,
+            is_unconfirmed: found.is_unconfirmed,
             base64: pack::to_text(&found.bytes),
         });
     }
@@ -67,6 +69,7 @@ pub(crate) async fn read_here(
 
 /// Reads those of `files` that this host has, up to `room` bytes. Returns each with its position.
 async fn read(
+    node: &Operations,
     store: &Store,
     files: Vec<(TaskId, VersionId)>,
     mut room: u64,
@@ -99,6 +102,8 @@ async fn read(
             let found = Found {
                 bytes,
                 is_public: stored.meta.public,
+                is_unconfirmed: store.clock().age_of(stored.about.validated_at_ms)
+                    > node.packs.started.elapsed(),
                 ..Found::default()
             };
             all.push((at, found));
@@ -133,7 +138,7 @@ pub(super) async fn find(
     };
     let mut bytes = [0; 2];
     let lacking = search.lacking();
-    for (at, found) in read(&store, search.names(&lacking), u64::MAX).await {
+    for (at, found) in read(node, &store, search.names(&lacking), u64::MAX).await {
         bytes[0] += search.take(lacking[at], found);
     }
     drop(store);
@@ -229,6 +234,7 @@ impl Search<'_> {
                     let found = Found {
                         bytes: content,
                         is_public: file.is_public,
+                        is_unconfirmed: file.is_unconfirmed,
                         ..Found::default()
                     };
                     bytes += self.take(*index, found);
