@@ -3,8 +3,10 @@
 //! - `listed` remembers what stores have just listed for whom, and `request` turns such entries into a pack's request.
 //! - `reader` gets a pack's files from the source, and `reuse` those that the cluster has.
 //! - `unpack` makes a packed file a task of its own, and `holders` finds the member that can do that.
+//! - `digests` finds the packed files whose digests are blocked.
 //! - `for_driver` does such work for the event loop.
 
+mod digests;
 mod for_driver;
 mod holders;
 mod listed;
@@ -24,6 +26,7 @@ use futures::future::{BoxFuture, Shared};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+pub(crate) use self::digests::find_blocked;
 pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
 use self::listed::Listed;
 pub(crate) use self::request::prepare;
@@ -51,8 +54,11 @@ type SharedHints = (Instant, Shared<BoxFuture<'static, Arc<Hints>>>);
 /// A node's state for packs, apart from what the store has.
 pub(crate) struct Packs {
     pub(crate) listed: Listed,
+    started: Instant,
     /// The turns of each user's readers. A user's slow store must not hold up other users.
     turns: Recent<u32, Arc<Semaphore>>,
+    /// The places of the downloads that keep their pack's files.
+    kept: Arc<Semaphore>,
     /// The hints of each bucket.
     hints: Recent<String, SharedHints>,
     /// The folders of which this host has lately left a hint.
@@ -65,7 +71,9 @@ impl Packs {
     pub(crate) fn new(upload: Option<Limiter>) -> Self {
         Self {
             listed: Listed::new(),
+            started: Instant::now(),
             turns: Recent::new(Duration::MAX),
+            kept: Arc::new(Semaphore::new(reader::MAX_KEPT)),
             hints: Recent::new(HINTS_LIFETIME),
             hinted: Recent::new(Duration::from_mins(1)),
             upload,

@@ -10,14 +10,14 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_gossip::Member;
 use dfnode_source::pack::{self, MAX_FILE_BYTES, Pack};
 use dfnode_store::Store;
-use dfnode_tracker::{Freshness, TaskId, VersionId};
+use dfnode_tracker::{TaskId, VersionId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 
 use super::holders::bucket_of;
 use super::reader::Found;
-use crate::ops::{Call, FindFiles, OpError, Operations, Topic};
+use crate::ops::{Call, FindAnyFiles, OpError, Operations, Topic};
 
 /// About how many files the members are asked.
 const SAMPLES: usize = 16;
@@ -39,6 +39,7 @@ pub(crate) struct SentFile {
     /// Its position in the request.
     at: usize,
     is_public: bool,
+    is_unconfirmed: bool,
     base64: String,
 }
 
@@ -52,11 +53,12 @@ pub(crate) async fn read_here(
     };
     files.truncate(MAX_FILES);
     let (mut sent, mut bytes) = (Vec::new(), 0);
-    for (at, found) in read(&store, files, MAX_BYTES).await {
+    for (at, found) in read(&node, &store, files, MAX_BYTES).await {
         bytes += found.bytes.len() as u64;
         sent.push(SentFile {
             at,
             is_public: found.is_public,
+            is_unconfirmed: found.is_unconfirmed,
             base64: pack::to_text(&found.bytes),
         });
     }
@@ -67,6 +69,7 @@ pub(crate) async fn read_here(
 
 /// Reads those of `files` that this host has, up to `room` bytes. Returns each with its position.
 async fn read(
+    node: &Operations,
     store: &Store,
     files: Vec<(TaskId, VersionId)>,
     mut room: u64,
@@ -99,7 +102,9 @@ async fn read(
             let found = Found {
                 bytes,
                 is_public: stored.meta.public,
-                freshness: Freshness::default(),
+                is_unconfirmed: store.clock().age_of(stored.about.validated_at_ms)
+                    > node.packs.started.elapsed(),
+                ..Found::default()
             };
             all.push((at, found));
         }
@@ -132,8 +137,9 @@ pub(super) async fn find(
         files,
     };
     let mut bytes = [0; 2];
-    for (at, found) in read(&store, search.names(wanted), u64::MAX).await {
-        bytes[0] += search.take(wanted[at], found);
+    let lacking = search.lacking();
+    for (at, found) in read(node, &store, search.names(&lacking), u64::MAX).await {
+        bytes[0] += search.take(lacking[at], found);
     }
     drop(store);
     let topic = Topic::of(node, &bucket_of(&pack.folder)).await;
@@ -172,13 +178,13 @@ impl Search<'_> {
         let samples: Vec<_> = lacking.into_iter().step_by(step).collect();
         let sought = self.names(&samples).into_iter();
         let sought = sought.map(|(task, version)| (task, Some(version)));
-        let call = Call::of(&FindFiles(sought.collect())).ok();
+        let call = Call::of(&FindAnyFiles(sought.collect())).ok();
         let Some(call) = call.as_ref().filter(|_| !samples.is_empty()) else {
             return Vec::new();
         };
         let (mut replies, mut suppliers) = (FuturesUnordered::new(), Vec::new());
         for member in topic.members().iter().filter(|it| !it.labels.leech) {
-            let asking = async move { (member, topic.ask::<FindFiles>(member, call).await) };
+            let asking = async move { (member, topic.ask::<FindAnyFiles>(member, call).await) };
             replies.push(asking.boxed());
         }
         while let Some((member, reply)) = replies.next().await {
@@ -228,7 +234,8 @@ impl Search<'_> {
                     let found = Found {
                         bytes: content,
                         is_public: file.is_public,
-                        freshness: Freshness::default(),
+                        is_unconfirmed: file.is_unconfirmed,
+                        ..Found::default()
                     };
                     bytes += self.take(*index, found);
                 }
