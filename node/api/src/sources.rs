@@ -88,23 +88,6 @@ impl Sources {
         stand_in.filter(|_| request.source != SourcePolicy::Only)
     }
 
-    /// Passes on a source's `answer` to a caller's request that has not gone through the stand-in, which must hear of
-    /// every refusal of a token.
-    ///
-    /// # Errors
-    /// If `answer` is one.
-    pub async fn heard<T>(
-        &self,
-        request: &Fetch,
-        answer: Result<T, SourceFailure>,
-    ) -> Result<T, SourceFailure> {
-        let stand_in = self.stand_in.get().and_then(Weak::upgrade);
-        if let (Some(failure), Some(stand_in)) = (answer.as_ref().err(), stand_in) {
-            stand_in.saw_failure(request, failure).await;
-        }
-        answer
-    }
-
     /// The listeners of this node's proxy.
     pub const fn own_listeners(&self) -> &OwnListeners {
         &self.own
@@ -161,8 +144,10 @@ impl Sources {
             let (request, place) = (&request, &place);
             async move {
                 let Some(stand_in) = self.stand_in(request) else {
-                    let answer = self.describe(request, place, question).await;
-                    return Ok(((self.heard(request, answer).await?, Witness::Hub), None));
+                    return Ok((
+                        (self.describe(request, place, question).await?, Witness::Hub),
+                        None,
+                    ));
                 };
                 ask_or_recall(request, failures, |it| {
                     Arc::clone(&stand_in).file(it, place, question)
@@ -253,8 +238,7 @@ impl Sources {
                     return Ok(ask_or_recall(request, failures, ask).await?.0);
                 }
                 let read = request.for_source(Extent::Probe, Vec::new());
-                let answer = self.source.list(&read, cursor).await;
-                self.heard(request, answer).await
+                self.source.list(&read, cursor).await
             })
             .await?;
         at_endpoint_of(named.as_ref(), page)
@@ -274,8 +258,7 @@ impl Sources {
         let waiter = Waiter::Within(Duration::ZERO);
         self.direct(&settings, uid, &mut request, &waiter).await?;
         let read = request.for_source(Extent::Probe, Vec::new());
-        let inspected = self.source.inspect(&read).await;
-        Ok(self.heard(&request, inspected).await?)
+        Ok(self.source.inspect(&read).await?)
     }
 
     /// See [`StandIn::recall`].

@@ -132,13 +132,6 @@ pub trait StandIn: Send + Sync {
         question: Question,
     ) -> Answer<'a, (File, Witness)>;
 
-    /// Hears of a failed request that has not gone through this stand-in, in case a hub has refused a token.
-    fn saw_failure<'a>(
-        self: Arc<Self>,
-        request: &'a Fetch,
-        failure: &'a SourceFailure,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
-
     /// Lists the first page of a folder.
     fn first_page(self: Arc<Self>, attempt: Attempt<'_>) -> Answer<'_, Page>;
 

@@ -30,6 +30,7 @@ use super::old_tls;
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
 use super::reads_on::ReadsOn;
+use super::refusals::{self, LoginAttempt};
 use super::socket::AckDeadline;
 use super::stream::Stream;
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
@@ -178,6 +179,7 @@ impl HttpClient {
         let logins = request.extensions().get().cloned();
         let logins: Option<&ConnectionLogins> = logins.as_ref();
         let question = question_for(request.uri().path());
+        let attempt = LoginAttempt::of(&request, self.dialer());
         let sent = self.send_to(origin.clone(), request, logins).await;
         match sent.as_ref().map(Response::status) {
             Ok(status) if !says_down(status) => {
@@ -189,12 +191,16 @@ impl HttpClient {
             Err(HttpError::Dial(error)) if error.is_final() => {}
             Ok(_) | Err(_) => self.recheck(&origin, question),
         }
-        let answer = sent?;
+        let mut answer = sent?;
         // The status alone proves no loop: a server could send it to make the node bypass the proxy.
-        match again.filter(|_| answer.status().is_server_error() && routes.is_looping(&origin)) {
-            Some(again) => self.send_to(origin, again, logins).await,
-            None => Ok(answer),
+        let is_loop = answer.status().is_server_error() && routes.is_looping(&origin);
+        if let Some(again) = again.filter(|_| is_loop) {
+            answer = self.send_to(origin, again, logins).await?;
         }
+        if let Some(hearing) = refusals::report(attempt, &answer, self.dialer()) {
+            hearing.await;
+        }
+        Ok(answer)
     }
 
     #[dfnode_base::compiled_once]

@@ -189,6 +189,10 @@ impl Dialer {
         allowlist.check(&origin.authority, found.into_iter().flatten())
     }
 
+    pub(super) const fn allowlist(&self) -> Option<&Arc<Allowlist>> {
+        self.allowlist.as_ref()
+    }
+
     /// Returns the upstream proxies.
     pub fn routes(&self) -> &Routes {
         &self.config.routes

@@ -13,6 +13,7 @@ use tokio::sync::Mutex;
 use super::client::{Body, HttpClient, HttpError};
 use super::dial::CONNECT_LIMIT;
 use super::origin::Origin;
+use super::refusals::{self, LoginAttempt};
 
 const HTTP2: &[u8] = b"h2";
 /// Maximum size of a response head.
@@ -46,6 +47,7 @@ impl Http2Link {
         let Some(mut requests) = self.requests(client, &origin).await? else {
             return client.send(request).await;
         };
+        let attempt = LoginAttempt::of(&request, client.dialer());
         if let Some(host) = request.headers_mut().remove(HOST) {
             let mut parts = request.uri().clone().into_parts();
             parts.authority = host.as_bytes().try_into().ok();
@@ -53,7 +55,11 @@ impl Http2Link {
         }
         *request.version_mut() = Version::HTTP_2;
         let answer = requests.send_request(request).await;
-        answer.map_err(|error| client.broken(&origin, &error))
+        let answer = answer.map_err(|error| client.broken(&origin, &error))?;
+        if let Some(hearing) = refusals::report(attempt, &answer, client.dialer()) {
+            hearing.await;
+        }
+        Ok(answer)
     }
 
     /// Opens the connection, or another if the server has ended it.

@@ -8,6 +8,7 @@
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - [`Allowlist`] confines a dialer to the upstreams that pods may reach.
 //! - [`Recent`] remembers for a while what upstreams have said, such as their authorizations.
+//! - [`RefusalListener`] hears of every response that may refuse a credential.
 //! - `health` records which upstreams are down, and tells them from slow ones.
 //! - `host_dns` asks the host's name servers while the DNS of a Kubernetes cluster is down.
 //! - `socket` detects requests that TCP never acknowledges.
@@ -40,6 +41,7 @@ mod pool;
 mod reads_on;
 mod recent;
 mod redirect;
+mod refusals;
 mod resume;
 mod routes;
 mod socket;
@@ -62,6 +64,7 @@ pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
 pub use self::http2::Http2Link;
 pub use self::recent::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Recent};
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
+pub use self::refusals::{CallerRoots, LoginAttempt, RefusalListener};
 pub use self::resume::{Resume, RetryPolicy};
 pub use self::routes::Routes;
 pub use self::socket::keep_alive;

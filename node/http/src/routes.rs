@@ -1,10 +1,10 @@
 //! Decides whether a connection goes through an upstream proxy.
 //!
-//! A node and its proxy share one [`Routes`], so they follow the same rules, have the same id in `Via`, and keep one
-//! record of the upstreams' health.
+//! A node and its proxy share one [`Routes`], so they follow the same rules, have the same id in `Via`, keep one
+//! record of the upstreams' health, and report refusals to one listener.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use hyper::header::{CACHE_CONTROL, HeaderMap, HeaderValue};
@@ -16,6 +16,7 @@ use super::direct_rule::DirectRule;
 use super::health::{Health, Incidents};
 use super::http_proxy::HttpProxy;
 use super::origin::{Origin, Scheme};
+use super::refusals::RefusalListener;
 use super::via::Via;
 
 /// How long an origin is reached directly after a request for it came back.
@@ -33,6 +34,7 @@ pub struct Routes {
     health: Health,
     /// When a request for each origin last came back to this node.
     loops: Mutex<BTreeMap<Origin, Instant>>,
+    refusal_listener: OnceLock<Weak<dyn RefusalListener>>,
 }
 
 impl Routes {
@@ -53,6 +55,16 @@ impl Routes {
 
     pub(super) const fn health(&self) -> &Health {
         &self.health
+    }
+
+    /// Makes all clients with these routes report to `listener`. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn report_refusals_to(&self, listener: Weak<dyn RefusalListener>) {
+        let _ = self.refusal_listener.set(listener);
+    }
+
+    pub(super) fn refusal_listener(&self) -> Option<Arc<dyn RefusalListener>> {
+        self.refusal_listener.get()?.upgrade()
     }
 
     /// What has lately gone wrong with each upstream.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin};
 use dfnode_http::{
-    Allowlist, DialConfig, Dialer, HttpClient, HttpError, Lapse, Routes, TlsTrust, TrustError,
-    UnusableProxy, Wait,
+    Allowlist, CallerRoots, DialConfig, Dialer, HttpClient, HttpError, Lapse, Routes, TlsTrust,
+    TrustError, UnusableProxy, Wait,
 };
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
@@ -56,6 +56,7 @@ pub(super) struct Client {
     http: HttpClient,
     /// The default `User-Agent`.
     user_agent: Option<HeaderValue>,
+    roots: Option<CallerRoots>,
 }
 
 impl Clients {
@@ -116,7 +117,8 @@ impl Clients {
             trust = presenting.ok_or_else(|| final_(what))?;
         }
         let dialer = confined.as_ref().unwrap_or(&self.dialer);
-        let client = Client::new(&self.config, dialer, trust);
+        let mut client = Client::new(&self.config, dialer, trust);
+        client.roots = cacert.map(|pem| CallerRoots(pem.into()));
         while own.len() >= MAX_CLIENTS {
             own.pop_first();
         }
@@ -134,6 +136,7 @@ impl Client {
         Self {
             http: HttpClient::new(Arc::clone(dialer), trust),
             user_agent: HeaderValue::from_str(&config.user_agent).ok(),
+            roots: None,
         }
     }
 
@@ -150,6 +153,9 @@ impl Client {
         let request = request
             .ok_or_else(|| final_(format!("cannot build a request to {host} from this URL")));
         let (mut head, body) = request?.into_parts();
+        if let Some(roots) = &self.roots {
+            head.extensions.insert(roots.clone());
+        }
         if let Some(signer) = signer {
             signer.sign(&mut head).await?;
         }

@@ -64,9 +64,6 @@ pub(super) async fn serve(
     {
         return count(noted);
     }
-    if let Some(hearing) = witness::hear(shared, &top, &asked, &answer) {
-        hearing.await;
-    }
     match page {
         _ if asked.method() != Method::GET => {}
         Some(page) => {

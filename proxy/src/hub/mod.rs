@@ -54,14 +54,6 @@ pub(crate) async fn serve(
                 Err(why) => (Some(place), why),
             }
         }
-        Target::Access(top) => {
-            let asked = head(&request);
-            let answer = relay::relay(shared, &site.origin, request, Bypass::NoContent).await;
-            if let Some(hearing) = witness::hear(shared, &top, &asked, &answer) {
-                hearing.await;
-            }
-            return answer;
-        }
         Target::OtherFile => (None, Bypass::HubPath),
     };
     // With this header the hub describes a file of Xet instead of sending it.
@@ -83,12 +75,9 @@ pub(crate) async fn serve(
     }
     xet::hide(&mut answer);
     if let Some(place) = place {
-        if let Some(hearing) = witness::hear(shared, &place, &asked, &answer) {
-            hearing.await;
-        }
         witness::saw_relayed(shared, site, &place, &asked, &answer);
         if is_plain_404(answer.status(), answer.headers())
-            && let Some(absent) = Box::pin(stand_in::absent_file(shared, &place)).await
+            && let Some(absent) = Box::pin(stand_in::absent_file(shared, &place, &asked)).await
         {
             return absent;
         }

@@ -15,8 +15,6 @@ pub(crate) enum Target {
     OtherFile,
     /// A repository's description or a list of its files, with its top folder if its name is valid.
     Listing(Option<Place>),
-    /// A question whether the client may read the repository with this top folder.
-    Access(Place),
 }
 
 impl Target {
@@ -44,9 +42,6 @@ impl Target {
                     }
                     [name] | [name, "revision" | "tree" | "paths-info", ..] => {
                         Some(Self::Listing(short(kind, name)))
-                    }
-                    [owner, name, "auth-check"] | [owner, name, "xet-read-token", ..] => {
-                        top(kind, owner, name).map(Self::Access)
                     }
                     _ => None,
                 }
@@ -156,7 +151,6 @@ mod tests {
         match Target::of(&site, &format!("/at{path}").parse().unwrap()) {
             Some(Target::File(it)) => format!("{} {} {}", it.name(), it.revision, it.path),
             Some(Target::Listing(top)) => format!("list {:?}", top.map(|top| top.name())),
-            Some(Target::Access(top)) => format!("access {}", top.name()),
             other => format!("{other:?}"),
         }
     }
@@ -177,9 +171,6 @@ mod tests {
             ("/o/r/resolve/main/%2e%2e/a", "Some(OtherFile)"),
             ("/o/r/resolve/main/a//b", "Some(OtherFile)"),
             ("/o/r@x/resolve/main/a", "Some(OtherFile)"),
-            ("/api/models/o/r/auth-check", "access models/o/r"),
-            ("/api/models/o/r/xet-read-token/c", "access models/o/r"),
-            ("/api/models/o/r/auth-check/write", "None"),
             ("/api/models/o/r/commit/main", "None"),
             ("/v2/o/resolve/blobs/a", "None"),
         ] {

@@ -22,8 +22,15 @@ const LFS_DIGITS: usize = 64;
 const POINTER_BYTES: usize = 126;
 
 /// The hub's own 404 for a file that is noted as absent. Clients take any other for a failure.
-pub(super) async fn absent_file(shared: &ProxyContext, place: &Place) -> Option<Response<Body>> {
+pub(super) async fn absent_file(
+    shared: &ProxyContext,
+    place: &Place,
+    asked: &Request<()>,
+) -> Option<Response<Body>> {
+    let caller = fetch_of(shared, place, asked.headers())?;
     let noted = Repository::of(&shared.notes, place, None)?
+        .for_caller(&caller, None)
+        .await
         .recall_file(Wanted::Unstated, Reach::Here)
         .await?;
     noted.file.is_none().then(|| absent(Some(noted.commit)))

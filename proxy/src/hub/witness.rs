@@ -7,12 +7,10 @@ use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::head;
 use dfnode_http::{Body, copy};
 use dfnode_source::hubs::{Hub, Place, is_hash};
-use futures::future::BoxFuture;
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use serde_json::Value;
 
-use super::file::fetch_of;
 use super::page::{self, COMMIT, ERROR_CODE, NO_SUCH_FILE};
 use super::path::Listing;
 use crate::shared::ProxyContext;
@@ -106,30 +104,6 @@ fn tree_of(folder: &Place, page: &HubPage) -> Option<Tree> {
 fn is_refusal(answer: &Response<Body>) -> bool {
     let code = answer.headers().get(ERROR_CODE);
     matches!(answer.status().as_u16(), 401 | 403) || code.is_some_and(|code| code == "RepoNotFound")
-}
-
-/// The work that ends the kept access of a client's token, if the response may be a refusal.
-pub(super) fn hear(
-    shared: &ProxyContext,
-    place: &Place,
-    request: &Request<()>,
-    answer: &Response<Body>,
-) -> Option<BoxFuture<'static, ()>> {
-    let is_refused = is_refusal(answer);
-    // Only Hugging Face says what it has not found.
-    let is_in_doubt = answer.status() == StatusCode::NOT_FOUND && place.hub != Hub::HuggingFace;
-    if !is_refused && !is_in_doubt {
-        return None;
-    }
-    let caller = fetch_of(shared, place, request.headers())?;
-    let repository = repository_of(shared, place)?;
-    Some(Box::pin(async move {
-        if is_refused {
-            repository.saw_refusal(&caller).await;
-        } else {
-            repository.saw_absence(&caller).await;
-        }
-    }))
 }
 
 /// What a response without content says.

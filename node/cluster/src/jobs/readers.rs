@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::stand_in::StandIn as _;
 use dfnode_content::Target;
 use dfnode_content::catalogue::{Catalogue, Group};
 use dfnode_node::get::Fetch;
@@ -117,12 +116,8 @@ async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
         max_age: Duration::ZERO,
         wants_details: false,
     };
-    if let Err(failure) = jobs.cx.node.describe(&request, &place, question).await {
-        Arc::clone(&jobs.notes)
-            .saw_failure(&request, &failure)
-            .await;
-        return None;
-    }
+    let described = jobs.cx.node.describe(&request, &place, question).await;
+    described.ok()?;
     jobs.readers.insert(reader, ());
     Some(())
 }

@@ -124,12 +124,7 @@ async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut Contents) -> Resu
             max_age: Duration::ZERO,
             wants_details: false,
         };
-        let (sources, place) = (jobs.cx.node.sources(), &place);
-        let described = with_retries(|_| async move {
-            let answer = sources.describe(sent, place, question).await;
-            sources.heard(sent, answer).await
-        })
-        .await;
+        let described = with_retries(|_| jobs.cx.node.describe(sent, &place, question)).await;
         let commit = described
             .map_err(|error| Error::Source(file.name(), error))?
             .revision;

@@ -12,6 +12,7 @@ mod lookups;
 mod modelscope;
 mod place;
 mod repositories;
+mod spellings;
 
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ pub(crate) use self::lookups::Lookups;
 pub use self::place::{Place, path_with_escaped_revision};
 pub(crate) use self::repositories::Repositories;
 pub use self::repositories::may_be_on_display;
+pub use self::spellings::server_of;
 use crate::auth::Auth;
 use crate::backend::Backend;
 use crate::failure::{SourceFuture, final_};

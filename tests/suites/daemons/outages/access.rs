@@ -1,9 +1,10 @@
 //! The checker of access: who gets the pin of a gated or private model while its hub is down.
 //!
 //! A seed makes a history on three hosts, with one pin that keeps access for an hour and one that does not. The hub
-//! changes the token that it accepts, callers with three tokens or none use it, hosts restart, time passes, and the pin
-//! ends and is made again. In each outage every caller asks one host for both models. A caller must get the first if the
-//! [`Ledger`] says so, and otherwise neither a byte nor a name.
+//! changes the token that it accepts, callers with three tokens or none use it, the hub refuses them in any of the
+//! [`WAYS`], hosts restart, time passes, and the pin ends and is made again.
+//! In each outage every caller asks one host for both models. A caller must get the first if the [`Ledger`] says so,
+//! and otherwise neither a byte nor a name.
 //!
 //! The test plays one history, or 40 with `DFNODE_FULL=1`. `DFNODE_ACCESS_SEED=7` plays only that one.
 
@@ -21,6 +22,25 @@ const TOKENS: [&str; 3] = ["first", "second", "stranger"];
 const OTHER: &str = "team/other";
 const KEPT_MINUTES: i64 = 60;
 const STEPS: usize = 24;
+/// The ways to ask the hub for `team/NAME`: commands, and requests to the proxy. `UPPER` is the name in capitals.
+const WAYS: [&str; 15] = [
+    "get hf://TEAM/UPPER/config.json -o -",
+    "get hf://former/NAME/config.json -o -",
+    "get hf://team/NAME/config.json -o - --source-only",
+    "get http://hub.test/team/NAME/resolve/main/config.json -o - -H",
+    "get http://HUB.test.:80/%74eam/UPPER/resolve/main/config.json -o - -H",
+    "get http://hub.test/former/NAME/resolve/main/config.json -o - -H",
+    "preheat hf://Team/NAME/config.json --wait",
+    "preheat http://hub.test/team/NAME/resolve/main/config.json --wait -H",
+    "GET /hf/Team/UPPER/resolve/main/config.json",
+    "GET /hf/%74eam/NAME/resolve/main/config.json",
+    "GET /hf/team/NAME/resolve/main/config.json?other=1",
+    "GET /hf/NAME/resolve/main/config.json",
+    "GET http://hub.test/team%2FNAME/resolve/main/config.json",
+    "POST /hf/team/NAME/resolve/main/config.json",
+    // A revoked token is refused everywhere.
+    "GET /hf/team/other/resolve/main/config.json?other=1",
+];
 
 /// What the hub has last said to each token that it has accepted.
 #[derive(Default)]
@@ -53,6 +73,25 @@ struct History {
 }
 
 impl History {
+    /// Pins both models with the first token.
+    fn begin(model: &'static str) -> Self {
+        let cluster = Cluster::start(&["drain-timeout = '0s'"; 3]);
+        let (_, files) = commit(&cluster, model, 1);
+        commit(&cluster, OTHER, 2);
+        let mut history = Self {
+            cluster,
+            model,
+            files,
+            valid: "",
+            ledger: Ledger::default(),
+        };
+        history.grant(TOKENS[0]);
+        let other = ["pin", "hf://team/other", "--hosts=all", "--wait"];
+        run(&history.cluster.nodes[0], TOKENS[0], &other).expect_success("pin");
+        history.pin();
+        history
+    }
+
     fn pin(&mut self) {
         let name = format!("hf://{}", self.model);
         let args = ["pin", &name, "--hosts=all", "--keep-access=1h", "--wait"];
@@ -107,6 +146,30 @@ impl History {
         }
     }
 
+    /// Asks in one of the [`WAYS`] with a token that the hub does not accept.
+    fn refuse(&mut self, host: usize, token: &'static str, way: &str) {
+        let (node, name) = (&self.cluster.nodes[host], &self.model["team/".len()..]);
+        let way = way
+            .replace("NAME", name)
+            .replace("UPPER", &name.to_uppercase());
+        let mut words: Vec<_> = way.split(' ').collect();
+        let login = format!("Bearer {token}");
+        if let [method @ ("GET" | "POST"), target] = words[..] {
+            let response = node.ask_proxy(method, target, &[("authorization", &login)]);
+            assert_eq!(response.status(), 401, "{way}");
+        } else {
+            let header = format!("Authorization: {login}");
+            words.extend(way.ends_with("-H").then_some(header.as_str()));
+            let done = run(node, token, &words);
+            let said = format!("{}{}", done.stdout, done.stderr);
+            assert!(
+                done.code != Some(0) && said.contains("401"),
+                "{way}: {said}"
+            );
+        }
+        self.ledger.accepted.remove(token);
+    }
+
     /// Returns how many callers had to be served.
     fn outage(&self, host: usize, status: u16) -> usize {
         let (node, hub) = (&self.cluster.nodes[host], &self.cluster.source.hub);
@@ -136,21 +199,8 @@ impl History {
 #[expect(clippy::print_stderr, reason = "a failed test shows its steps")]
 fn play(seed: u64) -> usize {
     let mut rng = Rng::new(seed);
-    let cluster = Cluster::start(&["drain-timeout = '0s'"; 3]);
     let model = ["team/listed-but-gated", "team/private"][usize::from(seed.is_multiple_of(2))];
-    let (_, files) = commit(&cluster, model, 1);
-    commit(&cluster, OTHER, 2);
-    let mut history = History {
-        cluster,
-        model,
-        files,
-        valid: "",
-        ledger: Ledger::default(),
-    };
-    history.grant(TOKENS[0]);
-    let other = ["pin", "hf://team/other", "--hosts=all", "--wait"];
-    run(&history.cluster.nodes[0], TOKENS[0], &other).expect_success("pin");
-    history.pin();
+    let mut history = History::begin(model);
     let mut served = history.outage(1, 503);
     for _ in 0..STEPS {
         let mut pick = |count| rng.index(count);
@@ -159,6 +209,9 @@ fn play(seed: u64) -> usize {
         let nodes = &history.cluster.nodes;
         match step {
             0..=2 => history.grant(TOKENS[token % 2]),
+            3..=5 if TOKENS[token] != history.valid => {
+                history.refuse(host, TOKENS[token], WAYS[pick(WAYS.len())]);
+            }
             3..=8 => history.download(host, TOKENS[token], choice < 2),
             9 => {
                 nodes[host].stop();
@@ -198,5 +251,21 @@ fn only_accepted_tokens_get_a_pin() {
     };
     for seed in seeds {
         assert!(play(seed) > 0);
+    }
+}
+
+#[test]
+#[expect(clippy::print_stderr, reason = "a failed test shows its steps")]
+fn every_way_of_refusal_ends_the_access() {
+    let mut history = History::begin("team/private");
+    for way in WAYS {
+        eprintln!("{way}");
+        history.grant(TOKENS[0]);
+        history.download(0, TOKENS[0], false);
+        history.grant(TOKENS[1]);
+        history.refuse(1, TOKENS[0], way);
+        history.cluster.source.hub.fail_with(503);
+        expect_nothing(&history.cluster.nodes[0], history.model, TOKENS[0]);
+        history.cluster.source.hub.switch_on();
     }
 }

@@ -153,6 +153,41 @@ fn a_denied_repository_ends_the_access() {
 }
 
 #[test]
+fn other_failures_leave_the_access() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], files, source) = (cluster.each(), gated(&cluster), &cluster.source);
+    commit(&cluster, "team/other", 2);
+    source.hub.make_private("team/other", "another");
+    run(node, TOKEN, &PIN).expect_success("pin");
+    let fetch = |path: &str| with_token(TOKEN, |login| node.fetch(path, login));
+    assert_eq!(fetch("/hf/team/other/resolve/main/config.json"), Err(401));
+    let optional = format!("/hf/{NAME}/resolve/main/optional.json");
+    assert_eq!(fetch(&optional), Err(404));
+    source.hub.fail_with(404);
+    assert!(load(node, NAME, TOKEN).unwrap() == files);
+    let absent = with_token(TOKEN, |login| node.ask_proxy("HEAD", &optional, login));
+    assert_eq!(absent.headers()["x-error-code"], "EntryNotFound");
+    // Another spelling can end the access, but never has it.
+    source.hub.fail_with(503);
+    expect_nothing(node, &NAME.to_uppercase(), TOKEN);
+}
+
+#[test]
+fn an_absent_file_costs_one_request() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    gated(&cluster);
+    run(node, TOKEN, &PIN).expect_success("pin");
+    // Requests in the background may fall into any one try.
+    wait_until("a try with one request", || {
+        let before = source.requests_of(node);
+        let absent = run(node, TOKEN, &["get", &format!("{MODEL}/absent")]);
+        assert_eq!(absent.code, Some(4));
+        source.requests_of(node) == before + 1
+    });
+}
+
+#[test]
 fn releases_hold_such_a_pin_and_serve_nobody() {
     for released in [THIRD, FIFTH].into_iter().filter_map(Released::find) {
         let cluster = mixed::start(&released, SETTINGS);

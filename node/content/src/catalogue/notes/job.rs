@@ -87,14 +87,15 @@ impl Subject {
         Ok(())
     }
 
-    /// The note that admits callers to a private repository.
-    async fn term(&self, notes: &Arc<Notes>) -> Option<Vec<JobNote>> {
+    /// Its private repository, and the note that admits callers to it.
+    async fn term(&self, notes: &Arc<Notes>) -> Option<(Repository, Vec<JobNote>)> {
         let (seconds, sent) = (self.access_seconds?, self.sent.as_ref()?);
         if self.shown.get()?.is_some() {
             return None;
         }
         let sample = Repository::of(notes, self.sample.as_ref()?, sent.cacert.as_deref())?;
-        sample.term_for_job(sent, seconds).await
+        let term = sample.term_for_job(sent, seconds).await?;
+        Some((sample, term))
     }
 
     /// See [`File::has_exact_listing`].
@@ -224,12 +225,30 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<Jo
     all
 }
 
+/// The terms of access. No term goes without the note by which a refusal finds it.
+async fn terms(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
+    let (mut kept, mut terms) = (Vec::new(), Vec::new());
+    for subject in subjects {
+        if let Some((repository, term)) = Box::pin(subject.term(notes)).await {
+            kept.push(repository);
+            terms.extend(term);
+        }
+    }
+    if kept.is_empty() {
+        return terms;
+    }
+    let Some(lists) = Repository::lists_for_job(notes, &kept).await else {
+        warn!("a pin keeps no access, because it has too many repositories; divide it");
+        return Vec::new();
+    };
+    [terms, lists].concat()
+}
+
 /// The notes of the images, the terms of access, and the notes that say which listings are exact. All files have been read.
 #[dfnode_base::compiled_once]
 pub async fn of_read(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
-    let mut all = Vec::new();
+    let mut all = Box::pin(terms(notes, subjects)).await;
     for subject in subjects {
-        all.extend(Box::pin(subject.term(notes)).await.unwrap_or_default());
         if let (Some(sent), Some(version)) = (&subject.sent, &subject.noted) {
             let is_exact = subject.has_exact_listing();
             let found = folder::exactness_for_job(notes, sent, version, is_exact).await;

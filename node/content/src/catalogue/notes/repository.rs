@@ -1,10 +1,11 @@
 //! The notes of a hub's repository.
 //!
 //! A response to a caller with a login is noted only after the hub has shown that it needs none. `kept` has the
-//! notes of the pins that keep access to a repository that does need one.
+//! notes of the pins that keep access to a repository that does need one, and `refusals` ends that access.
 
 mod branch;
 mod kept;
+mod refusals;
 mod stock;
 
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Asks hubs and folders, notes what they say, and lets the notes answer while they are down.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,10 +86,12 @@ fn probe(request: &Fetch) -> ReadRequest {
 }
 
 impl Notes {
-    /// Makes these notes answer for the node's own callers, as long as they exist.
+    /// Makes these notes answer for the node's own callers, and hear of all refusals on this host, as long as they exist.
     pub fn stand_in(self: &Arc<Self>) {
         let notes = Arc::downgrade(self);
         self.node.sources().set_stand_in(notes);
+        let notes = Arc::downgrade(self);
+        self.node.routes().report_refusals_to(notes);
     }
 
     async fn lapse(&self, request: &Fetch, wait: Wait) -> Lapse {
@@ -196,18 +197,10 @@ impl Notes {
                 |lapse| recall(allowed.after(lapse, request), lapse),
             )
             .await?;
-        if let Err(failure) = &answer
-            && hear(&repository, request, failure).await
-            && !request.is_background()
-            && let Some(recalled) = recall(Allowed::All, None).await
-        {
-            return Err(recalled);
-        }
         // Clients look for many absent files, so members are not asked about each.
         if answer == Err(SourceFailure::NotFound)
             && !request.is_background()
-            && let Some(Recalled { file: Some(_), .. }) =
-                repository.recall_file(Wanted::File, Reach::Here).await
+            && Box::pin(repository.knows_file(request)).await
             && self.is_hub_replaced(request, place).await
             && let Some(recalled) = recall(Allowed::All, None).await
         {
@@ -269,7 +262,6 @@ impl Notes {
         }
         match &answer {
             Err(SourceFailure::NotFound) => {
-                // This also ends the kept access of a token to which the hub denies the repository.
                 if let Some(page) = recall(Allowed::All, None).await
                     && self.is_hub_replaced(request, place).await
                 {
@@ -279,7 +271,6 @@ impl Notes {
             Err(SourceFailure::Refused { .. }) if is_bare(request) && place.path.is_empty() => {
                 repository.close().await;
             }
-            Err(SourceFailure::Refused { .. }) => repository.saw_refusal(request).await,
             Ok(page) if is_ordinary(request) && repository.takes_notes() => {
                 let commit = page.commit.as_ref().unwrap_or(&place.revision).clone();
                 if let Some(tree) = Tree::of_page(page) {
@@ -402,14 +393,6 @@ impl Notes {
     }
 }
 
-/// Ends the kept access of a token that the hub has refused. Returns whether a 404 has turned out to be an outage.
-async fn hear(repository: &Repository, request: &Fetch, failure: &SourceFailure) -> bool {
-    if matches!(failure, SourceFailure::Refused { .. }) {
-        repository.saw_refusal(request).await;
-    }
-    *failure == SourceFailure::NotFound && repository.saw_absence(request).await
-}
-
 /// What the notes say of a file, if they may answer for the hub.
 async fn recall_file(
     repository: &Repository,
@@ -483,20 +466,6 @@ impl StandIn for Notes {
             {
                 Ok(answer) => Ok((answer?, Witness::Hub)),
                 Err(noted) => Ok((noted.file.ok_or(SourceFailure::NotFound)?, Witness::Notes)),
-            }
-        })
-    }
-
-    fn saw_failure<'a>(
-        self: Arc<Self>,
-        request: &'a Fetch,
-        failure: &'a SourceFailure,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
-        Box::pin(async move {
-            if let Some(Ok(place)) = Place::of(&request.url)
-                && let Some(repository) = self.repository(request, &place)
-            {
-                hear(&repository, request, failure).await;
             }
         })
     }

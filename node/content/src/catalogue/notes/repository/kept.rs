@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use tokio::select;
 use tokio::time::Instant;
 
-use super::{AFRESH, Repository, text};
+use super::refusals::IS_ASKING;
+use super::{AFRESH, Repository, Wanted, text};
 use crate::catalogue::notes::state::Notes;
 use crate::catalogue::notes::topic::key_of;
 use crate::catalogue::notes::tree::Tree;
@@ -159,7 +160,7 @@ impl Repository {
         };
         let standing = select! {
             biased;
-            standing = Box::pin(asking) => standing,
+            standing = IS_ASKING.scope((), Box::pin(asking)) => standing,
             lapse = Box::pin(source.lapse(&read, Notes::wait_of_clients())) => standing_after(lapse),
         };
         if standing == Standing::Refused {
@@ -168,13 +169,18 @@ impl Repository {
         standing
     }
 
+    /// Whether the last that a reachable host has noted of the token is an acceptance.
+    async fn is_accepted(&self, token: &Token) -> bool {
+        let is_known =
+            |reach| Box::pin(async move { self.verdicts(token, reach).await.accepted.is_some() });
+        is_known(Reach::Here).await || is_known(Reach::Wide).await
+    }
+
     /// Also erases the acceptance wherever the refusal arrives, so that no clock can reorder the two there.
     ///
     /// A token without an acceptance gets no note, because made-up tokens would push all other notes out.
-    async fn write_refusal(&self, token: &Token) {
-        let is_accepted =
-            |reach| Box::pin(async move { self.verdicts(token, reach).await.accepted.is_some() });
-        if !is_accepted(Reach::Here).await && !is_accepted(Reach::Wide).await {
+    pub(super) async fn write_refusal(&self, token: &Token) {
+        if !self.is_accepted(token).await {
             return;
         }
         let names = self.names_of(token).into_iter().take(1).flatten();
@@ -238,25 +244,32 @@ impl Repository {
         }
     }
 
-    /// Ends the access of a caller whom the hub has refused.
-    #[dfnode_base::compiled_once]
-    pub async fn saw_refusal(&self, caller: &Fetch) {
-        if let Some((token, _)) = self.concerning(caller).await {
-            self.write_refusal(&token).await;
+    /// Ends the access of a token, if it has any and the hub refuses it now.
+    pub(super) async fn ask_again(&self, caller: &Fetch, token: &Token) {
+        if self.is_accepted(token).await
+            && let Some(sample) = self.sample(&self.terms().await)
+        {
+            self.ask(caller, token, &sample).await;
         }
     }
 
-    /// Finds out what a 404 means, because a hub denies to strangers that a private repository exists. Returns whether
-    /// that has shown the hub to be down.
-    #[dfnode_base::compiled_once]
-    pub async fn saw_absence(&self, caller: &Fetch) -> bool {
-        let Some((token, terms)) = self.concerning(caller).await else {
-            return false;
-        };
-        let Some(sample) = self.sample(&terms) else {
-            return false;
-        };
-        self.ask(caller, &token, &sample).await == Standing::Down
+    /// Whether this host has a note of the file at the place that may be for this caller. This admits nobody.
+    pub(crate) async fn knows_file(&self, caller: &Fetch) -> bool {
+        let mut all = vec![self.clone()];
+        if let Some((_, terms)) = self.concerning(caller).await {
+            let mut kept = self.clone();
+            kept.topic = self
+                .topic
+                .of_pins(terms.iter().map(|it| it.seconds).collect());
+            all.push(kept);
+        }
+        for repository in all {
+            let recalled = repository.recall_file(Wanted::File, Reach::Here).await;
+            if recalled.is_some_and(|it| it.file.is_some()) {
+                return true;
+            }
+        }
+        false
     }
 
     /// The notes that answer this caller: those of the pins that admit it, if any, or else the public ones.

@@ -1,0 +1,177 @@
+//! Ends [kept access](super::kept) when a hub refuses a token. Every response to this host's requests passes here.
+//!
+//! Each pin that keeps access carries a list of its repositories under the name of their hub's server. If the hub
+//! refuses to let a token read one of them, that token's access to it ends. Any other refusal may mean one of them
+//! too, under a former name for example, and so may a 404. The hub is then asked about the repository itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_api::access::kept::Token;
+use dfnode_http::{LoginAttempt, RefusalListener};
+use dfnode_node::get::Fetch;
+use dfnode_node::hooks::JobNote;
+use dfnode_node::notes::Reach;
+use dfnode_source::hubs::{Hub, Place, is_plain_404, server_of};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::{Method, StatusCode};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use url::Url;
+
+use super::{Repository, text};
+use crate::catalogue::notes::state::Notes;
+use crate::catalogue::notes::topic::Topic;
+
+/// The topic of the lists.
+const LISTS: &str = "dfnode:kept-access";
+const MAX_LIST_BYTES: usize = 1024 * 1024;
+/// How long a response waits until its refusal is noted. After much longer, its caller would take the hub for silent.
+const MAX_DELAY: Duration = Duration::from_secs(3);
+
+tokio::task_local! {
+    /// Set while the node itself asks a hub about a token. A refusal then leads to no further question.
+    pub(super) static IS_ASKING: ();
+}
+
+/// A repository to which a pin keeps access.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Entry {
+    /// The URL of its top folder.
+    top: String,
+    /// The URL of its notes, which also depends on the roots of the pin's author.
+    topic: String,
+}
+
+/// What a response says about the token of its request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sign {
+    Refusal,
+    /// A hub denies to strangers that a private repository exists, and only Hugging Face says what it has not found.
+    Absence {
+        is_plain: bool,
+    },
+}
+
+impl Sign {
+    fn of(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
+        let code = headers.get("x-error-code").and_then(|it| it.to_str().ok());
+        match (status.as_u16(), code) {
+            (401..=403 | 410 | 451, _) | (404, Some("RepoNotFound")) => Some(Self::Refusal),
+            (404, Some("EntryNotFound" | "RevisionNotFound")) => None,
+            (404, _) => Some(Self::Absence {
+                is_plain: is_plain_404(status, headers),
+            }),
+            _ => None,
+        }
+    }
+}
+
+fn lists(notes: &Notes) -> Option<Topic> {
+    Topic::of(&notes.node, LISTS.parse().ok()?)
+}
+
+impl Repository {
+    /// The notes by which a refusal finds these repositories. Returns `None` if they are too many.
+    pub(crate) async fn lists_for_job(notes: &Notes, all: &[Self]) -> Option<Vec<JobNote>> {
+        let mut by_server = BTreeMap::<_, BTreeSet<_>>::new();
+        for Self { place, topic, .. } in all {
+            let top = place.at(place.hub.default_revision(), "").url().ok()?;
+            let server = server_of(&place.endpoint.parse().ok()?);
+            by_server.entry(server).or_default().insert(Entry {
+                top: top.into(),
+                topic: topic.url.to_string(),
+            });
+        }
+        let texts = by_server.into_iter().map(|(name, list)| text(name, &list));
+        let texts: Vec<_> = texts.collect();
+        if texts.iter().any(|it| it.1.len() > MAX_LIST_BYTES) {
+            return None;
+        }
+        lists(notes)?.for_job(texts).await
+    }
+
+    /// The repositories on the server of `url` to which current pins keep access.
+    async fn kept_at(notes: &Arc<Notes>, url: &Url) -> Vec<Self> {
+        let Some(lists) = lists(notes) else {
+            return Vec::new();
+        };
+        let mut entries = BTreeSet::new();
+        for note in lists.find(&server_of(url), Reach::Here).await.of_pins {
+            let json = lists.whole(&note, MAX_LIST_BYTES).await.unwrap_or_default();
+            entries.extend(serde_json::from_str::<Vec<Entry>>(&json).unwrap_or_default());
+        }
+        let repository = |entry: Entry| {
+            let top = Place::of(&entry.top.parse().ok()?)?.ok()?;
+            let mut repository = Self::of(notes, &top, None)?;
+            repository.topic.url = entry.topic.parse().ok()?;
+            Some(repository)
+        };
+        entries.into_iter().filter_map(repository).collect()
+    }
+}
+
+/// The caller of `attempt`, with a request for `place`.
+fn caller_of(attempt: &LoginAttempt, place: &Place) -> Option<Fetch> {
+    let mut caller = Fetch::new(place.url().ok()?).with_allowlist(attempt.allowlist.clone());
+    let login = attempt.login.to_str().ok()?.to_owned();
+    caller.headers = vec![(AUTHORIZATION.to_string(), login)];
+    caller.cacert = attempt.roots.as_ref().map(|it| it.0.to_vec());
+    Some(caller)
+}
+
+/// Returns what `sign` requires for each repository that the `attempt` may mean.
+async fn consequences(
+    notes: &Arc<Notes>,
+    attempt: &LoginAttempt,
+    sign: Sign,
+    may_ask: bool,
+) -> Vec<BoxFuture<'static, ()>> {
+    let Ok(url) = attempt.uri.to_string().parse() else {
+        return Vec::new();
+    };
+    let mut kept = Repository::kept_at(notes, &url).await;
+    let is_read = matches!(attempt.method, Method::GET | Method::HEAD);
+    let is_named = |it: &Repository| is_read && it.place.is_read_by(&url);
+    let names_one = kept.iter().any(is_named);
+    kept.retain(|it| !names_one || is_named(it));
+    let consequence = |repository: Repository| {
+        let caller = caller_of(attempt, &repository.place)?;
+        let token = Token::of(&caller)?;
+        if names_one && sign == Sign::Refusal {
+            return Some(async move { repository.write_refusal(&token).await }.boxed());
+        }
+        let is_outage =
+            sign == Sign::Absence { is_plain: true } && repository.place.hub == Hub::HuggingFace;
+        (may_ask && !is_outage)
+            .then(|| async move { repository.ask_again(&caller, &token).await }.boxed())
+    };
+    kept.into_iter().filter_map(consequence).collect()
+}
+
+impl RefusalListener for Notes {
+    fn hear(
+        self: Arc<Self>,
+        attempt: LoginAttempt,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> BoxFuture<'static, ()> {
+        let (sign, may_ask) = (
+            Sign::of(status, headers),
+            IS_ASKING.try_with(|()| ()).is_err(),
+        );
+        Box::pin(async move {
+            let Some(sign) = sign else { return };
+            let all = consequences(&self, &attempt, sign, may_ask).await;
+            if !all.is_empty() {
+                // The work goes on if the caller leaves.
+                let work = join_all(all).map(drop).shared();
+                self.spawn(work.clone().boxed());
+                let _ = timeout(MAX_DELAY, work).await;
+            }
+        })
+    }
+}

@@ -1,0 +1,65 @@
+//! Tells a listener of every response that may refuse a credential, whoever has sent the request.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode, Uri};
+
+use super::allowlist::Allowlist;
+use super::dial::Dialer;
+
+/// The extension of a request whose client also trusts these roots of its caller, in PEM.
+#[derive(Debug, Clone)]
+pub struct CallerRoots(pub Arc<[u8]>);
+
+/// A request with a credential.
+#[derive(Debug)]
+pub struct LoginAttempt {
+    /// Its method.
+    pub method: Method,
+    /// Its absolute URI.
+    pub uri: Uri,
+    /// The value of its `Authorization`.
+    pub login: HeaderValue,
+    /// The roots of its caller.
+    pub roots: Option<CallerRoots>,
+    /// The only upstreams that its caller may reach.
+    pub allowlist: Option<Arc<Allowlist>>,
+}
+
+/// Hears of the [`LoginAttempt`]s that get a status from 400 to 499.
+pub trait RefusalListener: Send + Sync {
+    /// Is called in the task that has sent the request. That task gets its response when the future ends.
+    fn hear(
+        self: Arc<Self>,
+        attempt: LoginAttempt,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> BoxFuture<'static, ()>;
+}
+
+impl LoginAttempt {
+    pub(super) fn of<B>(request: &Request<B>, dialer: &Dialer) -> Option<Box<Self>> {
+        let mut login = request.headers().get(AUTHORIZATION)?.clone();
+        login.set_sensitive(true);
+        Some(Box::new(Self {
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            login,
+            roots: request.extensions().get().cloned(),
+            allowlist: dialer.allowlist().cloned(),
+        }))
+    }
+}
+
+/// The work of the listener, if `answer` concerns it.
+pub(super) fn report<B>(
+    attempt: Option<Box<LoginAttempt>>,
+    answer: &Response<B>,
+    dialer: &Dialer,
+) -> Option<BoxFuture<'static, ()>> {
+    let attempt = attempt.filter(|_| answer.status().is_client_error())?;
+    let listener = dialer.routes().refusal_listener()?;
+    Some(listener.hear(*attempt, answer.status(), answer.headers()))
+}

@@ -1,0 +1,86 @@
+//! Recognizes a repository in the web URLs of its hub, in the spellings that hubs take for the same.
+//!
+//! This is generous, so it may only take rights away. It must never decide what a caller gets.
+
+use url::Url;
+
+use super::Place;
+use crate::url_parts::decode;
+
+/// What may stand before the kind of a repository.
+const API: [&str; 4] = ["api", "openapi", "v1", "resolve-cache"];
+/// What follows the name in a request for files or listings.
+const READS: [&str; 8] = [
+    "resolve",
+    "raw",
+    "blob",
+    "revision",
+    "revisions",
+    "tree",
+    "repo",
+    "xet-read-token",
+];
+
+/// The host of `url`, and its port unless that is the default. It is the same for `http` and `https`.
+pub fn server_of(url: &Url) -> String {
+    let host = url.host_str().unwrap_or_default().trim_end_matches('.');
+    url.port()
+        .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+}
+
+fn words(path: &str) -> Vec<String> {
+    let path = decode(path).to_lowercase();
+    let words = path.split('/').filter(|it| !it.is_empty());
+    words.map(str::to_owned).collect()
+}
+
+impl Place {
+    /// Whether a GET of `url`, which is on the hub's [server](server_of), needs only the right to read this repository.
+    pub fn is_read_by(&self, url: &Url) -> bool {
+        let after_name = || {
+            let prefix = words(self.endpoint.parse::<Url>().ok()?.path());
+            let path = words(url.path());
+            let rest = path.strip_prefix(&prefix[..])?;
+            let rest = &rest[rest
+                .iter()
+                .take_while(|it| API.contains(&it.as_str()))
+                .count()..];
+            let after = |name: String| rest.strip_prefix(&words(&name)[..]);
+            let after = after(self.name()).or_else(|| after(self.short_name()));
+            after.map(<[String]>::to_vec)
+        };
+        after_name().is_some_and(|rest| match &rest[..] {
+            [] => true,
+            [only] if only == "auth-check" => true,
+            [first, ..] => READS.contains(&first.as_str()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repository_is_known_in_any_spelling() {
+        let url = "hf://Team/model/?endpoint=https://hub.test/at";
+        let place = Place::of(&url.parse().unwrap()).unwrap().unwrap();
+        for (path, expected) in [
+            ("/at/team/MODEL/resolve/main/a?other=1", true),
+            ("/at//%74eam%2Fmodel/x/../raw/main/a", true),
+            ("/at/api/models/team/model/", true),
+            ("/at/api/models/team/model/auth-check", true),
+            ("/at/api/v1/models/team/model/repo?FilePath=a", true),
+            ("/at/api/models/team/model/auth-check/write", false),
+            ("/at/api/models/team/model/xet-write-token/main", false),
+            ("/at/datasets/team/model/resolve/main/a", false),
+            ("/at/team/model-2/resolve/main/a", false),
+            ("/at/o/r/resolve/main/team/model", false),
+            ("/other/team/model/resolve/main/a", false),
+        ] {
+            let url = format!("http://HUB.test.:80{path}").parse().unwrap();
+            assert_eq!(server_of(&url), "hub.test");
+            assert_eq!(place.is_read_by(&url), expected, "{path}");
+        }
+    }
+}
