@@ -330,6 +330,9 @@ impl Task {
         } else if is_outage(&failure) && has_copy {
             self.serve_unconfirmed(cx, cx.now.into());
         } else {
+            // The coordinator may only know that nobody can read, or why another host cannot.
+            let refusal = self.refusal.filter(|_| failure.is_reader_specific());
+            let failure = refusal.map_or(failure, |status| SourceFailure::Refused { status });
             let known = if can_read { Some(failure) } else { earlier };
             self.fail(cx, known.map_or(TaskFailure::NoSource, TaskFailure::Source));
         }

@@ -86,8 +86,8 @@ pub(crate) struct Task {
     authorized_version: Option<VersionId>,
     knowledge: Knowledge,
     inquiry: Option<Box<Inquiry>>,
-    /// Whether the source now refuses callers that it authorized for this version earlier.
-    is_refused: bool,
+    /// The status with which the source now refuses callers that it authorized for this version earlier.
+    refusal: Option<u16>,
     /// Whether the rule for versions lets every caller go on.
     current: bool,
     /// The version that the source is known not to have any more.
@@ -123,7 +123,7 @@ impl Task {
             authorized_version: None,
             knowledge: Knowledge::default(),
             inquiry: None,
-            is_refused: false,
+            refusal: None,
             current: false,
             outdated: None,
             restarts: 0,
@@ -248,7 +248,7 @@ impl Task {
         });
         self.wish = Some(merged);
         self.restarts = 0;
-        self.is_refused = false;
+        self.refusal = None;
         let is_seen = wish.seen.is_some() && wish.seen == self.version();
         if is_seen || self.version().is_none() {
             self.authorized_version = wish.seen.or(self.authorized_version);

@@ -480,8 +480,8 @@ impl Task {
         let fatal = match &failure {
             // The callers were authorized for this version, so their credentials have merely expired. Continue with
             // peers; the coordinator reports a failure if no node can read.
-            SourceFailure::Refused { .. } if was_authorized && !is_validation => {
-                self.is_refused = true;
+            SourceFailure::Refused { status } if was_authorized && !is_validation => {
+                self.refusal = Some(*status);
                 // The coordinator must see `can_read` cleared before the next caller sets it again.
                 self.registration.register_now(cx.now);
                 self.ask_if_due(cx, 0);

@@ -37,7 +37,7 @@ impl Task {
             .named
             .zip(self.session.meta.as_ref())
             .is_none_or(|(named, meta)| named == meta.version || meta.has_no_source());
-        wish.can_read && is_theirs && !self.is_refused
+        wish.can_read && is_theirs && self.refusal.is_none()
     }
 
     /// Lets this node read `version` of content that is named by its digest.
@@ -45,7 +45,7 @@ impl Task {
         if let Some(wish) = &mut self.wish
             && wish.named.is_some_and(|named| named != version)
         {
-            (wish.named, wish.can_read, self.is_refused) = (Some(version), true, false);
+            (wish.named, wish.can_read, self.refusal) = (Some(version), true, None);
             self.registration.register_now(now);
         }
     }

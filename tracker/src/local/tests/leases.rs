@@ -138,14 +138,14 @@ fn a_latecomer_that_is_refused_costs_nothing() {
 }
 
 #[test]
-fn an_expired_token_is_reported_as_a_refusal() {
-    for reader in 0..2 {
+fn a_late_refusal_is_reported_with_its_status() {
+    for (reader, status) in [(0, 401), (1, 401), (0, 403), (1, 403)] {
         let mut cluster = cluster(2);
         cluster.want(reader);
         cluster.head(reader);
         bring(&mut cluster, 0, 0..PIECE);
         end(&mut cluster, 0);
-        let refusal = SourceFailure::Refused { status: 401 };
+        let refusal = SourceFailure::Refused { status };
         cluster.fail_read(reader, refusal.clone());
         cluster.pass(Duration::from_secs(5));
         assert_eq!(cluster.failure(reader), Some(TaskFailure::Source(refusal)));
