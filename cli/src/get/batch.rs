@@ -17,6 +17,7 @@ use url::Url;
 
 use super::item::fetch;
 use super::output::is_stdout;
+use super::output::remove_strays;
 use super::packs::Feed;
 use super::plan::{self, Plan};
 use super::progress::Progress;
@@ -316,7 +317,12 @@ impl Tally {
         (manner, urls, limit): (&Manner, &[Url], Duration),
         (progress, at_once): (&Progress, usize),
     ) -> Result<(), Failure> {
+        let mut tidied = BTreeSet::new();
         loop {
+            let tidying = shared
+                .stop
+                .run_until_cancelled(remove_strays(plan, &tidied));
+            tidied = tidying.await.ok_or_else(interrupted)?;
             let is_last = rest.as_ref().is_none_or(Rest::has_ended);
             let lengths = plan.items.values().map(|item| item.entry.length);
             let total: Option<u64> = lengths.chain([Some(self.total.bytes())]).sum();

@@ -138,14 +138,7 @@ impl<'a> Listed<'a> {
 
     fn places(&self) -> &Places {
         let plan = self.plan;
-        plan.places.get_or_init(|| {
-            Places::new(plan.items.iter().flat_map(|(path, item)| {
-                let snapshot = plan.bases[item.base].1.as_ref();
-                let links = item.links.iter();
-                let links = links.filter_map(move |it| Some(snapshot?.folder().join(it)));
-                links.chain([path.clone()]).map(move |it| (it, &item.entry))
-            }))
-        })
+        plan.places.get_or_init(|| Places::new(plan.paths()))
     }
 
     async fn make_right(

@@ -11,6 +11,7 @@ mod hidden;
 mod leftover;
 mod lock;
 mod pipe_reader;
+mod strays;
 mod stream;
 pub(super) mod symlinks;
 mod writeback;
@@ -21,6 +22,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dfnode_content::abilities::Abilities;
 use dfnode_content::destination::{Destination, HeldPath, real};
 use dfnode_content::replaced;
 use dfnode_content::share::Unpacker;
@@ -32,8 +34,10 @@ use basics::QUICK_BYTES;
 pub(super) use basics::folder_of;
 use draft::Draft;
 use leftover::Leftover;
+use lock::MAX_UNLOCKED_BYTES;
 pub(super) use lock::{Lock, Turn, Waiter};
 pub(super) use pipe_reader::PipeReader;
+pub(super) use strays::remove_strays;
 use stream::{Stream, StreamError};
 
 use crate::exit::Failure;
@@ -73,7 +77,7 @@ pub(super) struct Output {
     /// The verified draft in which the next start goes on.
     leftover: Option<Leftover>,
     /// Keeps `path` valid. It comes after `sink`, whose draft uses that path when it is dropped.
-    _held: Option<HeldPath>,
+    held: Option<HeldPath>,
 }
 
 #[derive(Debug)]
@@ -138,7 +142,7 @@ impl Output {
             stamp: None,
             may_truncate: false,
             leftover: None,
-            _held: None,
+            held: None,
         };
         output.check_folder()?;
         Ok(output)
@@ -165,13 +169,22 @@ impl Output {
             stamp: None,
             may_truncate: false,
             leftover: None,
-            _held: Some(held),
+            held: Some(held),
         })
     }
 
     /// The path of the file itself, behind any link.
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Whether writers must take turns at a file of the listed `length`. A small file gets its name in one step, so a
+    /// second writer only repeats it. [`remove_strays`] finds a killed one's draft, unless a link has led it elsewhere.
+    pub(super) fn needs_lock(&self, length: Option<u64>) -> bool {
+        length.is_none_or(|it| it > MAX_UNLOCKED_BYTES) || {
+            let can = Abilities::of(folder_of(&self.path));
+            !(can.nameless_files || can.renames && self.held.is_some())
+        }
     }
 
     /// Undoes [`Self::start_part`].
@@ -196,7 +209,7 @@ impl Output {
             stamp: None,
             may_truncate: false,
             leftover: None,
-            _held: None,
+            held: None,
         }
     }
 

@@ -178,6 +178,16 @@ pub(super) fn lasting_name(request: &Fetch, is_pinned: bool) -> TaskId {
 }
 
 impl Plan {
+    /// Each path that gets an entry's content. In a hub's cache, those are the blob and the snapshot's files.
+    pub(super) fn paths(&self) -> impl Iterator<Item = (PathBuf, &Entry)> {
+        self.items.iter().flat_map(|(path, item)| {
+            let snapshot = self.bases[item.base].1.as_ref();
+            let links = item.links.iter();
+            let links = links.filter_map(move |it| Some(snapshot?.folder().join(it)));
+            links.chain([path.clone()]).map(move |it| (it, &item.entry))
+        })
+    }
+
     /// Whether the cluster has answered for the item's store, with a listing that names each file's version.
     pub(super) fn is_bound(&self, item: &Item) -> bool {
         self.meanings

@@ -76,3 +76,26 @@ fn a_single_file_with_its_digest_stays() {
         }
     }
 }
+
+#[test]
+fn a_small_files_stray_draft_is_removed() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit("team/model", &[("sub/a", b"{}")]);
+    fs::create_dir_all(node.path("out/sub")).unwrap();
+    let there = [
+        (".a.0123456789abcdef.dfnode-part", 1, false),
+        (".locked.0123456789abcdef.dfnode-part", 1, true),
+        (".locked.dfnode-lock", 1, true),
+        (".large.0123456789abcdef.dfnode-part", 100_000, true),
+        (".users.dfnode-part", 1, true),
+    ];
+    let path = |name| node.path(&format!("out/sub/{name}"));
+    for (name, length, _) in there {
+        fs::write(path(name), vec![0; length]).unwrap();
+    }
+    node.ok(&["get", "hf://team/model", "-o", "out"]);
+    for (name, _, stays) in there {
+        assert_eq!(fs::exists(path(name)).unwrap(), stays, "{name}");
+    }
+}

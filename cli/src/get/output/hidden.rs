@@ -70,12 +70,9 @@ pub(super) fn create_at(path: &Path) -> io::Result<(File, HiddenName)> {
 /// has its lock.
 pub(super) fn remove_drafts(path: &Path) -> Option<Leftover> {
     let stem = stem_of(path);
-    let is_draft = |name: &str| {
-        let digits = name.strip_prefix(&stem)?.strip_suffix(ENDING)?;
-        (digits.len() == DIGITS).then_some(())
-    };
+    let is_draft = |name: &str| stem_of_draft(name) == Some(stem.as_str());
     let entries = fs::read_dir(folder_of(path)).ok()?.flatten();
-    let drafts = entries.filter(|it| it.file_name().to_str().and_then(is_draft).is_some());
+    let drafts = entries.filter(|it| it.file_name().to_str().is_some_and(is_draft));
     // The list is complete before the leftover gets its new name.
     let (drafts, mut leftover): (Vec<_>, _) = (drafts.collect(), None);
     for entry in drafts {
@@ -94,6 +91,12 @@ pub(super) fn remove_drafts(path: &Path) -> Option<Leftover> {
 pub(super) fn stem_of(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     format!(".{}.", &name[..name.floor_char_boundary(MAX_STEM_BYTES)])
+}
+
+/// The [stem](stem_of) of `name`, if that is a draft's.
+pub(super) fn stem_of_draft(name: &str) -> Option<&str> {
+    let (front, digits) = name.strip_suffix(ENDING)?.rsplit_once('.')?;
+    (digits.len() == DIGITS && front.starts_with('.')).then(|| &name[..=front.len()])
 }
 
 fn beside(path: &Path) -> PathBuf {

@@ -27,6 +27,10 @@ use super::basics::folder_of;
 use super::hidden;
 use super::leftover::Leftover;
 
+/// Up to this length, a lock costs more than a second writer's draft.
+pub(super) const MAX_UNLOCKED_BYTES: u64 = 64 * 1024;
+/// How a lock's name ends.
+pub(super) const ENDING: &str = "dfnode-lock";
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A writer that no lock shows is dead if it has not touched its file while we watched for this long.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -85,7 +89,7 @@ impl Waiter {
         }
         Self {
             output: output.to_owned(),
-            name: format!("{name}dfnode-lock"),
+            name: format!("{name}{ENDING}"),
             watched: None,
             last_seen: None,
             mark: None,

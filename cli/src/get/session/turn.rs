@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dfnode_content::abilities::Abilities;
 use dfnode_content::destination::Destination;
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{GetError, SourcePolicy};
@@ -17,7 +16,7 @@ use super::{GRACE, Session, unwritable};
 use crate::exit::{Exit, Failure};
 use crate::get::keep::Keep;
 use crate::get::name::unescape;
-use crate::get::output::{Output, Turn, Waiter, folder_of, hold, lacks_space};
+use crate::get::output::{Output, Turn, Waiter, hold, lacks_space};
 use crate::get::plan::lasting_name;
 use crate::get::right::Wanted;
 use crate::get::{listing, offer, request};
@@ -30,8 +29,6 @@ const LONG_WAIT: Duration = Duration::from_secs(1);
 /// How long and how often a file is tried while the disk is full.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(3);
 const ROOM_PERIOD: Duration = Duration::from_millis(500);
-/// Up to this length, a lock costs more than a second nameless draft.
-const MAX_UNLOCKED_BYTES: u64 = 64 * 1024;
 /// From this length on, a hub's single file is worth a request for its digest.
 const WORTH_LISTING_BYTES: u64 = 1024 * 1024;
 /// How long that request may take. The download does not depend on it.
@@ -175,9 +172,7 @@ impl Session<'_> {
         length: Option<u64>,
     ) -> Result<Exit, Failure> {
         let mut handed = None;
-        if length.is_none_or(|it| it > MAX_UNLOCKED_BYTES)
-            || !Abilities::of(folder_of(output.path())).nameless_files
-        {
+        if output.needs_lock(length) {
             let mut waiter = Waiter::new(output.path());
             self.lock = self.wait_for(|| waiter.ask()).await?;
             handed = waiter.mark;

@@ -185,8 +185,9 @@ class Side:
         self.log.write_text("")
         SENT.value, COMPLETE.value = 0, 0
         GATE.value = self.gate
-        if self.race(self.it.writers):
-            self.race(1)
+        with weak_disks.names_made_in(self.output) as self.made:
+            if self.race(self.it.writers):
+                self.race(1)
         # A kill hits a reader or a waiter by chance, and a node drops its first response to a file that gets no room.
         self.sent = COMPLETE.value if self.it.killed or self.it.cache == "1M" else SENT.value
         self.is_right, self.said = self.right_files(), self.log.read_text()
@@ -228,6 +229,10 @@ def faults_of(plain: Side, get: Side, is_possible: bool) -> list[str]:
         factor = 2.1 if it.cache == "1M" else 1.1
         checks["takes more from the source"] = get.sent > factor * plain.sent + SPARE_BYTES + get.gate
         checks["writes a right file again"] = any(get.was_right[name] != get.is_right.get(name) for name in untouched)
+    if "renames" not in it.lacks:
+        # On a network file system, a lock doubles the round trips of a small file.
+        small = [name for name, content in get.files.items() if len(content) <= 64 * 1024]
+        checks["locks a small file"] = any(f".{name}.dfnode-lock" in get.made for name in small)
     if not get.has_failed:
         # A kill may come while `get` tries the file system with an empty file.
         checks["leaves drafts"] = any(re.search("part$|dfnode-lock$", name) for name in names)

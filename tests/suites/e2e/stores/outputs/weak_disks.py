@@ -1,5 +1,6 @@
 """Disks of a chosen size, and a seccomp filter that takes abilities from the file systems of one process."""
 
+import contextlib
 import ctypes
 import errno
 import os
@@ -7,6 +8,7 @@ import platform
 import shutil
 import struct
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -46,6 +48,20 @@ def take_away(lacks: list[str]) -> None:
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *it) for it in program))
     set_seccomp, with_filter = 22, 2
     assert LIBC.prctl(set_seccomp, with_filter, struct.pack("HP", len(program), ctypes.addressof(code)), 0, 0) == 0
+
+
+@contextlib.contextmanager
+def names_made_in(folder: Path) -> Iterator[set[str]]:
+    """At the end, the set has every name that was created in `folder` meanwhile."""
+    names, watch, on_create = set(), LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC), 0x100
+    assert LIBC.inotify_add_watch(watch, bytes(folder), on_create) >= 0
+    with open(watch, "rb", buffering=0) as file:
+        yield names
+        events = file.read(1 << 20) or b""
+    while events:
+        end = 16 + struct.unpack_from("I", events, 12)[0]
+        names.add(events[16:end].rstrip(b"\0").decode())
+        events = events[end:]
 
 
 class Disk:
