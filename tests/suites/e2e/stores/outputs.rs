@@ -6,7 +6,7 @@
 //! After a kill, and with a cache that is too small, only complete responses count. A kill may cost what came before it,
 //! and such a cache one more response for each file.
 //!
-//! CI plays 20 situations, and `DFNODE_FULL=1` plays 500. `DFNODE_RANDOM_SEED` sets the first.
+//! CI plays 20 seeded situations, and `DFNODE_FULL=1` plays 500. `DFNODE_RANDOM_SEED` sets the first.
 
 use std::time::Duration;
 

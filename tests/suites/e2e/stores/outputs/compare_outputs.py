@@ -253,8 +253,9 @@ def start_daemon(cache: str, port: int) -> None:
 
 def compare() -> None:
     possible, wrong = 0, 0
-    for seed in range(FIRST, FIRST + COUNT):
-        situation = Situation.of(seed)
+    as_on_nfs = Situation(FIRST + COUNT, "model", "nothing", ["nameless files"], 1, 0, "200M")
+    situations = [*map(Situation.of, range(FIRST, FIRST + COUNT)), as_on_nfs]
+    for situation in situations:
         plain, get = Side(situation, False), Side(situation, True)
         plain.play(None)
         is_possible = not plain.has_failed and len(plain.is_right) == len(plain.files)
@@ -264,7 +265,7 @@ def compare() -> None:
             wrong += 1
             print(f"{situation}: get {', '.join(faults)}")
             print(f"  {get.sent} bytes against {plain.sent}, on a disk for {plain.peak}: {get.said[-400:]!r}")
-    print(f"{COUNT} situations; the plain tool ends right in {possible}; get is at fault in {wrong}")
+    print(f"{len(situations)} situations; the plain tool ends right in {possible}; get is at fault in {wrong}")
     sys.exit(wrong > 0 or possible < COUNT // 3)
 
 
