@@ -53,7 +53,8 @@ def take_away(lacks: list[str]) -> None:
 @contextlib.contextmanager
 def names_made_in(folder: Path) -> Iterator[set[str]]:
     """At the end, the set has every name that was created in `folder` meanwhile."""
-    names, watch, on_create = set(), LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC), 0x100
+    names: set[str] = set()
+    watch, on_create = LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC), 0x100
     assert LIBC.inotify_add_watch(watch, bytes(folder), on_create) >= 0
     with open(watch, "rb", buffering=0) as file:
         yield names
