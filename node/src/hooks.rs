@@ -18,7 +18,6 @@ pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use dfnode_store::notes::Note;
 use dfnode_store::notes::book::Book;
 pub use dfnode_store::notes::book::JobNote;
-use dfnode_store::whole_digest::Algorithm;
 use dfnode_tracker::{Detour, Digest, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
@@ -358,6 +357,19 @@ impl<'a> Hooks<'a> {
         Ok(outcome?.freed_bytes)
     }
 
+    /// Like [`Self::remove`] for the program, but leaves the packs that have the file, maybe in another version.
+    ///
+    /// # Errors
+    /// If the task is unknown or in use, or the node is stopping.
+    #[dfnode_base::compiled_once]
+    pub async fn remove_alone(&self, task: TaskId) -> Result<u64, RemoveError> {
+        let outcome = crate::packs::remove_alone(&self.0.ops, task).await;
+        let outcome = outcome.map_err(|error| RemoveError::Internal {
+            what: error.message,
+        })?;
+        Ok(outcome?.freed_bytes)
+    }
+
     /// Prepares the removal of the files whose URL `is_meant`. Each pack that has some of them, and that `who` may see, is
     /// dissolved into tasks of single files, unless it was asked for after `until_ms`. Returns the packs that are left.
     ///
@@ -371,13 +383,10 @@ impl<'a> Hooks<'a> {
         crate::packs::single_out(&self.0.ops, (who, until_ms), is_meant).await
     }
 
-    /// Hashes all packed files, one pack at a time, with the algorithms of these `digests`. Returns the tasks that must be
-    /// removed for the files whose digests are blocked.
+    /// Dissolves the packs that have a file with one of these blocked `digests`. Returns the tasks that still have such
+    /// bytes. It takes long if many packs have never been hashed.
     pub async fn blocked_in_packs(self, digests: &[Digest]) -> Vec<(Blocked, TaskId)> {
-        let mut algorithms: Vec<_> = digests.iter().map(Algorithm::of).collect();
-        algorithms.sort_unstable();
-        algorithms.dedup();
-        crate::packs::find_blocked(&self.0.ops, &algorithms).await
+        crate::packs::find_blocked(&self.0.ops, digests).await
     }
 
     /// Whether a task has had a caller on this node since this time, so that an earlier removal spares it.

@@ -32,7 +32,7 @@ use self::listed::Listed;
 pub(crate) use self::request::prepare;
 pub(crate) use self::reuse::{ReadFiles, SentFile, read_here};
 pub use self::unpack::{IsMeant, Singled};
-pub(crate) use self::unpack::{single_out, single_out_task};
+pub(crate) use self::unpack::{remove_alone, single_out, single_out_task};
 
 /// The folder of the packs' tables, in the data folder.
 pub(crate) const FOLDER: &str = "packs";

@@ -16,20 +16,22 @@ use dfnode_base::limits::Limiter;
 use dfnode_source::pack::{Errand, Gathered, Pack, PackReader, PackedFile};
 use dfnode_source::{HeadAt, SourceEvent};
 use dfnode_store::packs::Awaited;
-use dfnode_store::whole_digest::{Algorithm, Hasher};
+use dfnode_store::whole_digest::Algorithm;
 use dfnode_tracker::{Digest, Extent, Freshness, SourceFailure, TaskId};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::digests::digest_of;
 use super::reuse;
 use crate::ops::Operations;
 
 /// How many packs are read at once for one user. Each is held in memory.
 pub(super) const TURNS: usize = 3;
-/// How many downloads of a node keep their pack's files between reads. A further one asks the source again.
-pub(super) const MAX_KEPT: usize = 48;
+/// How many downloads of a node keep their pack's files between reads. That is enough for two `get`s. A further
+/// one asks the source again.
+pub(super) const MAX_KEPT: usize = 24;
 /// For how long the source's response for a kept file authorizes further reads of the same download.
 const AUTHORIZATION_LIFETIME: Duration = Duration::from_mins(1);
 /// How long a pack waits for its turn.
@@ -329,7 +331,5 @@ impl Store<'_> {
 }
 
 fn has_digest(bytes: &[u8], digest: &Digest) -> bool {
-    let mut hasher = Hasher::new(&[Algorithm::of(digest)]);
-    hasher.update(bytes);
-    hasher.finish().first() == Some(digest)
+    digest_of(bytes, Algorithm::of(digest)).as_ref() == Some(digest)
 }

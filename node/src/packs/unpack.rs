@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use dfnode_api::get::{RemoveError, RemoveRequest, TaskName};
+use dfnode_api::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_api::policy::plain;
 use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::authority;
 use dfnode_source::pack::PackedFile;
 use dfnode_store::packs::{InPack, Table};
+use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{About, Store};
 use dfnode_tracker::TaskId;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
 
+use super::digests::digest_of;
 use crate::driver::Command;
 use crate::ops::{OpError, Operations};
 use crate::unpacker::Unpacked;
@@ -56,20 +58,22 @@ async fn unpack_from(node: &Operations, store: &Store, found: InPack) -> Option<
     };
     let (task, url) = (row.task, file.url(&found.table.folder.parse().ok()?));
     let _in_use = store.pin(task);
+    let bytes = store
+        .read_bytes(pack.task, &pack.meta, found.range())
+        .await?;
     let unpacked = Unpacked {
         from: (pack.task, pack.meta.version),
         task,
         meta: file.meta(pack.meta.public)?,
         about: About {
             url: Some(plain(&url)),
-            digest: None,
+            // A block of this digest must still find the file.
+            digest: digest_of(&bytes, Algorithm::Sha256),
             credentialed: !pack.meta.public,
             authorities: [authority(&url)].into(),
             validated_at_ms: found.table.listed_at_ms,
         },
-        bytes: store
-            .read_bytes(pack.task, &pack.meta, found.range())
-            .await?,
+        bytes,
     };
     let command = |reply| Command::Unpack(Box::new(unpacked), reply);
     let storing = node.ask_driver(command).await.ok()??;
@@ -106,7 +110,11 @@ const fn removal(task: TaskId) -> RemoveRequest {
 }
 
 /// Unpacks all files of a pack, and removes it. Returns whether it is gone.
-async fn dissolve(node: &Operations, store: &Store, pack: TaskId) -> Result<bool, OpError> {
+pub(super) async fn dissolve(
+    node: &Operations,
+    store: &Store,
+    pack: TaskId,
+) -> Result<bool, OpError> {
     let own = store.clone();
     let find = move || {
         let table = own.pack_table(pack)?;
@@ -126,9 +134,17 @@ async fn dissolve(node: &Operations, store: &Store, pack: TaskId) -> Result<bool
             break;
         }
     }
-    let command = |reply| Command::Remove(Principal::Program, removal(pack), reply);
-    let removed = node.ask_driver(command).await?;
+    let removed = remove_alone(node, pack).await?;
     Ok(matches!(removed, Ok(_) | Err(RemoveError::NotFound)))
+}
+
+/// See [`Hooks::remove_alone`](crate::hooks::Hooks::remove_alone).
+pub(crate) async fn remove_alone(
+    node: &Operations,
+    task: TaskId,
+) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
+    node.ask_driver(|reply| Command::Remove(Principal::Program, removal(task), reply))
+        .await
 }
 
 async fn may_see(node: &Operations, who: Principal, pack: TaskId) -> Result<bool, OpError> {

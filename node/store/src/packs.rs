@@ -4,6 +4,8 @@
 //! *unpacked*. Such a file has become a task of its own, so the pack no longer stands for it, whatever becomes of that
 //! task. Memory holds only a few bytes of each file's id, and the tables that were used last. Tables are not synced.
 //!
+//! Once a pack's files have been hashed, a file beside the table has the [`DigestStart`] of each, and then a checksum.
+//!
 //! All methods block briefly if a pack has the file.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,10 +19,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::{Bytes, BytesMut};
 use dfnode_base::ambient::random_bytes;
 use dfnode_base::{folder, simulated};
-use dfnode_tracker::{BlockIndex, Meta, TaskId, VersionId};
+use dfnode_tracker::{BlockIndex, Digest, Meta, TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 
 use crate::Store;
+use crate::whole_digest::Algorithm;
 
 /// The low bits of an entry of the index, which hold a pack's number. They limit the number of packs.
 const NUMBER_MASK: u64 = (1 << 24) - 1;
@@ -28,6 +31,24 @@ const NUMBER_MASK: u64 = (1 << 24) - 1;
 const RECENT_TABLES: usize = 8;
 /// The tables of packs that have left the cache are removed after this many new ones, plus a quarter of all.
 const PRUNE_AFTER: usize = 16;
+/// The extensions of the files that have the digests of a pack's files.
+const EXTENSIONS: [(Algorithm, &str); 3] = [
+    (Algorithm::Sha256, "sha256"),
+    (Algorithm::Md5, "md5"),
+    (Algorithm::Blake3, "blake3"),
+];
+
+/// The first bytes of a digest. They show that a file does not have some other digest.
+pub type DigestStart = [u8; 8];
+
+/// Shortens a digest.
+pub fn start_of(digest: &Digest) -> DigestStart {
+    let first = match digest {
+        Digest::Sha256(bytes) | Digest::Blake3(bytes) => bytes.first_chunk(),
+        Digest::Md5(bytes) => bytes.first_chunk(),
+    };
+    first.copied().unwrap_or_default()
+}
 
 /// The files of a pack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +145,11 @@ impl State {
         Some(self.folder.as_ref()?.join(hex::encode(pack.as_bytes())))
     }
 
+    fn path_of_digests(&self, pack: TaskId, algorithm: Algorithm) -> Option<PathBuf> {
+        let (_, extension) = EXTENSIONS.iter().find(|it| it.0 == algorithm)?;
+        Some(self.path(pack)?.with_extension(extension))
+    }
+
     fn read(&self, pack: TaskId) -> Option<(Table, BTreeSet<usize>)> {
         let text = fs::read_to_string(self.path(pack)?).ok()?;
         let mut lines = text.lines();
@@ -197,6 +223,9 @@ impl State {
                 self.packs.remove(&number);
             }
             drop(self.path(pack).map(fs::remove_file));
+            for (algorithm, _) in EXTENSIONS {
+                drop(self.path_of_digests(pack, algorithm).map(fs::remove_file));
+            }
         }
         if !gone.is_empty() {
             let packs = &self.packs;
@@ -219,16 +248,21 @@ impl Store {
         let (files, mut state) = (fs::read_dir(&folder), self.packs());
         state.folder = Some(folder);
         for file in files.into_iter().flatten().map_while(Result::ok) {
-            let mut id = [0; 32];
-            let named = hex::decode_to_slice(file.file_name().as_encoded_bytes(), &mut id);
+            let (mut id, path) = ([0; 32], file.path());
+            let stem = path.file_stem().unwrap_or_default();
+            let named = hex::decode_to_slice(stem.as_encoded_bytes(), &mut id);
             let pack = TaskId::from_bytes(id);
             let is_needed = named.is_ok() && self.has_any(pack);
-            if let Some((table, unpacked)) = is_needed.then(|| state.read(pack)).flatten()
+            if let Some(extension) = path.extension() {
+                if !is_needed || EXTENSIONS.iter().all(|it| extension != it.1) {
+                    drop(fs::remove_file(&path));
+                }
+            } else if let Some((table, unpacked)) = is_needed.then(|| state.read(pack)).flatten()
                 && let Some(known) = state.enter(pack, &table)
             {
                 known.unpacked = unpacked;
             } else {
-                drop(fs::remove_file(file.path()));
+                drop(fs::remove_file(&path));
             }
         }
     }
@@ -278,6 +312,26 @@ impl Store {
         let mut state = self.packs();
         let is_known = state.numbers.contains_key(&pack);
         is_known.then(|| state.table(pack))?
+    }
+
+    /// The digests of a pack's files, if they were saved and are undamaged.
+    #[doc(hidden)]
+    pub fn pack_digests(&self, pack: TaskId, algorithm: Algorithm) -> Option<Vec<DigestStart>> {
+        let path = self.packs().path_of_digests(pack, algorithm)?;
+        let bytes = fs::read(path).ok()?;
+        let (starts, checksum) = bytes.split_last_chunk::<{ blake3::OUT_LEN }>()?;
+        (blake3::hash(starts) == *checksum).then(|| starts.as_chunks().0.to_vec())
+    }
+
+    /// Saves the digests of all files of a pack. If that fails, they have to be computed again.
+    #[doc(hidden)]
+    pub fn save_pack_digests(&self, pack: TaskId, algorithm: Algorithm, starts: &[DigestStart]) {
+        let starts = starts.as_flattened();
+        let bytes = [starts, blake3::hash(starts).as_bytes()].concat();
+        let path = self.packs().path_of_digests(pack, algorithm);
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        drop(path.map(|path| options.open(path)?.write_all(&bytes)));
     }
 
     /// Whether a task is a pack with a table.

@@ -1,6 +1,7 @@
 //! Makes the node obey the record's blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,7 +85,11 @@ pub(super) async fn enforce(record: Arc<RecordStore>) {
             let servers = new.flat_map(|(_, it)| servers_of(&it.1)).collect();
             let unswept = blocks.iter().filter(|(key, _)| !swept.contains_key(*key));
             let digests: Vec<_> = unswept.filter_map(|(_, it)| it.1.parse().ok()).collect();
-            for (rule, mut found) in find(&record, servers, &digests).await {
+            let all = tokio::select! {
+                all = find(&record, servers, &digests) => all,
+                never = keep_policy(&record) => match never {},
+            };
+            for (rule, mut found) in all {
                 // Keep the tasks that were found earlier: once a manifest is removed, its remaining layers cannot be
                 // found again.
                 found.tasks.extend(
@@ -114,6 +119,20 @@ pub(super) async fn enforce(record: Arc<RecordStore>) {
             _ = changes.changed() => {}
             () = sleep(RETRY_PAUSE), if !covered.is_empty() => {}
         }
+    }
+}
+
+/// Refuses what is blocked during a search, which may have to hash many packs.
+async fn keep_policy(record: &RecordStore) -> Infallible {
+    let (mut changes, mut known) = (record.subscribe(), BTreeMap::new());
+    loop {
+        let blocks = update_policy(record);
+        if blocks != known {
+            record.cx.node.hooks().end_blocked_downloads().await;
+            known = blocks;
+        }
+        // This wait cannot fail, because `record` has the sender.
+        let _ = changes.changed().await;
     }
 }
 
@@ -224,7 +243,8 @@ async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
         let stored = node.hooks().store().and_then(|store| store.summary(task));
         let is_only_reserved = stored.is_some_and(|it| it.blocks == 0 && !it.complete);
         let files = node.hooks().store().map_or(1, |it| it.file_count(task));
-        let freed = node.hooks().remove(Principal::Program, task).await;
+        // The search has dissolved the packs with blocked bytes. Other packs may have a version that is not blocked.
+        let freed = node.hooks().remove_alone(task).await;
         // A file may have gone with its successor or its share.
         if matches!(freed, Ok(_) | Err(RemoveError::NotFound)) {
             if !is_only_reserved {

@@ -59,7 +59,13 @@ fn a_nearly_full_disk_costs_no_second_copy() {
 fn a_small_cache_costs_no_second_copy() {
     for (size, readers) in [("1M", &[][..]), ("200K", &["ann"])] {
         let setting = format!("cache-size = '{size}'");
-        get_without_room(&Cluster::start(&[setting.as_str(); 3]), readers);
+        let cluster = Cluster::start(&[setting.as_str(); 3]);
+        get_without_room(&cluster, readers);
+        for node in cluster.each::<3>() {
+            // Files that came one by one would be a download each.
+            let downloads = metric(node, "dfnode_downloads_total");
+            assert!((1..10).contains(&downloads), "{size}: {downloads}");
+        }
     }
 }
 
@@ -82,6 +88,7 @@ fn a_blocked_digest_leaves_every_pack() {
     let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
     for node in [a, b] {
         folder.get(node, None, "out");
+        assert!(folder.is_on_disk(node, 5));
     }
     a.ok(&["block", &format!("sha256:{}", sha256(folder.content(5)))]);
     for node in [a, b] {
