@@ -12,7 +12,7 @@ use dfnode_view::traffic::Ledger;
 use dfnode_view::{Names, Question, Summary};
 
 use super::runs::{Runs, Sight};
-use super::{View, inventory, members, problems};
+use super::{View, inventory, members, packed, problems};
 
 pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight) -> Summary {
     let mut summary = Summary {
@@ -90,14 +90,25 @@ fn cache(status: &Status) -> Cache {
 }
 
 async fn content(view: &Arc<View>, query: Query, sight: Sight) -> Page {
-    let (files, host) = (inventory::files(view).await, members::own_name(&view.cx));
+    let (inventory, host) = (inventory::read(view).await, members::own_name(&view.cx));
+    let store = view.cx.node.hooks().store();
     // The work outlasts a question that times out, and so must its permit.
     let permit = Arc::clone(&view.pages).acquire_owned().await;
     let page = spawn_blocking(move || {
         let _permit = permit;
-        let files = files
-            .iter()
-            .map(|file| file.show_or_redact(sight.who, Unnamed::of));
+        let (mut found, mut hidden) = (Vec::new(), Vec::new());
+        for (pack, entry) in &inventory.packs {
+            match entry.show_or_redact(sight.who, Unnamed::of) {
+                Ok(entry) => {
+                    let names = || store.as_ref().map(|it| packed::names_in(it, *pack, entry));
+                    query.look_into(entry, || names().unwrap_or_default(), &mut found);
+                }
+                Err(entry) => hidden.push(Err(entry)),
+            }
+        }
+        let files = inventory.files.iter();
+        let files = files.map(|file| file.show_or_redact(sight.who, Unnamed::of));
+        let files = files.chain(found.iter().map(Ok)).chain(hidden);
         Page::of(&host, files, &query, &sight.known)
     });
     page.await.unwrap_or_default()

@@ -17,20 +17,27 @@ use super::names::{self, Address, is_public_image, kind_of};
 use super::packed::{self, Content};
 use crate::jobs::pinned_ids;
 
-/// The limit on the packed files that are listed one by one.
+/// The limit on the packed files that the list has one by one.
 const MAX_PACKED_FILES: usize = 50_000;
 
 /// The cached files, and the layers that cached manifests list.
-pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
+#[derive(Default)]
+pub(super) struct Inventory {
+    pub(super) files: Vec<Confidential<File>>,
+    /// The entries that stand for whole packs.
+    pub(super) packs: Vec<(TaskId, Confidential<File>)>,
+}
+
+pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
     let own = Arc::clone(view);
     let make = async move {
         let (groups, tasks) = tokio::join!(names::groups(&own.jobs, true), own.cx.node.tasks());
         let (shares, jobs) = (names::shares(&own.jobs), own.jobs.all());
         let readers = own.jobs.readers.keys();
         let store = own.cx.node.hooks().store();
-        let files = spawn_blocking(move || {
+        let inventory = spawn_blocking(move || {
             let Some(store) = store else {
-                return Vec::new();
+                return Inventory::default();
             };
             let pinned = pinned_ids(&store, &jobs);
             let content = packed::expand(&store, tasks, groups, MAX_PACKED_FILES);
@@ -38,8 +45,8 @@ pub(super) async fn files(view: &Arc<View>) -> Arc<Vec<Confidential<File>>> {
         })
         .await
         .unwrap_or_default();
-        let length = files.len();
-        (files, length)
+        let length = inventory.files.len() + inventory.packs.len();
+        (inventory, length)
     };
     view.files.get(&view.cx, make).await
 }
@@ -53,7 +60,7 @@ fn list(
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
     pinned: BTreeSet<TaskId>,
     readers: &[(u32, String, String)],
-) -> Vec<Confidential<File>> {
+) -> Inventory {
     let cached = tasks.iter().filter(|it| it.done > 0 || it.complete);
     let mut list = List {
         tasks: cached.map(|it| (it.task, it)).collect(),
@@ -82,7 +89,7 @@ fn list(
             list.add_other(task, shares.get(&id));
         }
     }
-    list.files
+    list.inventory
 }
 
 #[derive(Default)]
@@ -96,7 +103,7 @@ struct List<'a> {
     public: BTreeSet<String>,
     /// The tasks that need no row for their own URL.
     listed: BTreeSet<TaskId>,
-    files: Vec<Confidential<File>>,
+    inventory: Inventory,
 }
 
 impl<'a> List<'a> {
@@ -143,6 +150,7 @@ impl<'a> List<'a> {
             self.add(
                 file_in(group, version.clone(), part, used, &self.pinned),
                 audience.clone(),
+                None,
             );
         }
     }
@@ -180,14 +188,13 @@ impl<'a> List<'a> {
             );
             (file.bytes, file.is_group_whole) =
                 (task.length.unwrap_or(task.done), Some(group.is_whole));
-            file.count = self.count(task);
             // A web server lists each folder by itself and a job lists all together, but all hosts must have the same rows.
             if group.target.url().is_some_and(is_web) {
                 file.group = member.name.trim_end_matches(|it| it != '/').into();
             }
             if is_model || is_own {
                 self.listed.extend(&member.tasks);
-                self.add(file, audience);
+                self.add(file, audience, Some(task.task));
             }
         }
     }
@@ -219,24 +226,26 @@ impl<'a> List<'a> {
                 name: address.name().into(),
                 variant: address.has_query.then(|| task.task.prefix()),
                 bytes: task.length.unwrap_or(task.done),
-                count: self.count(task),
+                count: 1,
                 is_complete: task.complete,
                 is_pinned: self.pinned.contains(&task.task),
                 is_group_whole: None,
                 last_used_unix_ms: task.last_used_unix_ms,
                 is_private: false,
             };
-            self.add(file, audience.clone());
+            self.add(file, audience.clone(), Some(task.task));
         }
     }
 
-    fn count(&self, task: &TaskView) -> u32 {
-        self.counts.get(&task.task).copied().unwrap_or(1)
-    }
-
-    fn add(&mut self, mut file: File, audience: Audience) {
+    fn add(&mut self, mut file: File, audience: Audience, task: Option<TaskId>) {
         file.is_private = audience != Audience::Everybody;
-        self.files.push(Confidential::new(file, audience));
+        if let Some((pack, count)) = task.and_then(|it| self.counts.get_key_value(&it)) {
+            file.count = *count;
+            let entry = Confidential::new(file, audience);
+            self.inventory.packs.push((*pack, entry));
+        } else {
+            self.inventory.files.push(Confidential::new(file, audience));
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use dfnode_content::catalogue::{Group, Member};
 use dfnode_node::get::TaskView;
 use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
+use dfnode_view::content::File;
 
 /// What a host has.
 pub(super) struct Content {
@@ -15,7 +16,8 @@ pub(super) struct Content {
     pub(super) counts: BTreeMap<TaskId, u32>,
 }
 
-/// Replaces packs with the files that they stand for, up to `room` files. Each further pack stays one entry.
+/// Replaces packs with the files that they stand for, up to `room` files. Each further pack stays one entry, into which
+/// a query looks if it must.
 pub(super) fn expand(
     store: &Store,
     tasks: Vec<TaskView>,
@@ -62,13 +64,31 @@ pub(super) fn expand(
     }
 }
 
+/// The names and lengths of the files for which a pack's `entry` stands.
+pub(super) fn names_in(store: &Store, pack: TaskId, entry: &File) -> Vec<(String, u64)> {
+    let (bucket, table) = (bucket_of(&entry.name), store.pack_table(pack));
+    let rows = table.as_ref().map_or(&[][..], |it| &it.rows[..]);
+    let are_all = rows.len() == entry.count as usize;
+    let own = rows
+        .iter()
+        .filter(|it| are_all || stands_for(store, pack, it.task));
+    own.map(|row| (format!("{bucket}{}", row.path), row.length))
+        .collect()
+}
+
+fn bucket_of(url: &str) -> String {
+    url.splitn(4, '/').take(3).collect::<Vec<_>>().join("/")
+}
+
+fn stands_for(store: &Store, pack: TaskId, file: TaskId) -> bool {
+    store.find_in_pack(file).is_some_and(|it| it.pack == pack) && !store.has_all(file)
+}
+
 fn files_of(store: &Store, pack: &TaskView) -> Vec<TaskView> {
-    let bucket: Vec<_> = pack.url.splitn(4, '/').take(3).collect();
-    let (bucket, table) = (bucket.join("/"), store.pack_table(pack.task));
+    let (bucket, table) = (bucket_of(&pack.url), store.pack_table(pack.task));
     let mut files = Vec::new();
     for row in table.iter().flat_map(|it| &it.rows) {
-        let found = store.find_in_pack(row.task);
-        if found.is_some_and(|it| it.pack == pack.task) && !store.has_all(row.task) {
+        if stands_for(store, pack.task, row.task) {
             files.push(TaskView {
                 task: row.task,
                 url: format!("{bucket}{}", row.path),

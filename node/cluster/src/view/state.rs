@@ -3,9 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dfnode_api::names::Confidential;
 use dfnode_view::Names;
-use dfnode_view::content::File;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -13,6 +11,7 @@ use tokio::time::Instant;
 use super::cache::{Kept, Recent};
 use super::clock::ClockCheck;
 use super::history::History;
+use super::inventory::Inventory;
 use super::names::Index;
 use super::processor::ProcessorCheck;
 use crate::context::Context;
@@ -35,7 +34,7 @@ pub(crate) struct View {
     /// The members that did not answer the last question for an overview, and when that was.
     pub(super) silent: Mutex<Option<(Instant, Names)>>,
     index: Kept<Index>,
-    pub(super) files: Kept<Vec<Confidential<File>>>,
+    pub(super) files: Kept<Inventory>,
     /// Bounds the threads that make pages of content.
     pub(super) pages: Arc<Semaphore>,
 }

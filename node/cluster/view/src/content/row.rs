@@ -88,7 +88,7 @@ impl Row {
             .max()
             .filter(|_| matches!(kind, Kind::Image | Kind::Model))
             .cloned();
-        let is_small = kind == Kind::Folder && files.len() <= FEW_FILES;
+        let is_small = kind == Kind::Folder && item.files <= FEW_FILES as u64;
         let files = is_small.then(|| by_name(files).map(|it| Self::of_file(host, it)).collect());
         Self {
             item,
