@@ -16,8 +16,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
 
 use super::item::fetch;
-use super::output::is_stdout;
-use super::output::remove_strays;
+use super::output::{is_stdout, remove_strays};
 use super::packs::Feed;
 use super::plan::{self, Plan};
 use super::progress::Progress;

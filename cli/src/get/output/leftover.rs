@@ -12,6 +12,7 @@ use dfnode_store::outside::is_local;
 use rustix::fs::{Mode, OFlags, open};
 
 use super::hidden::{self, HiddenName};
+use super::lock::MAX_UNLOCKED_BYTES;
 
 /// An open draft with a hidden name. Dropping it removes the file.
 #[derive(Debug)]
@@ -22,13 +23,13 @@ pub(in crate::get) struct Leftover {
 
 impl Leftover {
     /// Takes over a draft that a killed writer of `output` has left, if it is this user's own. On a network file system
-    /// that writer could still be alive.
+    /// that writer could still be alive. So could that of a small draft, who needs no lock.
     pub(super) fn claim(draft: &Path, output: &Path) -> Option<Self> {
         let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = File::from(open(draft, flags, Mode::empty()).ok()?);
         let found = file.metadata().ok()?;
         let is_own = found.uid() == rustix::process::geteuid().as_raw() && found.nlink() == 1;
-        if !is_own || !found.is_file() || found.len() == 0 || !is_local(&file) {
+        if !is_own || !found.is_file() || found.len() <= MAX_UNLOCKED_BYTES || !is_local(&file) {
             return None;
         }
         // Its earlier name goes with the other drafts.
