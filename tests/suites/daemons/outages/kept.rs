@@ -173,6 +173,29 @@ fn other_failures_leave_the_access() {
 }
 
 #[test]
+fn a_token_that_came_under_tls_stays_under_tls() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    gated(&cluster);
+    run(node, TOKEN, &PIN).expect_success("pin");
+    // No request with the token is under way after this.
+    node.stop();
+    cluster.start_first(1);
+    node.wait_for_line(&["jobs"], &["ready"]);
+    hub.make_private(NAME, "another");
+    let (before, login) = (
+        hub.logins_in_the_clear(),
+        format!("Authorization: Bearer {TOKEN}"),
+    );
+    let unknown = "https://hub.test/team/unknown/resolve/main/a";
+    assert_eq!(run(node, "", &["get", unknown, "-H", &login]).code, Some(4));
+    assert!(before > 0);
+    assert_eq!(hub.logins_in_the_clear(), before);
+    hub.fail_with(503);
+    expect_nothing(node, NAME, TOKEN);
+}
+
+#[test]
 fn an_absent_file_costs_one_request() {
     let cluster = Cluster::start(&[SETTINGS]);
     let ([node], source) = (cluster.each(), &cluster.source);

@@ -14,8 +14,8 @@ use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{Hub, Place, is_plain_404, server_of};
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,8 @@ const LISTS: &str = "dfnode:kept-access";
 const MAX_LIST_BYTES: usize = 1024 * 1024;
 /// How long a response waits until its refusal is noted. After much longer, its caller would take the hub for silent.
 const MAX_DELAY: Duration = Duration::from_secs(3);
+/// How many repositories one response deals with at once. Each may cost a search among the members, and a request.
+const MAX_AT_ONCE: usize = 8;
 
 tokio::task_local! {
     /// Set while the node itself asks a hub about a token. A refusal then leads to no further question.
@@ -138,7 +140,13 @@ async fn consequences(
     let is_named = |it: &Repository| is_read && it.place.is_read_by(&url);
     let names_one = kept.iter().any(is_named);
     kept.retain(|it| !names_one || is_named(it));
-    let consequence = |repository: Repository| {
+    let consequence = |mut repository: Repository| {
+        // A token that has come under TLS never goes in the clear.
+        if url.scheme() == "https"
+            && let Some(rest) = repository.place.endpoint.strip_prefix("http:")
+        {
+            repository.place.endpoint = format!("https:{rest}");
+        }
         let caller = caller_of(attempt, &repository.place)?;
         let token = Token::of(&caller)?;
         if names_one && sign == Sign::Refusal {
@@ -150,6 +158,14 @@ async fn consequences(
             .then(|| async move { repository.ask_again(&caller, &token).await }.boxed())
     };
     kept.into_iter().filter_map(consequence).collect()
+}
+
+fn in_turns(all: Vec<BoxFuture<'static, ()>>) -> BoxFuture<'static, ()> {
+    Box::pin(
+        stream::iter(all)
+            .buffer_unordered(MAX_AT_ONCE)
+            .collect::<()>(),
+    )
 }
 
 impl RefusalListener for Notes {
@@ -168,7 +184,7 @@ impl RefusalListener for Notes {
             let all = consequences(&self, &attempt, sign, may_ask).await;
             if !all.is_empty() {
                 // The work goes on if the caller leaves.
-                let work = join_all(all).map(drop).shared();
+                let work = in_turns(all).shared();
                 self.spawn(work.clone().boxed());
                 let _ = timeout(MAX_DELAY, work).await;
             }
