@@ -1,7 +1,7 @@
 //! Enters a file that was read from a pack as a task of its own.
 
 use dfnode_gossip::Now;
-use dfnode_store::StoredTask;
+use dfnode_store::{StoredTask, version_id};
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 use futures::future::BoxFuture;
 
@@ -38,8 +38,14 @@ impl Tasks {
         }
         // The event of an eviction may be on its way, and would make the tracker forget the new task.
         let is_evicted = self.is_complete(task) && !store.has_any(task);
-        if self.has_callers(task) || store.is_held(task) || store.is_kept(task) || is_evicted {
+        if self.has_callers(task) || is_evicted {
             return None;
+        }
+        if let Some(kept) = store.summary(task).filter(|_| store.is_kept(task)) {
+            self.set_aside(now, machines, task);
+            if !store.has_all(version_id(task, kept.meta.version)) {
+                return None;
+            }
         }
         store.remove(task);
         self.forget(now, machines, task);

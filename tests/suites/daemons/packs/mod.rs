@@ -103,6 +103,21 @@ fn packs_stand_in_while_the_store_is_down() {
 }
 
 #[test]
+fn a_pinned_file_makes_way_for_its_packed_successor() {
+    let cluster = Cluster::start(&[""]);
+    let ([a], mut folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    let (pinned, old) = (name(3), folder.content(3).to_vec());
+    a.ok(&["pin", URL, "--include", &pinned, "--hosts=1", "--wait"]);
+    folder.put(&pinned, &[]);
+    folder.get(a, None, "out");
+    folder.store.fail_with(503);
+    assert_eq!(a.get(&url_of(3)), folder.content(3));
+    a.run(&["rm", "--all"]);
+    folder.files.insert(pinned, old);
+    assert!(folder.is_on_disk(a, 3));
+}
+
+#[test]
 fn a_caller_never_gets_the_one_refused_file() {
     let cluster = Cluster::start(&["", ""]);
     let ([a, b], mut folder) = (cluster.each(), Folder::new(&cluster, &["ann", "bob"]));
