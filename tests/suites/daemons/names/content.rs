@@ -10,6 +10,12 @@ pub(super) const PATHS: [&str; 3] = ["config.json", WEIGHTS, EXTRA];
 /// Only the weights are longer.
 pub(super) const STALL_BYTES: usize = 64 * 1024;
 
+/// The further files of a folder in packs, which never change. They are just enough for packs, and one of these names
+/// ends a pack, so the weights lie in another one than the first file.
+pub(super) fn small_files() -> impl Iterator<Item = String> {
+    (0..198).map(|number| format!("small/{number:03}"))
+}
+
 /// For each path, the number of the move that has made its content.
 pub(super) type Files = BTreeMap<&'static str, usize>;
 

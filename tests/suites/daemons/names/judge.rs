@@ -1,6 +1,6 @@
 //! Judges what callers get by the promise alone:
 //!
-//! 1. While the source answers, a caller gets the version that it names.
+//! 1. While the source answers, a caller gets the version that it names. A folder with enough files comes in packs.
 //! 2. Otherwise a caller fails, or gets all its files of one version that the source once named.
 //! 3. That version is not older than the pin. A rollback makes a version new.
 //! 4. A caller does not fail if a job within its reach has its files, or if it has loaded them on that host and no
@@ -37,7 +37,13 @@ pub(super) fn load(world: &World, ledger: &Ledger, call: Call, output: &str) -> 
         named.clear();
     }
     match world.call(call, output)? {
-        Ok(files) if files == named => Ok(()),
+        Ok(files) if files == named => {
+            let is_packed = world.has_packs && call.part == Part::All;
+            if is_packed && world.cluster.nodes[call.host].packs() < 2 {
+                return Err(format!("no packs: {call:?} got its files one by one"));
+            }
+            Ok(())
+        }
         other => Err(format!("not the source's version: {call:?} got {other:?}")),
     }
 }

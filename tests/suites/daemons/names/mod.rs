@@ -9,6 +9,9 @@
 //! Hosts restart, are killed or cut off, and get wrong clocks. Twice the source fails, and every host is asked for the
 //! name. `suites/daemons/names/judge.rs` applies the rules in its first lines to the bytes that the callers got.
 //!
+//! A second test plays 100 such histories, or one, with a folder of 200 small files, which `get` fetches in packs. New
+//! hosts also take the place of old ones there.
+//!
 //! A violation prints its seed and its steps, and names a folder with the commands and the hosts' logs. The seed fixes
 //! the steps, but not their timing. All content is public, the name never moves during a download, only one host is
 //! away at a time, and that host makes no jobs.
@@ -44,9 +47,9 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 /// Plays and judges one history. Returns the number of answers that were due, or the report of a violation.
-fn check(seed: u64) -> Result<usize, String> {
-    let story = Story::new(seed);
-    let world = World::new(story.kind);
+fn check(seed: u64, has_packs: bool) -> Result<usize, String> {
+    let story = Story::new(seed, has_packs);
+    let world = World::new(&story);
     let outcome = catch_unwind(AssertUnwindSafe(|| Player::play(&world, &story)));
     let outcome = outcome.unwrap_or_else(|_| Err("a daemon has failed".to_owned()));
     outcome.map_err(|violation| {
@@ -59,21 +62,29 @@ fn check(seed: u64) -> Result<usize, String> {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "a long run shows its progress")]
 fn a_name_means_one_whole_version() {
+    check_all(if full() { 300 } else { QUICK_HISTORIES }, 20, false);
+}
+
+#[test]
+fn a_packed_folder_means_one_whole_version() {
+    check_all(if full() { 100 } else { 1 }, 4, true);
+}
+
+#[expect(clippy::print_stderr, reason = "a long run shows its progress")]
+fn check_all(usual: u64, at_once: u64, has_packs: bool) {
     let first = variable("DFNODE_NAMES_SEED");
-    let usual = if full() { 300 } else { QUICK_HISTORIES };
     let count = variable("DFNODE_NAMES_HISTORIES").unwrap_or_else(|| first.map_or(usual, |_| 1));
     let first = first.unwrap_or(1);
     let seeds = Mutex::new(first..first + count);
     let outcomes = Mutex::new(Vec::new());
     let next_seed = || seeds.lock().next();
     thread::scope(|scope| {
-        for _ in 0..variable("DFNODE_NAMES_AT_ONCE").unwrap_or(20) {
+        for _ in 0..variable("DFNODE_NAMES_AT_ONCE").unwrap_or(at_once) {
             scope.spawn(|| {
                 while let Some(seed) = next_seed() {
                     let began = tokio::time::Instant::now();
-                    let outcome = check(seed);
+                    let outcome = check(seed, has_packs);
                     match &outcome {
                         Ok(due) => {
                             eprintln!("{seed}: {due} answers were due, {:.0?}", began.elapsed());

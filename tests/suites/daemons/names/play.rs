@@ -69,6 +69,7 @@ impl<'a> Player<'a> {
                 self.wait_for_members()?;
                 self.wait_for_jobs()?;
             }
+            Step::Replace(host) => self.replace(host)?,
             Step::Clock(host, seconds) => nodes[host].set_clock(seconds),
             Step::CutOff(host) if world.program.is_none() => {
                 nodes[host].cut_off();
@@ -192,6 +193,25 @@ impl<'a> Player<'a> {
         self.world.cluster.nodes[host].stop();
         self.world.start(host);
         self.wait_for_members()
+    }
+
+    /// A host that alone holds a job only restarts.
+    fn replace(&mut self, host: usize) -> Verdict {
+        let ledger = &mut self.ledger;
+        let mut jobs = ledger.pins.iter().chain(&ledger.preheat);
+        if jobs.any(|it| it.job.holder == Some(host)) {
+            return self.restart(host);
+        }
+        ledger.see(host, Sight::Own(host));
+        ledger.loads.retain(|it| it.call.host != host);
+        // A preheat on all hosts is no longer ready, because it does not follow new ones.
+        ledger.preheat.take_if(|it| it.job.holder.is_none());
+        let node = &self.world.cluster.nodes[host];
+        node.stop();
+        std::fs::remove_dir_all(node.data()).unwrap();
+        self.world.start(host);
+        self.wait_for_members()?;
+        self.wait_for_jobs()
     }
 
     fn leave(&mut self, host: usize, is_stopped: bool) -> Verdict {

@@ -63,6 +63,8 @@ pub(super) enum Step {
     RemoveEverywhere(usize),
     Restart(usize),
     Crash(usize),
+    /// A new host with an empty disk takes this one's place.
+    Replace(usize),
     /// Sets this host's clock wrong by so many seconds.
     Clock(usize, i64),
     Stop(usize),
@@ -77,6 +79,8 @@ pub(super) enum Step {
 
 pub(super) struct Story {
     pub(super) kind: Kind,
+    /// Whether it is a folder with so many small files that `get` uses packs.
+    pub(super) has_packs: bool,
     pub(super) steps: Vec<Step>,
     rng: Rng,
     named: Vec<Files>,
@@ -88,10 +92,12 @@ pub(super) struct Story {
 
 impl Story {
     /// Each story has a plot and an outage, and then random work and another outage.
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, has_packs: bool) -> Self {
         let mut rng = Rng::new(seed);
+        let kind = [Kind::Tag, Kind::Branch, Kind::Folder][(seed % 3) as usize];
         let mut story = Self {
-            kind: [Kind::Tag, Kind::Branch, Kind::Folder][(seed % 3) as usize],
+            kind: if has_packs { Kind::Folder } else { kind },
+            has_packs,
             steps: Vec::new(),
             part: *rng.pick(&[Part::Config, Part::Weights]),
             rng,
@@ -100,7 +106,12 @@ impl Story {
             last_pin: None,
         };
         story.change(&PATHS[..2]);
-        if story.one_in(2) {
+        if has_packs {
+            let host = story.host();
+            story.load(host, Part::All);
+            let path = *story.rng.pick(&PATHS);
+            story.change(&[path]);
+        } else if story.one_in(2) {
             story.work();
             story.change(&PATHS[..2]);
         }
@@ -232,6 +243,9 @@ impl Story {
             3..=5 => Step::Clock(host, *self.rng.pick(&[-7200, -600, 0, 600, 7200])),
             6 => Step::Stop(host),
             7 => Step::CutOff(host),
+            // The others join the first host.
+            8..=12 if self.has_packs && host != 0 => Step::Replace(host),
+            8..=12 if self.has_packs => Step::Restart(host),
             _ => return,
         };
         if matches!(step, Step::Stop(_) | Step::CutOff(_)) {

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::content::{EXTRA, Files, PATHS, bytes_of, identify};
-use super::story::{Call, Client, HOSTS, Kind};
+use super::content::{EXTRA, Files, PATHS, Part, bytes_of, identify, small_files};
+use super::story::{Call, Client, HOSTS, Kind, Story};
 use crate::fixture::Cluster;
 
 const NAME: &str = "team/app";
@@ -30,6 +30,7 @@ pub(super) type Answer = Result<Files, String>;
 pub(super) struct World {
     pub(super) cluster: Cluster,
     pub(super) kind: Kind,
+    pub(super) has_packs: bool,
     /// The released program that the hosts run, if any.
     pub(super) program: Option<PathBuf>,
     steps: Mutex<Vec<String>>,
@@ -37,10 +38,16 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(kind: Kind) -> Self {
+    pub(super) fn new(story: &Story) -> Self {
+        let cluster = Cluster::prepare(&[SETTINGS; HOSTS]);
+        for path in small_files().filter(|_| story.has_packs) {
+            let key = format!("{NAME}/{path}");
+            cluster.source.store.put(&key, path.as_bytes());
+        }
         Self {
-            cluster: Cluster::prepare(&[SETTINGS; HOSTS]),
-            kind,
+            cluster,
+            kind: story.kind,
+            has_packs: story.has_packs,
             program: env::var_os("DFNODE_NAMES_PROGRAM").map(PathBuf::from),
             steps: Mutex::default(),
             transcript: Mutex::default(),
@@ -160,7 +167,10 @@ impl World {
                 let line = format!("get {} {} -o {output}", self.name(), call.part.flags());
                 let done = self.run(call.host, &line)?;
                 match done.code {
-                    Some(0) => Ok(self.files_in(call.host, output)?),
+                    Some(0) => {
+                        self.check_small_files(call, output)?;
+                        Ok(self.files_in(call.host, output)?)
+                    }
                     _ => Err(done.stderr),
                 }
             }
@@ -171,6 +181,17 @@ impl World {
         };
         self.note(&format!("  {call:?}: {answer:?}"));
         Ok(answer)
+    }
+
+    fn check_small_files(&self, call: Call, output: &str) -> Verdict {
+        let node = &self.cluster.nodes[call.host];
+        for path in small_files().filter(|_| self.has_packs && call.part == Part::All) {
+            let got = fs::read_to_string(node.path(&format!("{output}/{path}"))).ok();
+            if got.as_ref() != Some(&path) {
+                return Err(format!("no whole version: {call:?} got {got:?} as {path}"));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn files_in(&self, host: usize, output: &str) -> Verdict<Files> {
