@@ -33,7 +33,7 @@ use crate::{print, text_file, value_parsers};
 const FILES_AT_ONCE: usize = 64;
 /// After this many slow failures in a row, the source is taken to be down, and further files are not tried.
 const MAX_FAILURES_IN_A_ROW: usize = 64;
-/// A failure that takes longer has been retried. A quick one concerns only its file.
+/// A failure that takes longer has been retried. A quick one concerns only its file, and so does the source's answer.
 const SLOW_FAILURE: Duration = Duration::from_secs(5);
 /// The limit on the missing files and the notes that the last message names.
 const MAX_NAMED: usize = 20;
@@ -395,7 +395,8 @@ impl Tally {
                 if shared.stop.is_cancelled() {
                     return Err(interrupted());
                 }
-                failed_in_a_row += usize::from(report.took() >= SLOW_FAILURE);
+                let is_answer = matches!(failure.exit, Exit::SourceRefused | Exit::NotFound);
+                failed_in_a_row += usize::from(!is_answer && report.took() >= SLOW_FAILURE);
                 let is_hopeless =
                     failure.exit == Exit::NoSpace || failed_in_a_row >= MAX_FAILURES_IN_A_ROW;
                 // A blob is named by its digest, which tells the user nothing.
