@@ -124,10 +124,14 @@ impl<'lab> Browser<'lab> {
     /// Saves the screen as NAME.png, if `DFNODE_SCREENSHOTS` names a folder.
     pub fn screenshot(&self, name: &str) {
         if let Some(folder) = env::var_os(SCREENSHOTS) {
-            let text = self.send("/screenshot", None).unwrap();
-            let png = STANDARD.decode(text.as_str().unwrap()).unwrap();
-            fs::write(Path::new(&folder).join(format!("{name}.png")), png).unwrap();
+            self.save_screen(&Path::new(&folder).join(format!("{name}.png")));
         }
+    }
+
+    /// Saves the screen as a PNG file.
+    pub fn save_screen(&self, path: &Path) {
+        let text = self.send("/screenshot", None).unwrap();
+        fs::write(path, STANDARD.decode(text.as_str().unwrap()).unwrap()).unwrap();
     }
 
     /// The errors of scripts and of the security policy since the last call. Failed requests are left out.

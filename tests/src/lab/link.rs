@@ -23,6 +23,8 @@ pub enum Shape {
     Mbit(u32),
     /// Like `Mbit`, with a queue that holds this much time at that rate.
     Queued(u32, Duration),
+    /// Like `Mbit` for hosts whose clocks run so many times more slowly. Bursts and queues keep their bytes.
+    Slowed(u32, u32),
 }
 
 /// The shaper's burst size, as time at the link's rate.
@@ -49,7 +51,7 @@ impl Shape {
     fn limits(self) -> Option<(u32, u64)> {
         match self {
             Self::Unshaped => None,
-            Self::Mbit(mbit) => Some((mbit, QUEUE_MS)),
+            Self::Mbit(mbit) | Self::Slowed(mbit, _) => Some((mbit, QUEUE_MS)),
             Self::Queued(mbit, queue) => Some((mbit, queue.as_millis().try_into().unwrap())),
         }
     }
@@ -75,7 +77,13 @@ impl Shape {
         let segment = segment_bytes(mbit);
         let burst = bytes_in(BURST_MS, mbit).max(segment);
         let queue = (bytes_in(queue_ms, mbit) + burst).to_string();
-        let (rate, burst) = (format!("{mbit}mbit"), burst.to_string());
+        let factor = if let Self::Slowed(_, factor) = self {
+            factor
+        } else {
+            1
+        };
+        let bits = u64::from(mbit) * 1_000_000 / u64::from(factor);
+        let (rate, burst) = (format!("{bits}bit"), burst.to_string());
         let segment = segment.to_string();
         #[rustfmt::skip]
         netns.tc(&[

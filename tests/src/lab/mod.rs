@@ -85,6 +85,12 @@ impl Lab {
         link::reshape(&host.netns, &self.switches[host.zone], &host.port, shape);
     }
 
+    /// Gives the source's link another rate.
+    pub fn reshape_source(&self, shape: Shape) {
+        let host = &self.source;
+        link::reshape(&host.netns, &self.switches[host.zone], &host.port, shape);
+    }
+
     /// Sets the MTU of the link of `host`. Other links and trunks keep 1500.
     pub fn carry(&self, host: &Host, mtu: u16) {
         link::carry(&host.netns, &self.switches[host.zone], &host.port, mtu);

@@ -69,7 +69,9 @@ pub(crate) fn measure(plan: &Plan) -> Report {
     node.process().wait();
     node.start_and_wait();
     thread::sleep(SETTLE);
+    let start = node.usage().cpu;
     row("after a restart", &node);
+    report.fact("CPU s of the restart", start.as_secs_f64());
     report
 }
 

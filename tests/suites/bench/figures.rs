@@ -60,6 +60,9 @@ impl Report {
         for (name, value) in &self.facts {
             writeln!(text, "  {name}: {value}").unwrap();
         }
+        if self.rows.is_empty() {
+            return text;
+        }
         writeln!(text, "\n| | {} |", self.columns.join(" | ")).unwrap();
         writeln!(text, "|---|{}", "---:|".repeat(self.columns.len())).unwrap();
         for (name, values) in &self.rows {

@@ -83,6 +83,8 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         plan.runs
     );
     let mut report = Report::new(title, &COLUMNS.map(|(name, _)| name));
+    let ratios = runs.iter().map(|[curl, own]| own.seconds / curl.seconds);
+    report.fact("dfnode, worst time x curl", ratios.reduce(f64::max));
     for (place, name) in ["curl", "dfnode"].into_iter().enumerate() {
         let cells = COLUMNS.map(|(_, pick)| {
             let values = runs.iter().map(|run| pick(&run[place], &run[0]));

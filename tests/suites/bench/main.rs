@@ -19,6 +19,7 @@ mod delta;
 mod figures;
 mod files;
 mod flash_crowd;
+mod fleet;
 mod folder;
 mod idle;
 mod many;
@@ -28,6 +29,7 @@ mod network;
 mod no_room;
 mod paced;
 mod pair;
+mod picture;
 mod proxy;
 mod pull;
 mod share;
@@ -40,7 +42,7 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser};
-use dfnode_tests::{binary, engines, lab, registries};
+use dfnode_tests::{binary, browser, engines, lab, registries};
 
 /// Measures dfnode on a lab of network namespaces. Needs root, iproute2, nginx and curl.
 #[derive(Parser)]
@@ -61,6 +63,8 @@ struct Arguments {
 enum Benchmark {
     /// All hosts ask for one file at once: dfnode, curl and libtorrent against the bound.
     FlashCrowd(flash_crowd::Plan),
+    /// Up to 200 daemons on slowed clocks get an image or a file, compared with curl. Needs rustc.
+    Fleet(fleet::Plan),
     /// All hosts ask for an image's layers, or many small files, through their proxies and directly.
     Files(files::Plan),
     /// A file of one block that a neighbour holds, compared with curl from nginx.
@@ -99,6 +103,8 @@ enum Benchmark {
     View(view::Plan),
     /// All hosts download two versions of a model, of which the second travels as deltas.
     Delta(delta::Plan),
+    /// Takes the manual's picture of the console. Needs chromium and chromedriver.
+    Picture(picture::Plan),
 }
 
 fn main() {
@@ -120,6 +126,8 @@ fn main() {
         }
         Benchmark::NoRoom(_) => registries::PROGRAMS.to_vec(),
         Benchmark::FlashCrowd(plan) => plan.programs(),
+        Benchmark::Fleet(_) => vec!["nginx", "curl", "rustc"],
+        Benchmark::Picture(_) => browser::PROGRAMS.to_vec(),
         Benchmark::Store(_) | Benchmark::Column(_) => vec!["python3"],
         Benchmark::Paced(_) => vec!["python3", "curl", "aria2c"],
         Benchmark::Model(_) => vec!["python3", "nginx"],
@@ -143,6 +151,7 @@ fn main() {
     };
     let report = match arguments.what {
         Benchmark::FlashCrowd(plan) => flash_crowd::measure(&plan),
+        Benchmark::Fleet(plan) => fleet::measure(&plan),
         Benchmark::Files(plan) => files::measure(&plan),
         Benchmark::Small(plan) => small::measure(&plan),
         Benchmark::Folder(plan) => folder::measure(&plan),
@@ -162,6 +171,7 @@ fn main() {
         Benchmark::Model(plan) => model::measure(&plan),
         Benchmark::View(plan) => view::measure(&plan),
         Benchmark::Delta(plan) => delta::measure(&plan),
+        Benchmark::Picture(plan) => picture::take(&plan),
     };
     if arguments.json {
         println!("{}", report.to_json());

@@ -1,15 +1,15 @@
 //! The lower bound on the distribution time of any protocol.
 
 /// The file size and link rates for a group of equal hosts. Rates are in payload bytes per second.
-pub(super) struct Capacities {
+pub(crate) struct Capacities {
     /// F, in bytes.
-    pub(super) file: f64,
+    pub(crate) file: f64,
     /// us: the source's upload rate.
-    pub(super) source: f64,
+    pub(crate) source: f64,
     /// u and d: each host's upload and download rate.
-    pub(super) host: f64,
+    pub(crate) host: f64,
     /// t: the rate between the zones; infinite if all hosts of the group are in the source's zone.
-    pub(super) trunk: f64,
+    pub(crate) trunk: f64,
 }
 
 impl Capacities {
@@ -23,7 +23,7 @@ impl Capacities {
     }
 
     /// max{F/us, F/d, F/t, N·F/(us + N·u)}, in seconds, for `hosts` hosts that start at the same moment.
-    pub(super) fn crowd_secs(&self, hosts: f64) -> f64 {
+    pub(crate) fn crowd_secs(&self, hosts: f64) -> f64 {
         let together = hosts * self.file / (self.source + hosts * self.host);
         self.own_secs().max(together)
     }

@@ -29,7 +29,7 @@ use dfnode_tests::files::{half_noise, noise, sha256, sha256_of};
 use dfnode_tests::lab::{Counters, Finished, Host, Job, Lab, Usage, run_all};
 use dfnode_tests::servers::origin::Origin;
 
-use self::bound::Capacities;
+pub(crate) use self::bound::Capacities;
 pub(crate) use self::plan::Plan;
 use crate::figures::{Report, float, length, median};
 use crate::memory::{Memory, prepare_transfer};
@@ -194,7 +194,9 @@ pub(crate) fn measure(plan: &Plan) -> Report {
         if let Some((_, curl)) = curl.filter(|_| *name != "curl") {
             let runs = list.iter().zip(curl);
             let ratios = runs.map(|((own, _), (curl, _))| own.seconds / curl.seconds);
+            let worst = ratios.clone().reduce(f64::max);
             report.fact(&format!("{name} / curl"), median(ratios.collect()));
+            report.fact(&format!("{name} / curl, worst"), worst);
         }
         let cells = columns.iter().map(|(_, pick)| {
             let values: Option<Vec<f64>> = list
