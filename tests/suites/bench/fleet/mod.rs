@@ -21,7 +21,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use dfnode_node::limits::ByteSize;
-use dfnode_tests::cluster::{Cluster, Options};
+use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::lab::{Host, Job, Lab, Shape, run_all};
 use dfnode_tests::servers::origin::Origin;
 
@@ -41,13 +41,14 @@ const JOIN_TIMEOUT: Duration = Duration::from_mins(5);
 const SETTLE: Duration = Duration::from_secs(10);
 /// The real time that a download may take.
 const TIMEOUT: Duration = Duration::from_mins(30);
-const COLUMNS: [&str; 7] = [
+const COLUMNS: [&str; 8] = [
     "slowed by",
     "last host, s",
     "x bound",
     "copies",
     "received x size",
     "links opened",
+    "daemon CPU s",
     "machine busy %",
 ];
 
@@ -89,6 +90,8 @@ struct Figures {
     received: f64,
     /// The links to peers that were opened on the median host.
     links: Option<f64>,
+    /// The real processor seconds of the median daemon.
+    cpu: Option<f64>,
     /// The share of the time in which the machine's processors worked. Near 1, they limit the result.
     busy: f64,
 }
@@ -118,6 +121,7 @@ pub(crate) fn measure(plan: &Plan) -> Report {
                 Some(figures.copies),
                 Some(figures.received),
                 figures.links,
+                figures.cpu,
                 Some(100.0 * figures.busy),
             ];
             report.row(&format!("{hosts} hosts, {name}"), cells);
@@ -157,9 +161,14 @@ fn run(plan: &Plan, content: &Content, hosts: u16) -> [Figures; 2] {
     let before: Vec<_> = lab.hosts().iter().map(links_opened).collect();
     clock.slow_down();
     slow_links(plan, &lab, factor);
-    let nodes = cluster.nodes().iter();
-    let jobs = nodes.map(|node| content.shared(&origin, node));
+    let nodes = cluster.nodes();
+    let cpu = |node: &Node<'_>| node.usage().cpu.as_secs_f64();
+    let cpu_before: Vec<_> = nodes.iter().map(cpu).collect();
+    let jobs = nodes.iter().map(|node| content.shared(&origin, node));
     let mut shared = download(&lab, &origin, content, jobs.collect(), factor);
+    let used = nodes.iter().zip(cpu_before);
+    let used = used.map(|(node, before)| cpu(node) - before);
+    shared.cpu = Some(median(used.collect()));
     let opened = lab.hosts().iter().zip(before);
     let opened = opened.map(|(host, before)| links_opened(host) - before);
     shared.links = Some(median(opened.collect()));
@@ -245,6 +254,7 @@ fn download(lab: &Lab, origin: &Origin, content: &Content, jobs: Vec<Job>, facto
         copies: float(sent) / float(content.bytes()),
         received: received / float(content.bytes()),
         links: None,
+        cpu: None,
         busy: float(busy - busy_before) / float(ticks - all_before),
     }
 }
