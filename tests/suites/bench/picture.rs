@@ -9,7 +9,7 @@ use dfnode_tests::wait::wait_until;
 
 use crate::figures::Report;
 
-const SCREEN: (u32, u32) = (1280, 800);
+const SCREEN: (u32, u32) = (1280, 816);
 /// Some of the demo's files, in their order. The picture shows the last, when the chart of traffic has filled a little.
 const FILES: [&str; 5] = [
     "train-1",
