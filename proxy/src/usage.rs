@@ -104,6 +104,8 @@ pub(crate) struct Origins {
     from_peers: AtomicU64,
     from_source: AtomicU64,
     from_parent: AtomicU64,
+    /// All that the node has read from the source, even past the cluster.
+    read: AtomicU64,
     /// What the upstream sent during failover.
     direct: AtomicU64,
     /// Whether the bytes go past the cluster for now, because the cache has no room.
@@ -115,7 +117,19 @@ impl Origins {
         self.from_parent
             .fetch_max(from_parent.min(progress.from_source), Relaxed);
         self.from_peers.fetch_max(progress.from_peers, Relaxed);
-        self.from_source.fetch_max(progress.from_source, Relaxed);
+        let before = self.read.fetch_max(progress.from_source, Relaxed);
+        self.from_source
+            .fetch_add(progress.from_source.saturating_sub(before), Relaxed);
+    }
+
+    /// Says whether the node's next bytes go past the cluster. Call it before [`Self::note`].
+    pub(crate) fn note_room(&self, progress: &GetProgress, lacks_space: bool) {
+        if lacks_space && self.read.fetch_max(progress.from_source, Relaxed) < progress.from_source
+        {
+            self.set_lacks_space(true);
+        } else if !lacks_space || self.from_peers.load(Relaxed) < progress.from_peers {
+            self.set_lacks_space(false);
+        }
     }
 
     pub(crate) fn note_direct(&self, bytes: u64) {

@@ -17,13 +17,15 @@ impl Driver {
     /// Performs all outputs. One may cause others.
     ///
     /// The order matters: a dismissed caller must learn that before its task fails, and the reads of a failed task
-    /// must stop before the tracker starts new ones.
+    /// must stop before the tracker starts new ones. A new window must take its read before the tracker stops that.
     pub(super) fn drain(&mut self, now: Now) {
         loop {
             self.drain_access(now);
             let tracker = &mut self.machines.tracker;
             if let Some(task) = self.tasks.poll_stopped() {
                 self.reads.stop_all(task);
+            } else if let Some((task, early)) = self.tasks.poll_refused() {
+                self.reads.feed_window(&self.tasks, task, early);
             } else if let Some(event) = self.mesh.poll_event(now, tracker) {
                 if event.kind == EventKind::FileRemove {
                     let task = TaskId::from_bytes(*event.subject.as_bytes());
@@ -63,7 +65,10 @@ impl Driver {
                     .sort_by_authority(now, &mut self.machines, &self.tasks, task);
                 self.reads
                     .review_callers(now, &mut self.machines, &self.tasks, task);
+            } else if let Some((task, lease)) = self.reads.poll_deferred(&self.tasks) {
+                self.perform(now, Output::ReadSource { task, lease });
             } else {
+                self.reads.stop_needless_feeds(&self.tasks);
                 return self.reads.pace(now, &self.machines.tracker);
             }
         }
@@ -128,8 +133,10 @@ impl Driver {
             Output::Connect { peer } => self.mesh.connect(now, tracker, &peer),
             Output::ReadSource { task, lease } => {
                 self.reads.has_peers = self.mesh.gossip().members().next().is_some();
-                self.reads
-                    .start(now, &mut self.machines, &self.tasks, task, lease);
+                if let Some(lease) = self.reads.unless_deferred(&self.tasks, task, lease) {
+                    self.reads
+                        .start(now, &mut self.machines, &self.tasks, task, lease);
+                }
             }
             Output::StopSource { task, lease } => self.reads.stop(task, lease),
             Output::SendBlock {

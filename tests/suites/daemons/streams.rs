@@ -238,3 +238,59 @@ fn a_large_output_evicts_nothing() {
     node.ok(&["get", &other, "-o", "/dev/null"]);
     assert!(node.has(&other) && !node.has(&small));
 }
+
+/// Has one host without room fetch each of the `files` alone, and then three together. A file is given by its length, and by
+/// whether its source serves ranges. Returns what has cost too much.
+fn excess_without_room(files: &[(usize, bool)], fetch: fn(&Node, &str) -> Vec<u8>) -> Vec<String> {
+    let cluster = Cluster::start(&["keep-free = '900G'\nproxy-rule = ['/file']"; 3]);
+    let (source, mut excess) = (&cluster.source, Vec::new());
+    for node in &cluster.nodes {
+        node.limit_disk(Some(100 << 20));
+    }
+    for &(length, ranges) in files {
+        for hosts in [&cluster.nodes[..1], &cluster.nodes[..]] {
+            let content = noise(1, length);
+            let name = format!("file-{length}-{ranges}-{}", hosts.len());
+            let file = Resource {
+                ranges,
+                ..Resource::file(&content)
+            };
+            let url = source.put(&name, &file);
+            let counts = |node| (source.bytes_to(node), source.requests_of(node));
+            let before: Vec<_> = hosts.iter().map(counts).collect();
+            thread::scope(|scope| {
+                for node in hosts {
+                    scope.spawn(|| assert!(fetch(node, &url) == content, "{name}"));
+                }
+            });
+            for (after, before) in hosts.iter().map(counts).zip(before) {
+                let (bytes, requests) = (after.0 - before.0, after.1 - before.1);
+                // The first piece has a request of its own, and so have the proxy's first 256 KiB.
+                let parts = [0, 256 << 10, 4 << 20]
+                    .iter()
+                    .filter(|at| **at < length)
+                    .count();
+                // A host may also have to ask about the version that another has found.
+                let questions = u64::from(hosts.len() > 1);
+                if bytes > length as u64 || requests > parts as u64 + questions {
+                    excess.push(format!("{name}: {bytes} bytes, {requests} requests"));
+                }
+            }
+        }
+    }
+    excess
+}
+
+#[test]
+fn get_without_room_reads_each_byte_once() {
+    let files = [3_000, 100_000, 2_000_000].map(|length| [(length, true), (length, false)]);
+    let files = [files.as_flattened(), &[(LENGTH, true)]].concat();
+    assert_eq!(excess_without_room(&files, Node::get), [""; 0]);
+}
+
+#[test]
+fn the_proxy_without_room_reads_each_byte_once() {
+    let files = [3_000, 100_000, 2_000_000, LENGTH].map(|length| (length, true));
+    let excess = excess_without_room(&files, |node, url| node.fetch(url, &[]).unwrap());
+    assert_eq!(excess, [""; 0]);
+}

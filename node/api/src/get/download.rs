@@ -68,6 +68,8 @@ struct Shared {
     output: OutputSlot,
     /// Whether the node compares the whole file with a digest.
     has_digest: AtomicBool,
+    /// Whether the source is read for this caller alone, because the cache has no room.
+    lacks_space: AtomicBool,
     /// See [`Watch::has_started`].
     has_started: AtomicBool,
     /// See [`Download::file_task`].
@@ -183,6 +185,10 @@ impl Download {
         self.shared.file_task.get().copied()
     }
 
+    pub(super) fn lacks_space(&self) -> bool {
+        self.shared.lacks_space.load(Relaxed)
+    }
+
     pub(super) fn has_digest(&self) -> bool {
         self.shared.has_digest.load(Relaxed)
     }
@@ -271,6 +277,12 @@ impl DownloadSender {
     #[doc(hidden)]
     pub fn set_has_digest(&self, has_digest: bool) {
         self.shared.has_digest.store(has_digest, Relaxed);
+    }
+
+    /// Says that the bytes from the source go past the cluster, because the cache has no room.
+    #[doc(hidden)]
+    pub fn note_lack_of_space(&self) {
+        self.shared.lacks_space.store(true, Relaxed);
     }
 
     /// Sets [`Download::saved`]. Call it before sending `Done`.

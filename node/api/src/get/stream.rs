@@ -299,6 +299,12 @@ impl ByteStream {
         self.piped.is_some()
     }
 
+    /// Whether the bytes from the source go past the cluster, because the node has no room for them.
+    #[doc(hidden)]
+    pub fn lacks_space(&self) -> bool {
+        self.is_piped() && self.download.as_ref().is_some_and(Download::lacks_space)
+    }
+
     /// The end of the wanted bytes that the node has announced.
     fn announced(&self) -> u64 {
         self.seen.contiguous.min(self.stop.unwrap_or(u64::MAX))

@@ -250,6 +250,11 @@ impl<'a> Supplier<'a> {
     }
 
     fn origin_of(&mut self, block: &Range<u64>) -> Origin {
+        if self.cursor.was_brought {
+            self.count_bypass();
+            self.history.counted_from_source += block.end - block.start;
+            return Origin::Source;
+        }
         let history = &mut self.history;
         if history.had.iter().any(|run| run.contains(&block.start)) {
             return Origin::Cache;
@@ -310,19 +315,28 @@ impl<'a> Supplier<'a> {
         Ok(())
     }
 
+    fn count_bypass(&mut self) {
+        if !std::mem::replace(&mut self.is_counted, true) {
+            info!(url = %Redacted(&self.to.request.url), task = %self.to.task.short(), "the other hosts lack the rest of a streamed file, or are slow; reading the source");
+            self.context.count_bypass(Bypass::NoSpace);
+            self.to.sender.note_lack_of_space();
+            self.context.news.incidents.add(Incident::NoRoom, "", "");
+        }
+    }
+
     fn read_source(&mut self, reason: Reason) {
         let mut range = self.rest();
         if let Reason::Trial { bytes, .. } = reason {
             range.end = range.end.min(range.start + bytes);
-        } else if !std::mem::replace(&mut self.is_counted, true) {
-            info!(url = %Redacted(&self.to.request.url), task = %self.to.task.short(), "the other hosts lack the rest of a streamed file, or are slow; reading the source");
-            self.context.count_bypass(Bypass::NoSpace);
-            self.context.news.incidents.add(Incident::NoRoom, "", "");
+        } else {
+            self.count_bypass();
         }
         let request = self
             .to
             .request
-            .for_source(Extent::Probe, self.limits.clone());
+            .for_source(Extent::Probe, self.limits.clone())
+            // The task's probe may have left its response open.
+            .with_download(*self.to.task.as_bytes());
         let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
         read.want(self.meta.clone(), range.clone());
         // The stream keeps an unfinished step while a peer's block is delivered.

@@ -1,10 +1,11 @@
 //! Serves one caller from start to end: from the cache, after a wait for free space, or directly from the source.
 //!
-//! If the cache has no room and no peer has the first block, each caller costs the source a copy. It therefore first
-//! waits for space or a peer: the download's time at 100 MB/s, at most 5 s. It then reads the source alone, checks for
-//! space every second, and returns to the cache after two successes, unless the node has no peers. At most three
-//! returns may bring less than 16 MiB. On return, the proxy asks for the remaining bytes. `get` starts over and
-//! compares, so it returns only while it has received relatively little.
+//! If the cache has no room and no peer has the first block, each caller costs the source a copy. Unless the task's own
+//! read brings that block into its window, the caller therefore first waits for space or a peer: the download's time at
+//! 100 MB/s, at most 5 s. It then reads the source alone, checks for space every second, and returns to the cache after
+//! two successes, unless the node has no peers. At most three returns may bring less than 16 MiB. On return, the proxy
+//! asks for the remaining bytes. `get` starts over and compares, so it returns only while it has received relatively
+//! little.
 //!
 //! The same holds for content of unknown length, for a range with a digest, and for a guest, who may get no byte before
 //! the whole digest has matched. Callers that need the cache file fail: jobs, volumes, and digests that `get` checks.

@@ -4,6 +4,7 @@
 
 mod content_proof;
 mod cutter;
+mod feeds;
 mod intake;
 mod questions;
 mod races;
@@ -13,6 +14,7 @@ mod unanswered;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -30,7 +32,7 @@ use self::questions::SharedCheck;
 pub(super) use self::questions::ask;
 use self::reading::Reading;
 pub(super) use self::requests::Report;
-use self::requests::{Context, CutBlock, ReadEnd, ReadKey};
+use self::requests::{Context, CutBlock, ExtentName, ReadEnd, ReadKey};
 use self::unanswered::Unanswered;
 use super::context::Machines;
 use super::tasks::{Tasks, part_of};
@@ -44,6 +46,10 @@ const MANY_READS: usize = 64;
 pub(super) struct Reads {
     context: Context,
     running: BTreeMap<ReadKey, Running>,
+    /// The reads that go on without a lease, at most one for each window.
+    feeding: BTreeMap<ReadKey, Running>,
+    /// The leases that wait for their task's reservation.
+    deferred: BTreeMap<ReadKey, Lease>,
     /// Recent authorization requests, until a validation lease takes them.
     checks: BTreeMap<CallerId, SharedCheck>,
     /// Stops the request for samples that runs for a caller when this is dropped.
@@ -60,6 +66,8 @@ struct Running {
     _stop: DropGuard,
     caller: CallerId,
     extent: Extent,
+    /// The blocks that it has yet to bring, once they are known.
+    rest: Option<Range<u32>>,
     /// The offset up to which the read may request parts ahead.
     read_ahead_limit: Arc<AtomicU64>,
     /// The bytes from a parent cluster that are in no block yet.
@@ -87,6 +95,8 @@ impl Reads {
         Self {
             context,
             running: BTreeMap::new(),
+            feeding: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             checks: BTreeMap::new(),
             sampling: BTreeMap::new(),
             intake: Arc::new(Intake::new()),
@@ -174,6 +184,10 @@ impl Reads {
         let running = Running {
             _stop: stop.clone().drop_guard(),
             caller,
+            rest: match &extent {
+                Extent::Blocks { run, .. } => Some(run.clone()),
+                Extent::Probe | Extent::Validate { .. } => None,
+            },
             extent,
             read_ahead_limit,
             from_parent,
@@ -226,11 +240,13 @@ impl Reads {
     /// Cancels a read. Its queued reports are ignored.
     pub(super) fn stop(&mut self, task: TaskId, lease: u64) {
         self.running.remove(&ReadKey { task, lease });
+        self.deferred.remove(&ReadKey { task, lease });
     }
 
     /// Stops every read of a task.
     pub(super) fn stop_all(&mut self, task: TaskId) {
         self.running.retain(|key, _| key.task != task);
+        self.deferred.retain(|key, _| key.task != task);
     }
 
     /// Asks `Access` to decide about the pending callers of a task, if the task's version is known.
@@ -260,6 +276,7 @@ impl Reads {
         tasks: &mut Tasks,
         report: Report,
     ) -> Option<Notice> {
+        let report = self.handle_feed_report(tasks, report)?;
         match self.handle_race_report(now, &mut machines.tracker, report)? {
             Report::Head { key, head, plan } => {
                 self.running.get_mut(&key)?.unanswered = None;
@@ -365,7 +382,7 @@ impl Reads {
 
     /// Passes a response head to the tracker, and replies with the blocks to read.
     fn handle_head(
-        &self,
+        &mut self,
         now: Now,
         machines: &mut Machines,
         tasks: &Tasks,
@@ -373,13 +390,15 @@ impl Reads {
         mut head: SourceHead,
         plan: oneshot::Sender<Option<ReadPlan>>,
     ) {
-        let Some(&Running { caller, .. }) = self.running.get(&key) else {
+        let Some(running) = self.running.get_mut(&key) else {
             return;
         };
+        let caller = running.caller;
         head.public &= machines.access.may_publish(caller);
         let wanted = machines
             .tracker
             .handle_source_head(now, &key.task, key.lease, &head);
+        running.rest = wanted.as_ref().map(|wanted| wanted.run.clone());
         if let Some(wanted) = &wanted {
             machines.access.authorize(now, caller, wanted.meta.version);
             self.review_callers(now, machines, tasks, key.task);
@@ -403,6 +422,9 @@ impl Reads {
         if let Extent::Blocks { run, .. } = &mut running.extent {
             // A retry on behalf of another caller resumes after this block.
             run.start = run.start.max(cut.block.0.saturating_add(1)).min(run.end);
+        }
+        if let Some(rest) = &mut running.rest {
+            rest.start = cut.block.0.saturating_add(1);
         }
         let (flow, length) = (Flow::Source(key.lease), cut.bytes.len() as u64);
         if !running.is_pack {
@@ -502,17 +524,4 @@ impl Reads {
 
 fn rate_of(bytes_per_sec: u64) -> Option<ByteRate> {
     NonZeroU64::new(bytes_per_sec).map(ByteRate::per_sec)
-}
-
-/// An extent in a log line.
-struct ExtentName<'a>(&'a Extent);
-
-impl std::fmt::Debug for ExtentName<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.0 {
-            Extent::Probe => f.write_str("probe"),
-            Extent::Blocks { run, .. } => write!(f, "blocks {}..{}", run.start, run.end),
-            Extent::Validate { .. } => f.write_str("validate"),
-        }
-    }
 }

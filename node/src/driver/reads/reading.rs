@@ -219,6 +219,10 @@ impl<'a> Reading<'a> {
 
     /// Counts the `received` bytes, and splits the wanted ones into blocks. Returns whether the extent is complete.
     async fn cut(&mut self, received: u64, mut bytes: Bytes) -> bool {
+        if let Some(Cutting { meta, .. }) = &self.cutting {
+            let window = (self.key.task, meta.version);
+            self.context.windows.wait_for_cursors(window).await;
+        }
         // One permit covers all blocks of a chunk, so that they reach the loop together and share a signature.
         let begun = self.cutting.as_ref().and_then(|it| it.cutter.begun());
         let permit = self

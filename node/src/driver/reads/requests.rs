@@ -6,7 +6,8 @@ use bytes::Bytes;
 use dfnode_api::access::{Answer, CallerId};
 use dfnode_gossip::Now;
 use dfnode_tracker::{
-    BlockDigest, BlockIndex, Freshness, ReadPlan, SourceFailure, SourceHead, TaskId, VersionId,
+    BlockDigest, BlockIndex, Extent, Freshness, ReadPlan, SourceFailure, SourceHead, TaskId,
+    VersionId,
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -77,3 +78,16 @@ pub(super) type Permit = Option<Arc<OwnedSemaphorePermit>>;
 
 /// How a read ended: the length of a stream that ended, or why it failed.
 pub(in crate::driver) type ReadEnd = Result<Option<u64>, SourceFailure>;
+
+/// An extent in a log line.
+pub(super) struct ExtentName<'a>(pub(super) &'a Extent);
+
+impl std::fmt::Debug for ExtentName<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.0 {
+            Extent::Probe => f.write_str("probe"),
+            Extent::Blocks { run, .. } => write!(f, "blocks {}..{}", run.start, run.end),
+            Extent::Validate { .. } => f.write_str("validate"),
+        }
+    }
+}

@@ -16,7 +16,7 @@ use dfnode_tracker::{
 use tracing::{debug, warn};
 
 use super::entry::{Completion, FileState};
-use super::{Context, Ready, Report, ReservedFile, Tasks, part_of, wanted};
+use super::{Context, EarlyBlocks, Ready, Report, ReservedFile, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
 use crate::traces::Flow;
 
@@ -176,6 +176,16 @@ impl Tasks {
         meta: &Meta,
         file: Result<ReservedFile, ReserveError>,
     ) {
+        let early = self.early.remove(&task);
+        let early = early.filter(|it| {
+            self.meta(task)
+                .is_some_and(|meta| meta.version == it.version)
+        });
+        if file.is_ok() || self.meta(task) != Some(meta) {
+            for block in early.iter().flat_map(|it| it.rejected.iter()) {
+                machines.tracker.handle_block_damaged(now, &task, block);
+            }
+        }
         let is_too_small = self.context.store.is_part(task)
             && !self.context.store.is_unreserved(task)
             && !self.context.store.has_outside(task)
@@ -226,7 +236,12 @@ impl Tasks {
                 self.choose_base(now, machines, task);
             }
             Err(failure) => {
+                let had_window = entry.window.is_some();
                 if self.stream_instead(now, machines, task, &failure.clone().into()) {
+                    if !had_window {
+                        let early = early.unwrap_or_else(|| EarlyBlocks::new(meta.version));
+                        self.refused.push_back((task, early));
+                    }
                     debug!(error = %failure, task = %task.short(), "cannot reserve space for a file");
                     return;
                 }
@@ -293,11 +308,25 @@ impl Tasks {
             .meta
             .as_ref()
             .is_some_and(|meta| meta.version == version);
+        let mut early = None;
+        if is_current && sender.is_none() && entry.file == FileState::Reserving {
+            let new = || EarlyBlocks::new(version);
+            early = self
+                .early
+                .entry(task)
+                .or_insert_with(new)
+                .keep(version, block, &bytes);
+        }
         if let Err(error) = self
             .context
             .store
             .put_hashed(task, version, block, bytes, Some(digest))
         {
+            if let Some(early) = early.filter(|_| matches!(error, PutError::NotReserved)) {
+                // The reservation has failed, and its report is on the way. A new lease would read the block again.
+                early.rejected.insert(block);
+                return;
+            }
             // A block may arrive after its file was evicted or replaced, or after a failure that has its own line.
             if !matches!(error, PutError::NotReserved) {
                 warn!(url = %self.url(task), %block, %error, task = %task.short(), "cannot store a block");

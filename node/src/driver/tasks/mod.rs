@@ -38,6 +38,7 @@ pub(crate) use self::earlier::previous_id;
 use self::entry::{Entry, FileState};
 pub(super) use self::files::News;
 pub(super) use self::state::{Ready, TaskState};
+pub(super) use self::streaming::EarlyBlocks;
 use self::superseded::Superseded;
 use super::context::Machines;
 
@@ -80,6 +81,10 @@ pub(super) struct Tasks {
     entries: PackedMap<Entry>,
     stopped: VecDeque<TaskId>,
     matched: VecDeque<TaskId>,
+    /// The blocks from the source of the tasks that wait for a reservation.
+    early: BTreeMap<TaskId, EarlyBlocks>,
+    /// Those of the tasks that have just got a window instead.
+    refused: VecDeque<(TaskId, EarlyBlocks)>,
     /// The superseded versions, by the task that each belonged to.
     superseded: BTreeMap<TaskId, Superseded>,
     hub_files: HubFiles,
@@ -99,6 +104,8 @@ impl Tasks {
             context,
             stopped: VecDeque::new(),
             matched: VecDeque::new(),
+            early: BTreeMap::new(),
+            refused: VecDeque::new(),
             superseded: BTreeMap::new(),
             hub_files: HubFiles::default(),
         }

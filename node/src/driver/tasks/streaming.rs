@@ -1,15 +1,120 @@
 //! Lets a task go on through a [window](crate::driver::windows) when the store cannot take its blocks.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
 use dfnode_api::get::GetError;
-use dfnode_api::wanted::takes_stream;
+use dfnode_api::wanted::{takes_stream, wanted};
 use dfnode_gossip::Now;
-use dfnode_tracker::TaskId;
+use dfnode_tracker::{BlockIndex, BlockSet, TaskId, VersionId};
 
 use super::Tasks;
 use super::entry::{Completion, FileState};
 use crate::driver::context::Machines;
+use crate::driver::windows::OpenWindow;
+
+/// A window takes at most this much from before it opened, and as much from the rest of a read. Any piece is shorter. A longer
+/// read would compete with the hosts that take over its lease.
+const MAX_ADOPTED_BYTES: u64 = 16 * 1024 * 1024;
+
+/// The blocks that the source has sent while the store decides about their room. The store has the same buffers, but drops
+/// them if it refuses.
+pub(in crate::driver) struct EarlyBlocks {
+    pub(super) version: VersionId,
+    blocks: BTreeMap<BlockIndex, Bytes>,
+    bytes: u64,
+    /// Those that came after the refusal. The tracker still counts them.
+    pub(super) rejected: BlockSet,
+}
+
+impl EarlyBlocks {
+    pub(super) fn new(version: VersionId) -> Self {
+        Self {
+            version,
+            blocks: BTreeMap::new(),
+            bytes: 0,
+            rejected: BlockSet::new(),
+        }
+    }
+
+    /// Adds a block of the task's current `version`. Returns `None` if there are too many.
+    pub(super) fn keep(
+        &mut self,
+        version: VersionId,
+        block: BlockIndex,
+        bytes: &Bytes,
+    ) -> Option<&mut Self> {
+        if self.version != version {
+            *self = Self::new(version);
+        }
+        self.bytes += bytes.len() as u64;
+        if self.bytes > MAX_ADOPTED_BYTES {
+            return None;
+        }
+        self.blocks.insert(block, bytes.clone());
+        Some(self)
+    }
+}
 
 impl Tasks {
+    /// The next task that has got a window instead of its reservation.
+    pub(in crate::driver) fn poll_refused(&mut self) -> Option<(TaskId, EarlyBlocks)> {
+        self.refused.pop_front()
+    }
+
+    /// Whether the store has yet to say if the task has any room.
+    pub(in crate::driver) fn awaits_room(&self, task: TaskId) -> bool {
+        self.entries.get(&task).is_some_and(|entry| {
+            entry.file == FileState::Reserving && entry.state.borrow().ready.is_none()
+        })
+    }
+
+    pub(in crate::driver) fn window(&self, task: TaskId) -> Option<&OpenWindow> {
+        self.entries.get(&task)?.window.as_deref()
+    }
+
+    /// Gives the task's window the `early` blocks. Returns the one of the `reads` that is to go on, because its remaining blocks
+    /// begin with one that a caller needs next.
+    pub(in crate::driver) fn adopt_read<K>(
+        &self,
+        task: TaskId,
+        early: EarlyBlocks,
+        mut reads: impl Iterator<Item = (K, Range<u32>)>,
+    ) -> Option<K> {
+        let entry = self.entries.get(&task)?;
+        let (window, meta) = (entry.window.as_ref()?, entry.meta.as_ref()?);
+        let layout = meta.layout;
+        let mut here = self
+            .context
+            .store
+            .held(task)
+            .map(|it| it.written)
+            .unwrap_or_default();
+        here.unite(&early.blocks.keys().copied().collect());
+        let streams = entry.requests.values().filter(|it| takes_stream(it));
+        let needed: Vec<u32> = streams
+            .filter_map(|it| layout.block_at(wanted(it.read_range(), layout.length()).start))
+            .map(|first| here.first_absent(first.0).0)
+            .collect();
+        let read = reads.find(|(_, rest)| {
+            let bytes =
+                u64::from(rest.end.saturating_sub(rest.start)) * u64::from(layout.block_bytes());
+            needed.iter().any(|block| rest.contains(block)) && bytes <= MAX_ADOPTED_BYTES
+        });
+        if read.is_none() && early.blocks.is_empty() {
+            return None;
+        }
+        let end = needed.iter().copied().min()?;
+        let (key, rest) = read.map_or((None, end..end), |(key, rest)| (Some(key), rest));
+        // A caller that has begun would have to start over if the source cannot continue.
+        if !meta.is_resumable() && Some(rest.end) != layout.blocks() {
+            return None;
+        }
+        window.adopt(early.blocks, rest);
+        key
+    }
+
     /// Gives the task a window, and fails only the callers that need the cache file. Returns `false` if no caller can do
     /// without that.
     pub(super) fn stream_instead(

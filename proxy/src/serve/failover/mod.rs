@@ -274,9 +274,9 @@ impl FailoverBody {
             Ok(Some(bytes)) => {
                 self.source.shared.stats.blob_bytes.add(bytes.len() as u64);
                 if let Some(node) = &self.node {
-                    self.source
-                        .origins
-                        .note(node.progress(), node.parent_bytes());
+                    let origins = &self.source.origins;
+                    origins.note_room(node.progress(), node.lacks_space());
+                    origins.note(node.progress(), node.parent_bytes());
                     if let Some(whole) = &mut self.whole
                         && node.is_piped()
                     {
@@ -286,7 +286,6 @@ impl FailoverBody {
                         self.source.shared.advancing.insert(task, ());
                     }
                 }
-                self.source.origins.set_lacks_space(false);
                 self.stall = None;
                 self.node_bytes += bytes.len() as u64;
                 Ok(Some(bytes))

@@ -226,7 +226,7 @@ fn a_node_on_a_full_disk_serves_downloads() {
     expect_copies(origin.copies("kept"), contents[0].len(), 1.01);
     origin.publish("new", &contents[1]);
     ask(&node, "new", &contents[1]);
-    assert!(node.log().contains("bypassing the cache"), "{}", node.log());
+    assert!(node.log().contains("streaming it"), "{}", node.log());
     drop(ballast);
 }
 

@@ -77,7 +77,7 @@ fn an_idle_cache_yields_to_other_programs() {
     fs::write(data.join("theirs"), vec![1; 34 * MIB]).unwrap();
     wait_until("the last eviction", || cached(&node).is_empty());
     download(&node, &origin, "uncached", MIB);
-    assert!(node.log().contains("bypassing the cache"), "{}", node.log());
+    assert!(node.log().contains("streaming it"), "{}", node.log());
     assert!(doctor().stdout.contains("needs more than 32.00 MiB"));
 }
 

@@ -6,6 +6,8 @@
 //! its blocks by a hash, and pass them to each other; they stop waiting for one that lags. A host with a window returns
 //! its leases, and tells the coordinator only of stored blocks (`tracker/src/session/window.rs`).
 
+mod brought;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,6 +22,8 @@ use dfnode_tracker::{
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
+
+use self::brought::Brought;
 
 /// The memory of all windows. Half is for blocks ahead of the readers, and half keeps passed ones for neighbours.
 const MAX_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
@@ -38,11 +42,14 @@ type Key = (TaskId, VersionId);
 pub(crate) struct Windows {
     state: Mutex<State>,
     moved: Notify,
+    /// Wakes the reads that wait for the cursors.
+    followed: Notify,
 }
 
 #[derive(Default)]
 struct State {
     open: BTreeMap<Key, BTreeMap<BlockIndex, Bytes>>,
+    brought: BTreeMap<Key, Brought>,
     places: BTreeMap<u64, Place>,
     last_number: u64,
     spoilt: VecDeque<Key>,
@@ -89,6 +96,8 @@ pub(super) struct Cursor {
     written: Option<watch::Receiver<Progress>>,
     /// Whether the store has gained a block since [`Self::take_gain`].
     has_stored: bool,
+    /// Whether the last block came from a read that [feeds the window](brought).
+    pub(super) was_brought: bool,
     poll_period: Duration,
 }
 
@@ -136,6 +145,7 @@ impl Windows {
             changed,
             written: None,
             has_stored: false,
+            was_brought: false,
             poll_period: POLL_PERIOD,
         }
     }
@@ -155,6 +165,11 @@ impl Windows {
 
     fn get(&self, key: Key, block: BlockIndex) -> Option<Bytes> {
         self.state.lock().open.get(&key)?.get(&block).cloned()
+    }
+
+    fn get_brought(&self, key: Key, block: BlockIndex) -> Option<Bytes> {
+        let state = self.state.lock();
+        state.brought.get(&key)?.blocks.get(&block).cloned()
     }
 
     /// Notes that the peers' blocks of a version have not matched its digest. Finding the wrong one takes the whole file.
@@ -201,8 +216,23 @@ impl Windows {
         for (task, wanted, dropped) in state.divide() {
             tracker.move_window(now, &task, wanted, &dropped);
         }
-        for place in state.places.values_mut() {
-            let found = tracker.availability(now, &place.key.0, BlockIndex(place.rest.start));
+        self.followed.notify_waiters();
+        let State {
+            brought, places, ..
+        } = &mut *state;
+        for place in places.values_mut() {
+            let (task, next) = (place.key.0, place.rest.start);
+            let of = |block| tracker.availability(now, &task, BlockIndex(block));
+            let mut found = of(next);
+            // If no host has taken the lease that the read returned, none reads the blocks after it.
+            if found == Availability::Unknown
+                && brought
+                    .get(&place.key)
+                    .is_some_and(|it| it.rest.end == next)
+                && next.checked_sub(1).map(of) == Some(Availability::Absent)
+            {
+                found = Availability::Absent;
+            }
             if std::mem::replace(&mut place.availability, found) != found {
                 place.changed.notify_one();
             }
@@ -219,6 +249,7 @@ impl State {
         let share = MAX_WINDOW_BYTES / readers.count().max(1) as u64;
         let mut left = MAX_WINDOW_BYTES;
         let mut plans: BTreeMap<Key, (BlockSet, BlockSet)> = BTreeMap::new();
+        let mut nearby: BTreeMap<Key, (u32, BlockSet)> = BTreeMap::new();
         let mut line: Vec<&mut Place> = self.places.values_mut().collect();
         line.sort_by_key(|place| place.turn.unwrap_or(u64::MAX));
         for place in line {
@@ -233,11 +264,19 @@ impl State {
             wanted.insert_run(next..place.rest.end.min(next + count.div_ceil(2)));
             // A window that has just shrunk gives up passed blocks first.
             let near = BlockIndex(next.saturating_sub(count / 2))..BlockIndex(next + count);
+            let (front, all_near) = nearby.entry(place.key).or_default();
+            *front = next.max(*front);
+            all_near.insert_run(near.start.0..near.end.0);
             for (block, _) in blocks.range(near).rev().take(count as usize) {
                 kept.insert(*block);
             }
             let step = u32::try_from(STEP_BYTES / place.block_bytes).unwrap_or(0);
             place.moves_at = next + step.min(count / 8).max(1);
+        }
+        for (key, (front, near)) in nearby {
+            if let Some(brought) = self.brought.get_mut(&key) {
+                brought.follow(front, &near);
+            }
         }
         let moves = self.open.iter_mut().map(|(key, blocks)| {
             let (wanted, kept) = plans.remove(key).unwrap_or_default();
@@ -267,7 +306,9 @@ impl OpenWindow {
 
 impl Drop for OpenWindow {
     fn drop(&mut self) {
-        self.windows.state.lock().open.remove(&self.key);
+        let mut state = self.windows.state.lock();
+        state.open.remove(&self.key);
+        state.brought.remove(&self.key);
     }
 }
 
@@ -276,7 +317,12 @@ impl Cursor {
     pub(super) async fn read(&mut self, block: BlockIndex) -> Result<Bytes, ReadError> {
         self.move_to(block, false);
         self.written = self.store.progress(self.key.0);
-        let read = self.windows.read(&self.store, self.key, block).await;
+        let brought = self.windows.get_brought(self.key, block);
+        self.was_brought = brought.is_some();
+        let read = match brought {
+            Some(bytes) => Ok(bytes),
+            None => self.windows.read(&self.store, self.key, block).await,
+        };
         if read.is_ok() {
             self.poll_period = POLL_PERIOD;
             self.move_to(block, true);
@@ -300,11 +346,17 @@ impl Cursor {
         }
     }
 
-    /// Whether peers will supply the next block.
+    /// Whether the next block will come without a read of the caller's own.
     pub(super) fn availability(&self) -> Availability {
         let state = self.windows.state.lock();
-        let place = state.places.get(&self.number);
-        place.map_or(Availability::Unknown, |place| place.availability)
+        let Some(place) = state.places.get(&self.number) else {
+            return Availability::Unknown;
+        };
+        let brought = state.brought.get(&self.key);
+        if brought.is_some_and(|it| it.has_or_expects(BlockIndex(place.rest.start))) {
+            return Availability::Certain;
+        }
+        place.availability
     }
 
     /// Whether one of its blocks has arrived since the last call.
