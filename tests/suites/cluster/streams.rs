@@ -129,10 +129,14 @@ async fn a_guest_reads_its_own_source() {
     };
     get(&cluster.node(0), by_digest(&first)).await.unwrap();
     let node = cluster.node(1);
-    assert!(rest_of(open(&node, by_digest(&own)).await).await == file);
-    assert!(own.body_bytes() >= file.len() as u64);
+    let (mut stream, mut all) = (open(&node, by_digest(&own)).await, Vec::new());
+    while let Some(bytes) = stream.next().await.unwrap() {
+        assert_eq!(stream.progress().from_peers, 0);
+        all.extend_from_slice(&bytes);
+    }
+    assert!(all == file);
+    assert_eq!(own.body_bytes() / file.len() as u64, 1);
     assert_eq!(counter(&node, BYPASSES), 1);
-    assert_eq!(counter(&node, "streamed_downloads_total"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
