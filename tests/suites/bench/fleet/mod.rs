@@ -154,7 +154,7 @@ fn run(plan: &Plan, content: &Content, hosts: u16) -> [Figures; 2] {
     // Each host writes a cache and an output.
     let _memory = Memory::warm(2 * u64::from(hosts) * content.bytes());
     let curls = lab.hosts().iter().map(|host| content.plain(&origin, host));
-    let plain = download(&lab, &origin, content, curls.collect(), 1);
+    let direct = download(&lab, &origin, content, curls.collect(), 1);
 
     let clock = Clock::new(lab.dir(), factor);
     let cluster = form_cluster(&lab, &clock);
@@ -172,7 +172,7 @@ fn run(plan: &Plan, content: &Content, hosts: u16) -> [Figures; 2] {
     let opened = lab.hosts().iter().zip(before);
     let opened = opened.map(|(host, before)| links_opened(host) - before);
     shared.links = Some(median(opened.collect()));
-    [plain, shared]
+    [direct, shared]
 }
 
 /// Turns IPv6 off, and gives every host permanent ARP entries for all others.

@@ -213,8 +213,8 @@ impl History<'_> {
     fn readers(&mut self) -> Readers {
         match (self.rights_vary, self.has_same_readers) {
             (false, _) => self.usual,
-            (true, true) => *self.rng.pick(&[self.usual, PUBLIC]),
-            (true, false) => *self.rng.pick(&[&PRIVATE[..], &[PUBLIC]].concat()),
+            (true, true) => self.rng.pick(&[self.usual, PUBLIC]),
+            (true, false) => self.rng.pick(&[&PRIVATE[..], &[PUBLIC]].concat()),
         }
     }
 
