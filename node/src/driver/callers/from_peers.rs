@@ -317,7 +317,6 @@ impl<'a> Supplier<'a> {
 
     fn count_bypass(&mut self) {
         if !std::mem::replace(&mut self.is_counted, true) {
-            info!(url = %Redacted(&self.to.request.url), task = %self.to.task.short(), "the other hosts lack the rest of a streamed file, or are slow; reading the source");
             self.context.count_bypass(Bypass::NoSpace);
             self.to.sender.note_lack_of_space();
             self.context.news.incidents.add(Incident::NoRoom, "", "");
@@ -329,6 +328,9 @@ impl<'a> Supplier<'a> {
         if let Reason::Trial { bytes, .. } = reason {
             range.end = range.end.min(range.start + bytes);
         } else {
+            if !self.is_counted {
+                info!(url = %Redacted(&self.to.request.url), task = %self.to.task.short(), "the other hosts lack the rest of a streamed file, or are slow; reading the source");
+            }
             self.count_bypass();
         }
         let request = self

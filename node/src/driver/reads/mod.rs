@@ -276,6 +276,11 @@ impl Reads {
         tasks: &mut Tasks,
         report: Report,
     ) -> Option<Notice> {
+        if let Report::Bytes { key, .. } = &report
+            && self.feeding.contains_key(key)
+        {
+            return Some(Notice::Sending(key.task));
+        }
         let report = self.handle_feed_report(tasks, report)?;
         match self.handle_race_report(now, &mut machines.tracker, report)? {
             Report::Head { key, head, plan } => {

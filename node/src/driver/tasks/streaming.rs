@@ -111,8 +111,7 @@ impl Tasks {
         if !meta.is_resumable() && Some(rest.end) != layout.blocks() {
             return None;
         }
-        window.adopt(early.blocks, rest);
-        key
+        window.adopt(layout, early.blocks, rest).then_some(key)?
     }
 
     /// Gives the task a window, and fails only the callers that need the cache file. Returns `false` if no caller can do

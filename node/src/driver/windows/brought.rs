@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use dfnode_tracker::{BlockIndex, BlockSet};
+use dfnode_tracker::{BlockIndex, BlockSet, Layout};
 
 use super::{Key, OpenWindow, STEP_BYTES, Windows};
 
 /// The read pauses when it is this far ahead of all cursors.
 const MAX_AHEAD_BYTES: u64 = 2 * STEP_BYTES;
+/// The memory for all such reads of a node. A further one is dropped, and its callers request the bytes again.
+const MAX_BROUGHT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// What one read has brought, and will bring.
 pub(super) struct Brought {
@@ -21,6 +23,8 @@ pub(super) struct Brought {
     pub(super) rest: Range<u32>,
     /// The next block of the foremost cursor.
     front: u32,
+    /// Its share of `MAX_BROUGHT_BYTES`.
+    charge: u64,
 }
 
 impl Brought {
@@ -61,15 +65,35 @@ impl Windows {
 }
 
 impl OpenWindow {
-    /// Takes the `blocks` that have come from the source, and lets the cursors wait for the `rest`.
-    pub(in crate::driver) fn adopt(&self, blocks: BTreeMap<BlockIndex, Bytes>, rest: Range<u32>) {
+    /// Takes the `blocks` that have come from the source, and lets the cursors wait for the `rest`. Returns whether there is
+    /// memory for that.
+    pub(in crate::driver) fn adopt(
+        &self,
+        layout: Layout,
+        blocks: BTreeMap<BlockIndex, Bytes>,
+        rest: Range<u32>,
+    ) -> bool {
+        let (here, coming) = (blocks.values(), layout.range_of_run(&rest));
+        let coming = coming
+            .end
+            .saturating_sub(coming.start)
+            .min(2 * MAX_AHEAD_BYTES);
+        let charge = here.map(|bytes| bytes.len() as u64).sum::<u64>() + coming;
+        let mut state = self.windows.state.lock();
+        let taken: u64 = state.brought.values().map(|it| it.charge).sum();
+        if taken + charge > MAX_BROUGHT_BYTES {
+            return false;
+        }
         let brought = Brought {
             blocks,
             rest,
             front: 0,
+            charge,
         };
-        self.windows.state.lock().brought.insert(self.key, brought);
+        state.brought.insert(self.key, brought);
+        drop(state);
         self.wake_cursors();
+        true
     }
 
     /// Adds the read's next block.

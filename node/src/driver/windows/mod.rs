@@ -194,8 +194,10 @@ impl Windows {
             let readers = found.get_or_insert_default();
             readers.passed_bytes += u64::from(place.rest.start) * place.block_bytes;
             if place.turn.is_some() {
+                let brought = state.brought.get(&place.key);
+                let is_fed = brought.is_some_and(|it| it.rest.contains(&place.rest.start));
                 let is_absent = place.availability == Availability::Absent;
-                readers.wait_reason = Some(if is_absent {
+                readers.wait_reason = Some(if is_fed || is_absent {
                     WaitReason::Source
                 } else {
                     WaitReason::Peers

@@ -211,11 +211,12 @@ impl History<'_> {
     }
 
     fn readers(&mut self) -> Readers {
-        match (self.rights_vary, self.has_same_readers) {
-            (false, _) => self.usual,
-            (true, true) => self.rng.pick(&[self.usual, PUBLIC]),
-            (true, false) => self.rng.pick(&[&PRIVATE[..], &[PUBLIC]].concat()),
-        }
+        let choices = match (self.rights_vary, self.has_same_readers) {
+            (false, _) => return self.usual,
+            (true, true) => vec![self.usual, PUBLIC],
+            (true, false) => [&PRIVATE[..], &[PUBLIC]].concat(),
+        };
+        choices[self.rng.index(choices.len())]
     }
 
     fn change_private_readers(&mut self) {

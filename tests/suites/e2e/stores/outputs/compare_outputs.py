@@ -188,7 +188,7 @@ class Side:
         with weak_disks.names_made_in(self.output) as self.made:
             if self.race(self.it.writers):
                 self.race(1)
-        # A kill hits a reader or a waiter by chance, and a node drops its first response to a file that gets no room.
+        # A kill hits a reader or a waiter by chance, and a node drops a response whose file runs out of room.
         self.sent = COMPLETE.value if self.it.killed or self.it.cache == "1M" else SENT.value
         self.is_right, self.said = self.right_files(), self.log.read_text()
 
