@@ -37,6 +37,9 @@ pub(crate) use self::unpack::{remove_alone, single_out, single_out_task};
 /// The folder of the packs' tables, in the data folder.
 pub(crate) const FOLDER: &str = "packs";
 
+/// How many downloads of a node keep their pack's files between reads. That is enough for two `get`s. A further
+/// one asks the source again.
+const MAX_KEPT: usize = 24;
 /// For how long the hints of a bucket are used before they are read again.
 const HINTS_LIFETIME: Duration = Duration::from_secs(5);
 
@@ -73,7 +76,7 @@ impl Packs {
             listed: Listed::new(),
             started: Instant::now(),
             turns: Recent::new(Duration::MAX),
-            kept: Arc::new(Semaphore::new(reader::MAX_KEPT)),
+            kept: Arc::new(Semaphore::new(MAX_KEPT)),
             hints: Recent::new(HINTS_LIFETIME),
             hinted: Recent::new(Duration::from_mins(1)),
             upload,

@@ -29,9 +29,6 @@ use crate::ops::Operations;
 
 /// How many packs are read at once for one user. Each is held in memory.
 pub(super) const TURNS: usize = 3;
-/// How many downloads of a node keep their pack's files between reads. That is enough for two `get`s. A further
-/// one asks the source again.
-pub(super) const MAX_KEPT: usize = 24;
 /// For how long the source's response for a kept file authorizes further reads of the same download.
 const AUTHORIZATION_LIFETIME: Duration = Duration::from_mins(1);
 /// How long a pack waits for its turn.

@@ -4,6 +4,7 @@ mod adoption;
 mod bases;
 mod completion;
 mod earlier;
+mod early;
 mod entry;
 mod failures;
 mod files;
@@ -35,10 +36,10 @@ use tokio::sync::watch;
 
 use self::bases::HubFiles;
 pub(crate) use self::earlier::previous_id;
+pub(super) use self::early::EarlyBlocks;
 use self::entry::{Entry, FileState};
 pub(super) use self::files::News;
 pub(super) use self::state::{Ready, TaskState};
-pub(super) use self::streaming::EarlyBlocks;
 use self::superseded::Superseded;
 use super::context::Machines;
 
