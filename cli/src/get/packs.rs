@@ -12,11 +12,10 @@ use dfnode_content::moved;
 use dfnode_content::stamp::Stamp;
 use dfnode_node::get::{Fetch, GetEvent, GetSummary, SourcePolicy, Started};
 use dfnode_node::ops::TakesPacks;
-use dfnode_source::pack::{self, PackedFile};
+use dfnode_source::pack::{self, PackedFile, WORTH_ONE_IN};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use tokio::sync::OnceCell;
 
 use super::item::ANY_AGE;
 use super::node::{ActiveDownload, DownloadError};
@@ -30,19 +29,10 @@ use super::slice::Slice;
 const MIN_FILES: usize = 200;
 /// The limit on the packs that are being downloaded or written.
 const PACKS_AT_ONCE: usize = 12;
-/// A pack is downloaded if the output lacks at least one in this many of its files.
-const WORTH_ONE_IN: usize = 4;
 /// The limit on the outputs that are read to judge whether a pack is worth its download.
 const MAX_SAMPLES: usize = 16;
 /// After this many failed packs in a row, a round tries no more.
 const MAX_FAILURES_IN_A_ROW: usize = 4;
-
-/// What one round has learned about packs.
-#[derive(Debug, Default)]
-struct Packing {
-    is_offered: OnceCell<bool>,
-    failures: AtomicUsize,
-}
 
 type Planned<'a> = (&'a PathBuf, &'a Item);
 /// A file that can be written or downloaded.
@@ -52,7 +42,8 @@ pub(super) type Ready<'a> = (&'a PathBuf, &'a Item, Option<Slice>);
 pub(super) struct Feed<'a> {
     shared: &'a Shared,
     plan: &'a Plan,
-    packing: Arc<Packing>,
+    /// How many packs in a row have failed.
+    failures: Arc<AtomicUsize>,
     singles: VecDeque<Planned<'a>>,
     waiting: VecDeque<Vec<(Planned<'a>, PackedFile)>>,
     running: FuturesUnordered<BoxFuture<'a, Vec<Ready<'a>>>>,
@@ -99,7 +90,7 @@ impl<'a> Feed<'a> {
         Self {
             shared,
             plan,
-            packing: Arc::default(),
+            failures: Arc::default(),
             singles: singles.into(),
             waiting,
             running: FuturesUnordered::new(),
@@ -114,7 +105,7 @@ impl<'a> Feed<'a> {
                 && let Some(files) = self.waiting.pop_front()
             {
                 self.running
-                    .push(bring(self.shared, self.plan, Arc::clone(&self.packing), files).boxed());
+                    .push(bring(self.shared, self.plan, Arc::clone(&self.failures), files).boxed());
             }
             match self.running.poll_next_unpin(cx) {
                 Poll::Ready(Some(files)) => self.arrived.push_back(files.into_iter()),
@@ -179,17 +170,17 @@ async fn lacks_enough(base: &Fetch, files: &[(Planned<'_>, PackedFile)]) -> bool
 async fn bring<'a>(
     shared: &'a Shared,
     plan: &'a Plan,
-    packing: Arc<Packing>,
+    failures: Arc<AtomicUsize>,
     files: Vec<(Planned<'a>, PackedFile)>,
 ) -> Vec<Ready<'a>> {
-    let (base, failures) = (&plan.bases[files[0].0.1.base].0, &packing.failures);
+    let base = &plan.bases[files[0].0.1.base].0;
     let is_worth = failures.load(Ordering::Relaxed) < MAX_FAILURES_IN_A_ROW
         && files.len() > 1
         && lacks_enough(base, &files).await;
     let (planned, files): (Vec<_>, Vec<_>) = files.into_iter().unzip();
     let mut slices = Vec::new();
     if is_worth {
-        let downloading = Box::pin(download(shared, &packing, base, files));
+        let downloading = Box::pin(download(shared, base, files));
         if let Some(Some(got)) = shared.stop.run_until_cancelled(downloading).await {
             failures.store(0, Ordering::Relaxed);
             slices = got;
@@ -202,23 +193,18 @@ async fn bring<'a>(
     planned.into_iter().map(ready).collect()
 }
 
-async fn download(
-    shared: &Shared,
-    packing: &Packing,
-    base: &Fetch,
-    files: Vec<PackedFile>,
-) -> Option<Vec<Slice>> {
+/// Returns no slices if the node has no use for the pack, and `None` if that has failed.
+async fn download(shared: &Shared, base: &Fetch, files: Vec<PackedFile>) -> Option<Vec<Slice>> {
     let mut request = shared.opener.open(base.clone()).await.ok()?.request;
-    let ask = || async {
-        let errand = TakesPacks {
-            request: request.clone(),
-        };
-        let reply = Box::pin(shared.finder.lock().await.run(&errand)).await;
-        matches!(reply, Ok(Ok(())))
+    let question = TakesPacks {
+        request: request.clone(),
+        files,
     };
-    if !*packing.is_offered.get_or_init(ask).await {
-        return None;
+    let reply = Box::pin(shared.finder.lock().await.run(&question)).await;
+    if !reply.ok()?.ok()? {
+        return Some(Vec::new());
     }
+    let files = question.files;
     let lengths: Vec<_> = files.iter().map(|it| it.length).collect();
     (request.pipe, request.max_age) = (true, Some(ANY_AGE));
     let request = request.for_files(files);

@@ -34,6 +34,8 @@ const MAX_NAME_BYTES: usize = 1024;
 const EXTENSION: &str = ".dfnode-pack";
 /// The size of the chunks in which a pack is delivered.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// A pack is downloaded if the output, and the cache as well, lack at least one in this many of its files.
+pub const WORTH_ONE_IN: usize = 4;
 
 /// Whether `url` is in a store whose listings name each file's length and version.
 pub fn is_in_store(url: &Url) -> bool {

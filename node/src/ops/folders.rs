@@ -5,13 +5,14 @@ use std::sync::Arc;
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
 use dfnode_api::stand_in::{Filters, Meaning};
-use dfnode_source::pack::is_in_store;
+use dfnode_source::pack::{PackedFile, is_in_store};
 use dfnode_source::{Inspection, Page, is_web};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::dispatch::Operations;
 use super::operation::OpError;
+use crate::packs;
 
 /// Lists a page of the folder at a request's URL, with that request's credentials.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,19 +39,25 @@ pub struct Inspect {
     pub request: Fetch,
 }
 
-/// Succeeds if the node takes requests for packs. An older one would hang up on them.
+/// Asks whether the node takes a request for this pack. An older one would hang up on such a request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TakesPacks {
     /// The folder.
     pub request: Fetch,
+    /// The files of the pack.
+    pub files: Vec<PackedFile>,
 }
 
-pub(super) fn takes_packs(
-    _: Arc<Operations>,
-    _: Principal,
-    _: TakesPacks,
-) -> impl Future<Output = Result<(), OpError>> {
-    std::future::ready(Ok(()))
+pub(super) async fn takes_packs(
+    node: Arc<Operations>,
+    who: Principal,
+    TakesPacks { request, files }: TakesPacks,
+) -> Result<bool, OpError> {
+    let (uid, settings) = (uid_of(who), node.settings.borrow().of_sources());
+    let Some(request) = node.sources.directed(settings, uid, request).await else {
+        return Ok(true);
+    };
+    Ok(!Box::pin(packs::is_needless(&node, uid, request, &files)).await)
 }
 
 pub(super) fn uid_of(who: Principal) -> u32 {

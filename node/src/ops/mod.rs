@@ -89,7 +89,7 @@ crate::operations! {
         "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
         "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
         "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;
-        "takes-packs":       TakesPacks       => (),                                  Use,    folders::takes_packs;
+        "takes-packs":       TakesPacks       => bool,                                Use,    folders::takes_packs;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
         "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    reasons::upstream_hub;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;

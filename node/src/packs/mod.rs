@@ -29,7 +29,7 @@ use tokio::time::Instant;
 pub(crate) use self::digests::find_blocked;
 pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
 use self::listed::Listed;
-pub(crate) use self::request::prepare;
+pub(crate) use self::request::{is_needless, prepare};
 pub(crate) use self::reuse::{ReadFiles, SentFile, read_here};
 pub use self::unpack::{IsMeant, Singled};
 pub(crate) use self::unpack::{remove_alone, single_out, single_out_task};

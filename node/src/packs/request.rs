@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dfnode_api::access::task_of;
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_source::pack::{self, Pack, PackedFile, Reused};
+use dfnode_source::pack::{self, Pack, PackedFile, Reused, WORTH_ONE_IN};
 use dfnode_store::packs::{Row, Table};
 use tokio::sync::{Mutex, Semaphore};
 use url::Url;
@@ -17,6 +17,31 @@ use crate::ops::Operations;
 fn unfit(why: &str) -> GetError {
     let what = format!("these files cannot come as a pack: {why}");
     GetError::Usage { what }
+}
+
+/// Whether this host has most of the files as tasks of their own, as after a pin, so that their pack would store them twice.
+/// Only a caller for whom the store has just listed them learns that. `request` is as for [`prepare`].
+pub(crate) async fn is_needless(
+    node: &Operations,
+    uid: u32,
+    mut request: Fetch,
+    files: &[PackedFile],
+) -> bool {
+    if pack::cut(files) < files.len() || node.packs.listed.age(uid, &request, files).is_none() {
+        return false;
+    }
+    node.host_local.localise(&mut request).await;
+    let Some(store) = node.store.upgrade() else {
+        return false;
+    };
+    let folder = request.url.clone();
+    let lacking = files.iter().filter(|file| {
+        request.url = file.url(&folder);
+        let task = task_of(&request, None);
+        store.find_version(task, file.version()).is_none()
+    });
+    let enough = files.len().div_ceil(WORTH_ONE_IN);
+    lacking.take(enough).count() < enough
 }
 
 /// `request` is that for the folder, with its endpoint and credentials, but not yet marked as host-local.

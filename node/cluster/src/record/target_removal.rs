@@ -80,16 +80,18 @@ impl TargetRemoval {
         {
             self.target = Target::of_url(&url, false);
         }
-        let own = self.find(node, &all, packs).await;
+        let own = self.find(node, &all, packs.clone()).await;
         let tasks: BTreeSet<_> = own.iter().map(|it| it.task).collect();
         let all_stay = own.iter().all(|task| {
             node.hooks().was_asked_for(task.task, until_ms)
                 || node.hooks().store().is_some_and(|it| it.is_held(task.task))
         });
-        let visible: Vec<_> = own
+        let mut visible: Vec<_> = own
             .into_iter()
             .filter(|it| Audience::of_task(it).includes(who))
             .collect();
+        // Removing a file that is also in a pack would turn that pack's other files into tasks that are not listed here.
+        visible.sort_by_key(|it| !packs.contains(&it.task));
         let (mut removed, mut names) = (Removed::default(), BTreeSet::new());
         if !self.is_known_to(&catalogue, who, &visible).await {
             return Ok((removed, names));

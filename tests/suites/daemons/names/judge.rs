@@ -36,9 +36,10 @@ pub(super) fn load(world: &World, ledger: &Ledger, call: Call, output: &str) -> 
     if world.kind == Kind::Tag && call.part != Part::All {
         named.clear();
     }
+    let node = &world.cluster.nodes[call.host];
+    let is_packed = world.has_packs && call.part == Part::All && node.needs_packs();
     match world.call(call, output)? {
         Ok(files) if files == named => {
-            let is_packed = world.has_packs && call.part == Part::All;
             if is_packed && world.cluster.nodes[call.host].packs() < 2 {
                 return Err(format!("no packs: {call:?} got its files one by one"));
             }

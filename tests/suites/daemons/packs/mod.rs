@@ -65,6 +65,9 @@ fn after_a_preheat_the_source_sends_nothing() {
         folder.get(node, None, "out");
     }
     assert_eq!(folder.store.take_counts().files, 0);
+    // No host stores the files twice.
+    assert_eq!((a.packs(), a.tasks()), (0, FILES as u64));
+    assert_eq!(b.packs() as u64, b.tasks());
 }
 
 #[test]
@@ -222,15 +225,17 @@ fn rm_removes_one_file_or_all() {
 }
 
 #[test]
-fn rm_all_leaves_no_file_of_a_pack() {
+fn rm_leaves_no_file_of_a_pack() {
     let cluster = Cluster::start(&[""]);
     let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
-    folder.get(a, None, "out");
-    for number in 0..8 {
-        assert_eq!(a.get(&url_of(number)), folder.content(number));
+    for (target, output) in [("--all", "out"), (URL, "again")] {
+        folder.get(a, None, output);
+        for number in (0..FILES).step_by(10) {
+            assert_eq!(a.get(&url_of(number)), folder.content(number));
+        }
+        a.ok(&["rm", target]);
+        assert_eq!(a.tasks(), 0, "{target}");
     }
-    a.ok(&["rm", "--all"]);
-    assert!(!a.has(&url_of(8)) && !a.has(&url_of(FILES - 1)));
 }
 
 #[test]

@@ -287,15 +287,16 @@ impl History<'_> {
         done
     }
 
-    /// A caller who may have the whole folder must get it in packs.
+    /// A caller who may have the whole folder must get it in packs, unless its host has many of the files singly.
     fn get_folder(&mut self, call: &Call) {
+        let node = &self.cluster.nodes[call.host];
+        let needs_packs = node.needs_packs();
         let done = self.get(call);
         let is_there = |file: &usize| self.ledger.present(*file).version.is_some();
         let mut listed = call.files.clone().filter(is_there);
         if listed.all(|file| self.ledger.is_due(call, file)) {
-            let node = &self.cluster.nodes[call.host];
             let story = format!("{:#?}\n{done:#?}", self.log);
-            assert!(node.packs() >= 3, "no packs: {story}");
+            assert!(!needs_packs || node.packs() >= 3, "no packs: {story}");
             assert!(!done.stderr.contains("one by one"), "{story}");
             assert!(node.has(URL), "`has` disagrees: {story}");
         }
