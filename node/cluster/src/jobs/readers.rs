@@ -89,13 +89,14 @@ pub(crate) async fn try_login(
     Ok(())
 }
 
-/// A file that the hub gives only to those who may read the whole model.
+/// The file that the hub is least likely to give to those who may not read the whole model.
 fn guarded_path(group: &Group) -> Option<String> {
-    let mut paths = group
+    let files = group
         .members
         .iter()
-        .filter_map(|it| Some(it.name.parse::<Target>().ok()?.place()?.path));
-    paths.find(|path| !may_be_on_display(path))
+        .filter_map(|it| Some((it.length, it.name.parse::<Target>().ok()?.place()?.path)));
+    let (_, path) = files.filter(|(_, path)| !may_be_on_display(path)).max()?;
+    Some(path)
 }
 
 async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {

@@ -1,8 +1,8 @@
 //! Model hubs: git repositories whose files are named by their digests.
 //!
 //! Before a file is read, [`Source::describe`] has the hub name its digest and authorize the caller. A listed digest
-//! authorizes nothing by itself: the caller must have read a file of the same repository, and bytes that came from
-//! another repository need a content proof.
+//! authorizes nothing by itself: the caller must have read a file of the same repository and of at least the same
+//! [`Class`], and bytes that came from another repository need a content proof.
 
 mod expected;
 mod file;
@@ -25,7 +25,7 @@ use url::Url;
 pub use self::expected::{
     DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch, id_of_pointer,
 };
-pub use self::file::{File, is_hash};
+pub use self::file::{Class, File, is_hash};
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
 pub(crate) use self::lookups::Lookups;

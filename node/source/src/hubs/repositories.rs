@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Place;
-use super::file::{File, is_hash};
+use super::file::{Class, File, is_hash};
 use crate::ReadRequest;
 
 /// The limit on listed files of all repositories together. Further ones cost a request each.
@@ -30,10 +30,17 @@ pub(crate) struct Repositories(Mutex<BTreeMap<[u8; 32], Repository>>);
 struct Repository {
     /// By revision and path, with the time of the listing.
     files: BTreeMap<[u8; 32], (File, Instant)>,
-    /// When a file was last read, and whether from a node. It is locked during that request, so that other files wait for
-    /// the outcome.
-    read_at: Arc<tokio::sync::Mutex<Option<(Instant, bool)>>>,
+    /// It is locked during a request, so that other files wait for the outcome.
+    consent: Arc<tokio::sync::Mutex<Option<Consent>>>,
     used_at: Instant,
+}
+
+/// The hub has let the caller read a file.
+#[derive(Debug, Clone, Copy)]
+struct Consent {
+    asked: Instant,
+    class: Class,
+    is_from_node: bool,
 }
 
 pub(super) fn key_of(request: &ReadRequest, place: &Place) -> [u8; 32] {
@@ -73,7 +80,7 @@ impl Repositories {
         let kept = make_room(&mut all, &key);
         let repository = all.entry(key).or_insert_with(|| Repository {
             files: BTreeMap::new(),
-            read_at: Arc::default(),
+            consent: Arc::default(),
             used_at: now,
         });
         let files = files.filter(|(_, file)| file.digest.is_some());
@@ -89,11 +96,11 @@ impl Repositories {
         if matches!(failure, SourceFailure::Refused { .. })
             && let Some(repository) = self.0.lock().get_mut(&key_of(request, place))
         {
-            repository.read_at = Arc::default();
+            repository.consent = Arc::default();
         }
     }
 
-    /// Returns the listed file if the caller may read the repository. Otherwise `ask` must read from the hub; it gets
+    /// Returns the listed file if the caller may read its class. Otherwise `ask` must read from the hub; it gets
     /// what is listed.
     pub(super) async fn file<F: Future<Output = Result<File, SourceFailure>>>(
         &self,
@@ -111,13 +118,14 @@ impl Repositories {
                 let is_fresh =
                     is_hash(&place.revision) || at.elapsed() < max_age.min(AUTHORIZATION_TTL);
                 repository.used_at = Instant::now();
-                is_fresh.then(|| (file.clone(), Arc::clone(&repository.read_at)))
+                is_fresh.then(|| (file.clone(), Arc::clone(&repository.consent)))
             });
-        let Some((file, read_at)) = listed else {
+        let Some((file, consent)) = listed else {
             return ask(None).await;
         };
-        let mut read_at = read_at.lock().await;
-        if let Some((_, is_from_node)) = read_at.filter(|(at, _)| at.elapsed() < AUTHORIZATION_TTL)
+        let (mut consent, class) = (consent.lock().await, file.class());
+        if let Some(Consent { is_from_node, .. }) =
+            consent.filter(|it| it.asked.elapsed() < AUTHORIZATION_TTL && it.class >= class)
         {
             return Ok(File {
                 is_from_node,
@@ -125,12 +133,16 @@ impl Repositories {
             });
         }
         if may_be_on_display(&place.path) {
-            drop(read_at);
+            drop(consent);
             return ask(Some(file)).await;
         }
         let asked = Instant::now();
         let file = ask(Some(file)).await?;
-        *read_at = Some((asked, file.is_from_node));
+        *consent = Some(Consent {
+            asked,
+            class,
+            is_from_node: file.is_from_node,
+        });
         Ok(file)
     }
 }
@@ -157,7 +169,7 @@ mod tests {
     fn the_oldest_listing_makes_room() {
         let listing = |number: u8| Repository {
             files: BTreeMap::new(),
-            read_at: Arc::default(),
+            consent: Arc::default(),
             used_at: Instant::now() + Duration::from_hours(u64::from(u8::MAX - number)),
         };
         let mut all: BTreeMap<_, _> = (0..=u8::MAX).map(|n| ([n; 32], listing(n))).collect();

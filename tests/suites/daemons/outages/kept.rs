@@ -106,6 +106,36 @@ fn access_outlasts_restarts_and_reaches_new_hosts() {
 }
 
 #[test]
+fn an_open_file_does_not_open_the_weights() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    let weights = vec![7; 100_000];
+    hub.commit(
+        NAME,
+        &[("CITATION.cff", b"cite us"), ("onnx/weights", &weights)],
+    );
+    hub.make_private(NAME, TOKEN);
+    run(node, TOKEN, &PIN).expect_success("pin");
+    for token in ["", "another"] {
+        let open = ["get", MODEL, "--include", "*.cff", "-o", "open"];
+        run(node, token, &open).expect_success("get");
+        assert_eq!(run(node, token, &["get", MODEL, "-o", "all"]).code, Some(3));
+        assert!(!fs::exists(node.path("all/onnx/weights")).unwrap());
+    }
+    // A stop waits for the notes.
+    node.stop();
+    hub.fail_with(503);
+    cluster.start_first(1);
+    let path = format!("/hf/{NAME}/resolve/main/onnx/weights");
+    wait_until("the weights for their owner", || {
+        with_token(TOKEN, |login| node.fetch(&path, login)).as_ref() == Ok(&weights)
+    });
+    for token in ["", "another"] {
+        expect_nothing(node, NAME, token);
+    }
+}
+
+#[test]
 fn a_wished_pin_keeps_only_its_own_files() {
     let cluster = Cluster::start(&[SETTINGS]);
     let ([node], files) = (cluster.each(), gated(&cluster));

@@ -8,15 +8,16 @@ use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
-use dfnode_source::hubs::{self, Place, Question, may_be_on_display};
+use dfnode_source::hubs::{self, Place, Question};
 use dfnode_source::{Redacted, is_web};
 use dfnode_tracker::SourceFailure;
 use tracing::warn;
 
 use super::folder;
+use super::noting::guarded_item;
 use super::repository::{Repository, anonymous};
 use super::state::Notes;
-use super::tree::{Item, Tree};
+use super::tree::Tree;
 use crate::image::Part;
 use crate::resolve::{Contents, File, Source};
 
@@ -264,10 +265,10 @@ pub async fn of_read(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
 
 /// Picks a file to test the hub with: if anybody may read this file, then anybody may read all of `tree`.
 fn sample_of(folder: &Place, tree: &Tree, has_login: bool) -> Option<Place> {
+    if let Some((guarded, _)) = guarded_item(folder, tree) {
+        return Some(guarded);
+    }
     let reads_all = !has_login && tree.items.iter().all(|it| it.held);
-    let path = |item: &Item| format!("{}{}", folder.path, item.path);
-    let mut paths = tree.items.iter().map(path);
-    let guarded = paths.find(|path| !path.ends_with('/') && !may_be_on_display(path));
-    let sample = guarded.or_else(|| tree.items.first().filter(|_| reads_all).map(path))?;
-    Some(folder.at(&folder.revision, &sample))
+    let first = tree.items.first().filter(|_| reads_all)?;
+    Some(folder.at(&folder.revision, &format!("{}{}", folder.path, first.path)))
 }

@@ -1,12 +1,13 @@
 //! Notes what a hub has told a caller, as far as it tells that to anybody.
 //!
-//! The answer for one file counts for its whole commit. After a refusal, the whole repository counts as private.
+//! The answer for one file counts for its commit's files of at most its [`Class`]. After a refusal, the whole repository
+//! counts as private.
 //! Requests with a caller's own `--cacert` have separate notes, and a `get` with further headers is not noted. A noted
 //! listing cannot name a URL outside its folder.
 
 use dfnode_node::get::Fetch;
 use dfnode_source::Page;
-use dfnode_source::hubs::{File, Place, may_be_on_display};
+use dfnode_source::hubs::{Class, File, Place, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 
 use super::repository::{Record, Repository};
@@ -18,13 +19,17 @@ pub(super) async fn note_file(
     answer: Result<File, SourceFailure>,
 ) {
     if let Ok(file) = &answer {
-        repository.saw_acceptance(&request, &file.revision).await;
+        repository
+            .saw_acceptance(&request, &file.revision, file.class())
+            .await;
         repository.check_reopening(&request).await;
     }
     match answer {
         Ok(file) if repository.takes_notes() => {
             let place = repository.place.at(&file.revision, &repository.place.path);
-            if !request.has_credentials() || repository.is_public(&request, &place).await {
+            if !request.has_credentials()
+                || repository.is_public(&request, &place, file.class()).await
+            {
                 repository
                     .write_file(&place.revision, &Record::File(file))
                     .await;
@@ -35,21 +40,51 @@ pub(super) async fn note_file(
     }
 }
 
-/// A file in a `page` of `folder` that a gated model would not show to anybody.
-pub(super) fn guarded_file(folder: &Place, page: &Page) -> Option<Place> {
+/// Of the paths, digests and lengths below `folder`, the file that a gated model is least likely to show to anybody.
+fn most_guarded<'a>(
+    folder: &Place,
+    files: impl Iterator<Item = (&'a str, Option<&'a str>, Option<u64>)>,
+) -> Option<(Place, Class)> {
+    let ranked = files.map(|(path, digest, length)| {
+        (
+            Class::listed(digest, length),
+            length,
+            format!("{}{path}", folder.path),
+        )
+    });
+    let guarded = ranked.filter(|(.., path)| !path.ends_with('/') && !may_be_on_display(path));
+    let (class, _, path) = guarded.max()?;
+    Some((folder.at(&folder.revision, &path), class))
+}
+
+/// The [most guarded](most_guarded) file in the `tree` of `folder`.
+pub(super) fn guarded_item(folder: &Place, tree: &Tree) -> Option<(Place, Class)> {
+    let files = tree.items.iter();
+    most_guarded(
+        folder,
+        files.map(|it| (it.path.as_str(), it.tag.as_deref(), it.length)),
+    )
+}
+
+/// The [most guarded](most_guarded) file in a `page` of `folder`.
+pub(super) fn guarded_file(folder: &Place, page: &Page) -> Option<(Place, Class)> {
     let revision = page.commit.as_ref().unwrap_or(&folder.revision);
-    page.entries
-        .iter()
-        .map(|it| format!("{}{}", folder.path, it.path))
-        .find(|path| !may_be_on_display(path) && !path.ends_with('/'))
-        .map(|path| folder.at(revision, &path))
+    let files = page.entries.iter();
+    most_guarded(
+        &folder.at(revision, &folder.path),
+        files.map(|it| (it.path.as_str(), it.tag.as_deref(), it.length)),
+    )
 }
 
 /// Renews the kept access of a caller to whom `file` was listed, if the hub also gives it that file.
-pub(super) async fn note_access(mut repository: Repository, request: Fetch, file: Place) {
+pub(super) async fn note_access(
+    mut repository: Repository,
+    request: Fetch,
+    (file, class): (Place, Class),
+) {
     repository.place = file;
     let revision = &repository.place.revision;
-    repository.saw_acceptance(&request, revision).await;
+    repository.saw_acceptance(&request, revision, class).await;
 }
 
 pub(super) async fn note_listing(
@@ -59,14 +94,11 @@ pub(super) async fn note_listing(
     tree: Tree,
 ) {
     if request.has_credentials() {
-        let folder = &repository.place;
-        let sample = tree
-            .items
-            .iter()
-            .find(|it| !may_be_on_display(&it.path) && !it.path.ends_with('/'));
-        let Some(sample) = sample else { return };
-        let sample = folder.at(&commit, &format!("{}{}", folder.path, sample.path));
-        if !repository.is_public(&request, &sample).await {
+        let folder = repository.place.at(&commit, &repository.place.path);
+        let Some((sample, class)) = guarded_item(&folder, &tree) else {
+            return;
+        };
+        if !repository.is_public(&request, &sample, class).await {
             return;
         }
     }

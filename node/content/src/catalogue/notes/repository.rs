@@ -16,7 +16,7 @@ use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{File, Place, Question, is_hash, may_be_on_display};
+use dfnode_source::hubs::{Class, File, Place, Question, is_hash, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -250,23 +250,28 @@ impl Repository {
 
     /// Whether the hub has lately given a file of `commit` to a caller without a login.
     pub fn was_public(&self, commit: &str) -> bool {
-        self.notes.public.get(&self.revision_key(commit)) == Some(true)
+        matches!(
+            self.notes.public.get(&self.revision_key(commit)),
+            Some(Some(_))
+        )
     }
 
-    /// Whether the hub gives `file` to a caller without a login. The answer is reused for the whole revision, except
-    /// after a success for a file that even a gated model may show to anybody.
-    pub(super) async fn is_public(&self, caller: &Fetch, file: &Place) -> bool {
+    /// Whether the hub gives `file` to a caller without a login. The answer is reused for the whole revision, but a
+    /// success only up to the file's `class`, and not at all if even a gated model may show that file to anybody.
+    pub(super) async fn is_public(&self, caller: &Fetch, file: &Place, class: Class) -> bool {
         let (notes, key) = (&self.notes, self.revision_key(&file.revision));
         let _turn = notes.turns.enter(key).await;
-        if let Some(known) = notes.public.get(&key) {
-            return known;
+        match notes.public.get(&key) {
+            Some(None) => return false,
+            Some(Some(shown)) if shown >= class => return true,
+            Some(Some(_)) | None => {}
         }
         let Some(fetch) = anonymous(caller, file) else {
             return false;
         };
         let described = notes.node.describe(&fetch, file, AFRESH).await;
         if described.is_err() || !may_be_on_display(&file.path) {
-            notes.public.insert(key, described.is_ok());
+            notes.public.insert(key, described.is_ok().then_some(class));
         }
         if matches!(described, Err(SourceFailure::Refused { .. })) {
             self.close().await;
@@ -282,7 +287,7 @@ impl Repository {
                 .public
                 .remove(&self.revision_key(&self.place.revision));
         }
-        self.is_public(caller, &self.place).await;
+        self.is_public(caller, &self.place, Class::default()).await;
     }
 
     /// Takes back a refusal that has ended a job's notes, if the hub gives the file to anybody again.
@@ -308,7 +313,7 @@ impl Repository {
         {
             match self.notes.node.describe(&fetch, &usual.place, AFRESH).await {
                 Ok(_) => self.topic.reopen().await,
-                Err(SourceFailure::Refused { .. }) => self.notes.public.insert(key, false),
+                Err(SourceFailure::Refused { .. }) => self.notes.public.insert(key, None),
                 Err(_) => {}
             }
         }

@@ -9,6 +9,7 @@ use dfnode_http::{Lapse, Wait};
 use dfnode_node::Handle;
 use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
+use dfnode_source::hubs::Class;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::select;
@@ -37,8 +38,8 @@ const MAX_TREES: usize = 4;
 /// Reads and writes the notes for a daemon's own callers, or for one listener of its proxy.
 pub struct Notes {
     pub(super) node: Handle,
-    /// Whether each revision gives its files to anybody.
-    pub(super) public: Recent<Key, bool>,
+    /// Up to which class each revision gives its files to anybody. `None` if it has not given one.
+    pub(super) public: Recent<Key, Option<Class>>,
     pub(super) turns: KeyedLocks<Key>,
     /// What each note was last written for.
     pub(super) written: Recent<Key, Key>,

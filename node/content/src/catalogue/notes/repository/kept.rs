@@ -12,7 +12,7 @@ use dfnode_http::Lapse;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{File, Hub, Place, is_hash, may_be_on_display};
+use dfnode_source::hubs::{Class, File, Hub, Place, is_hash, may_be_on_display};
 use dfnode_tracker::{Extent, SourceFailure};
 use serde::{Deserialize, Serialize};
 use tokio::select;
@@ -218,9 +218,10 @@ impl Repository {
 
     /// Renews the access of a caller to whom the file at the place has been described, at `revision`.
     ///
-    /// That description may have come from memory, after another host's refusal, so the hub is asked again.
+    /// That description may have come from memory, after another host's refusal, so the hub is asked again. It is
+    /// asked for the pin's sample, because it may give the caller's file to anybody.
     #[dfnode_base::compiled_once]
-    pub(crate) async fn saw_acceptance(&self, caller: &Fetch, revision: &str) {
+    pub(crate) async fn saw_acceptance(&self, caller: &Fetch, revision: &str, class: Class) {
         let Some((token, terms)) = self.concerning(caller).await else {
             return;
         };
@@ -236,11 +237,19 @@ impl Repository {
         let last = self.verdicts(&token, Reach::Here).await.accepted;
         let is_recent = notes.renewed.younger_than(pause, &key).is_some()
             && last.is_some_and(|it| it.0.series == series && it.1 < pause);
-        if !is_recent
-            && !self.is_public(caller, &file).await
-            && self.confirm_token(caller, &token, &file, series).await
-        {
-            notes.renewed.insert(key, ());
+        if is_recent || self.is_public(caller, &file, class).await {
+            return;
+        }
+        // The hub may have dropped the pinned commit from its history.
+        let (pinned, path) = &terms[0].sample;
+        let mut revisions = vec![pinned.as_str(), revision];
+        revisions.dedup();
+        for revision in revisions {
+            let sample = self.place.at(revision, path);
+            if self.confirm_token(caller, &token, &sample, series).await {
+                notes.renewed.insert(key, ());
+                return;
+            }
         }
     }
 
