@@ -95,7 +95,9 @@ impl<'a> Requester<'a> {
         if is_ready || status.is_redirection() && self.backend.is_answer(method, headers) {
             return Ok(answer);
         }
-        Err(of_status(status, headers, &answer.host))
+        let failure = of_status(status, headers, &answer.host);
+        self.repositories.hear(self.request, &failure, headers);
+        Err(failure)
     }
 
     /// [Asks](Self::ask), and [accepts](Self::accept) the answer.

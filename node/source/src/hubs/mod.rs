@@ -133,11 +133,9 @@ impl Source {
                 Hub::ModelScope => modelscope::describe(requester, place, listed).await,
             }
         };
-        let repositories = &self.repositories;
-        repositories
+        self.repositories
             .file(request, place, question.max_age, ask)
             .await
-            .inspect_err(|failure| repositories.hear(request, place, failure))
     }
 
     /// Returns the headers with which the hub answers a HEAD of the file at `place`.
@@ -154,8 +152,7 @@ impl Source {
         let (requester, none) = (self.requester(request)?, HeaderMap::new());
         let answer = requester
             .send(Method::HEAD, place.served_at()?, &none)
-            .await
-            .inspect_err(|failure| self.repositories.hear(request, place, failure))?;
+            .await?;
         Ok(answer.response.headers().clone())
     }
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_tracker::SourceFailure;
+use hyper::header::HeaderMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Place;
 use super::file::{Class, File, is_hash};
+use super::{Hub, Place};
 use crate::ReadRequest;
 
 /// The limit on listed files of all repositories together. Further ones cost a request each.
@@ -91,10 +92,16 @@ impl Repositories {
         repository.used_at = now;
     }
 
-    /// Ends the caller's authorization for the repository if `failure` is a refusal.
-    pub(super) fn hear(&self, request: &ReadRequest, place: &Place, failure: &SourceFailure) {
-        if matches!(failure, SourceFailure::Refused { .. })
-            && let Some(repository) = self.0.lock().get_mut(&key_of(request, place))
+    /// Ends the caller's authorization for the repository if the response with these `headers` is a refusal.
+    pub(crate) fn hear(&self, request: &ReadRequest, failure: &SourceFailure, headers: &HeaderMap) {
+        // To a user whom it knows, the hub denies that a private repository exists.
+        let is_denied = headers
+            .get("x-error-code")
+            .is_some_and(|it| it == "RepoNotFound");
+        if (is_denied || matches!(failure, SourceFailure::Refused { .. }))
+            && let Some(hub) = Hub::of(&request.what.url)
+            && let Ok(place) = Place::of_request(hub, &request.what.url)
+            && let Some(repository) = self.0.lock().get_mut(&key_of(request, &place))
         {
             repository.consent = Arc::default();
         }

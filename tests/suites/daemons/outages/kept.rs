@@ -183,6 +183,26 @@ fn a_denied_repository_ends_the_access() {
 }
 
 #[test]
+fn a_denied_repository_ends_a_remembered_authorization() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    for (index, path) in ["", "/absent"].into_iter().enumerate() {
+        let name = format!("team/private-{index}");
+        let (model, id) = (format!("hf://{name}"), commit(&cluster, &name, 1).0);
+        hub.make_private(&name, TOKEN);
+        run(node, TOKEN, &["get", &model]).expect_success("get");
+        hub.remove(&name);
+        for url in [
+            format!("{model}{path}"),
+            format!("{model}@{id}/onnx/weights"),
+        ] {
+            let denied = run(node, TOKEN, &["get", &url, "-o", "out"]);
+            assert_eq!(denied.code, Some(4), "{url}");
+        }
+    }
+}
+
+#[test]
 fn other_failures_leave_the_access() {
     let cluster = Cluster::start(&[SETTINGS]);
     let ([node], files, source) = (cluster.each(), gated(&cluster), &cluster.source);
