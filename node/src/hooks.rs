@@ -260,7 +260,7 @@ impl<'a> Hooks<'a> {
     }
 
     /// The notes on this host.
-    pub fn notes(self) -> &'a Book {
+    pub fn notes(self) -> &'a Arc<Book> {
         &self.0.ops.notes
     }
 

@@ -14,7 +14,7 @@ use dfnode_base::metrics::Metrics;
 use dfnode_base::{private_file, simulated};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -30,7 +30,7 @@ const MAX_ADOPTED: usize = 2048;
 const MAX_FILE_BYTES: u64 = (2 * MAX_NOTES * (12 * MAX_NOTE_BYTES + 256)) as u64;
 /// How many notes are written to the file at a time.
 const NOTES_PER_STEP: usize = 128;
-/// The least time between two writes of the file.
+/// The least time between two writes of the file, unless a note has been erased.
 const SAVE_PAUSE: Duration = Duration::from_secs(10);
 
 /// A note's topic and name, hashed without a key. It never travels.
@@ -47,6 +47,9 @@ pub struct Book {
     /// Read at the first use.
     pages: OnceLock<Mutex<Pages>>,
     changed: Notify,
+    erased: Notify,
+    /// Held while the file is written.
+    saving: Mutex<()>,
     metrics: Metrics,
 }
 
@@ -59,6 +62,8 @@ struct Pages {
     /// The jobs that are pins.
     pins: BTreeSet<u32>,
     is_changed: bool,
+    /// Whether the file may have a note that an empty one has replaced since.
+    has_erased: bool,
 }
 
 /// A note that a job carries: its [`Name`] in hex, its text, and when that was learned, in milliseconds since 1970.
@@ -139,6 +144,8 @@ impl Book {
             keys,
             pages: OnceLock::new(),
             changed: Notify::new(),
+            erased: Notify::new(),
+            saving: Mutex::new(()),
             metrics,
         }
     }
@@ -155,6 +162,7 @@ impl Book {
             self.change(|pages| {
                 let had = pages.own.get(&id).map_or(0, |had| number_of(&had.text));
                 if had <= number_of(&entry.text) {
+                    self.notice_erasure(pages, &id, &entry);
                     self.insert(&mut pages.own, id, entry);
                 }
             });
@@ -181,9 +189,19 @@ impl Book {
                 .get(&id)
                 .is_none_or(|had| rank(had) <= rank(&entry))
             {
+                self.notice_erasure(pages, &id, &entry);
                 self.insert(&mut pages.kept, id, entry);
             }
         });
+    }
+
+    /// An empty note takes back what its name has said, which no restart may undo.
+    fn notice_erasure(&self, pages: &mut Pages, id: &Id, entry: &Entry) {
+        let mut had = pages.own.get(id).into_iter().chain(pages.kept.get(id));
+        if entry.text.is_empty() && had.any(|had| !had.text.is_empty()) {
+            pages.has_erased = true;
+            self.erased.notify_one();
+        }
     }
 
     /// Adds the notes of a job as if this host had written them at the times that they state. None is dropped until the
@@ -275,29 +293,62 @@ impl Book {
         while !stop.is_cancelled() {
             stop.run_until_cancelled(self.changed.notified()).await;
             self.save().await;
-            stop.run_until_cancelled(sleep(SAVE_PAUSE)).await;
+            let pause = timeout(SAVE_PAUSE, self.erased.notified());
+            stop.run_until_cancelled(pause).await;
         }
         self.save().await;
     }
 
-    async fn save(self: &Arc<Self>) {
-        if self.pages.get().is_none() || !std::mem::take(&mut self.lock().is_changed) {
+    /// Writes the file now, if anything has changed.
+    pub async fn save(self: &Arc<Self>) {
+        if self.pages.get().is_some() {
+            let book = Arc::clone(self);
+            let _ = spawn_blocking(move || book.save_in_turn()).await;
+        }
+    }
+
+    fn save_in_turn(&self) {
+        let _turn = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.lock();
+        let is_changed = std::mem::take(&mut pages.is_changed);
+        let mut has_erased = std::mem::take(&mut pages.has_erased);
+        drop(pages);
+        if !is_changed {
             return;
         }
-        let book = Arc::clone(self);
-        let saved = spawn_blocking(move || {
-            let draft = book.file.with_extension("draft");
-            let _ = fs::remove_file(&draft);
-            let written = book
-                .write_to(&draft)
-                .and_then(|()| fs::rename(&draft, &book.file));
-            written.inspect_err(|_| drop(fs::remove_file(&draft)))?;
-            File::open(book.file.with_file_name("."))?.sync_all()
-        });
-        if let Ok(Err(error)) = saved.await {
-            debug!(%error, "cannot save the notes");
-            self.change(|_| {});
+        let mut saved = self.replace_file();
+        if has_erased && let Err(error) = &saved {
+            // The record has the notes of jobs, and the old file's room may suffice for the new one.
+            let (file, removed) = (self.file.display(), fs::remove_file(&self.file));
+            match removed {
+                Err(cause) if cause.kind() != io::ErrorKind::NotFound => {
+                    warn!(%file, %error, %cause, "cannot save a source's refusal, nor delete the older notes; delete them before the next start");
+                }
+                Ok(()) | Err(_) => {
+                    warn!(%file, %error, "cannot save a source's refusal; deleted the older notes for outages, and will write them again when that is possible");
+                    has_erased = self.sync_folder().is_err();
+                    saved = self.replace_file();
+                }
+            }
         }
+        if let Err(error) = saved {
+            debug!(%error, "cannot save the notes");
+            self.change(|pages| pages.has_erased |= has_erased);
+        }
+    }
+
+    fn replace_file(&self) -> io::Result<()> {
+        let draft = self.file.with_extension("draft");
+        let _ = fs::remove_file(&draft);
+        let written = self
+            .write_to(&draft)
+            .and_then(|()| fs::rename(&draft, &self.file));
+        written.inspect_err(|_| drop(fs::remove_file(&draft)))?;
+        self.sync_folder()
+    }
+
+    fn sync_folder(&self) -> io::Result<()> {
+        File::open(self.file.with_file_name("."))?.sync_all()
     }
 
     /// Writes in steps. A buffer for all notes has megabytes, which the allocator would keep for each thread that saves.

@@ -223,6 +223,32 @@ fn other_failures_leave_the_access() {
 }
 
 #[test]
+fn a_refusal_outlasts_a_crash_and_a_full_disk() {
+    for is_full in [false, true] {
+        let cluster = Cluster::start(&[SETTINGS]);
+        let ([node], hub) = (cluster.each(), &cluster.source.hub);
+        gated(&cluster);
+        run(node, TOKEN, &PIN).expect_success("pin");
+        node.stop();
+        cluster.start_first(1);
+        node.wait_for_line(&["jobs"], &["ready"]);
+        hub.make_private(NAME, "another");
+        node.fill_disk(is_full);
+        assert_eq!(load(node, NAME, TOKEN).err(), Some(401));
+        node.kill();
+        assert_eq!(
+            node.log().contains("cannot save a source's refusal"),
+            is_full
+        );
+        node.fill_disk(false);
+        hub.fail_with(503);
+        cluster.start_first(1);
+        node.wait_for_line(&["jobs"], &["ready"]);
+        expect_nothing(node, NAME, TOKEN);
+    }
+}
+
+#[test]
 fn a_token_that_came_under_tls_stays_under_tls() {
     let cluster = Cluster::start(&[SETTINGS]);
     let ([node], hub) = (cluster.each(), &cluster.source.hub);

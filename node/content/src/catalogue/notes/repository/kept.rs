@@ -196,6 +196,7 @@ impl Repository {
         let topic = self.topic.clone();
         self.notes
             .spawn(Box::pin(async move { topic.write(texts).await }));
+        self.notes.node.hooks().notes().save().await;
     }
 
     /// Notes the token's acceptance, if the hub gives it `file`. Returns whether it does.
