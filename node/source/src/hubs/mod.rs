@@ -1,8 +1,8 @@
 //! Model hubs: git repositories whose files are named by their digests.
 //!
 //! Before a file is read, [`Source::describe`] has the hub name its digest and authorize the caller. A listed digest
-//! authorizes nothing by itself: the caller must have read a file of the same repository, and bytes that came from
-//! another repository need a content proof.
+//! authorizes nothing by itself: the caller must have read a file of the same repository and of at least the same
+//! [`Class`], and bytes that came from another repository need a content proof.
 
 mod expected;
 mod file;
@@ -25,7 +25,7 @@ use url::Url;
 pub use self::expected::{
     DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch, id_of_pointer,
 };
-pub use self::file::{File, is_hash};
+pub use self::file::{Class, File, is_hash};
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
 pub(crate) use self::lookups::Lookups;
@@ -133,11 +133,9 @@ impl Source {
                 Hub::ModelScope => modelscope::describe(requester, place, listed).await,
             }
         };
-        let repositories = &self.repositories;
-        repositories
+        self.repositories
             .file(request, place, question.max_age, ask)
             .await
-            .inspect_err(|failure| repositories.hear(request, place, failure))
     }
 
     /// Returns the headers with which the hub answers a HEAD of the file at `place`.
@@ -154,8 +152,7 @@ impl Source {
         let (requester, none) = (self.requester(request)?, HeaderMap::new());
         let answer = requester
             .send(Method::HEAD, place.served_at()?, &none)
-            .await
-            .inspect_err(|failure| self.repositories.hear(request, place, failure))?;
+            .await?;
         Ok(answer.response.headers().clone())
     }
 

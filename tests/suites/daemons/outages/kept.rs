@@ -106,6 +106,36 @@ fn access_outlasts_restarts_and_reaches_new_hosts() {
 }
 
 #[test]
+fn an_open_file_does_not_open_the_weights() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    let weights = vec![7; 100_000];
+    hub.commit(
+        NAME,
+        &[("CITATION.cff", b"cite us"), ("onnx/weights", &weights)],
+    );
+    hub.make_private(NAME, TOKEN);
+    run(node, TOKEN, &PIN).expect_success("pin");
+    for token in ["", "another"] {
+        let open = ["get", MODEL, "--include", "*.cff", "-o", "open"];
+        run(node, token, &open).expect_success("get");
+        assert_eq!(run(node, token, &["get", MODEL, "-o", "all"]).code, Some(3));
+        assert!(!fs::exists(node.path("all/onnx/weights")).unwrap());
+    }
+    // A stop waits for the notes.
+    node.stop();
+    hub.fail_with(503);
+    cluster.start_first(1);
+    let path = format!("/hf/{NAME}/resolve/main/onnx/weights");
+    wait_until("the weights for their owner", || {
+        with_token(TOKEN, |login| node.fetch(&path, login)).as_ref() == Ok(&weights)
+    });
+    for token in ["", "another"] {
+        expect_nothing(node, NAME, token);
+    }
+}
+
+#[test]
 fn a_wished_pin_keeps_only_its_own_files() {
     let cluster = Cluster::start(&[SETTINGS]);
     let ([node], files) = (cluster.each(), gated(&cluster));
@@ -153,6 +183,26 @@ fn a_denied_repository_ends_the_access() {
 }
 
 #[test]
+fn a_denied_repository_ends_a_remembered_authorization() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    for (index, path) in ["", "/absent"].into_iter().enumerate() {
+        let name = format!("team/private-{index}");
+        let (model, id) = (format!("hf://{name}"), commit(&cluster, &name, 1).0);
+        hub.make_private(&name, TOKEN);
+        run(node, TOKEN, &["get", &model]).expect_success("get");
+        hub.remove(&name);
+        for url in [
+            format!("{model}{path}"),
+            format!("{model}@{id}/onnx/weights"),
+        ] {
+            let denied = run(node, TOKEN, &["get", &url, "-o", "out"]);
+            assert_eq!(denied.code, Some(4), "{url}");
+        }
+    }
+}
+
+#[test]
 fn other_failures_leave_the_access() {
     let cluster = Cluster::start(&[SETTINGS]);
     let ([node], files, source) = (cluster.each(), gated(&cluster), &cluster.source);
@@ -170,6 +220,32 @@ fn other_failures_leave_the_access() {
     // Another spelling can end the access, but never has it.
     source.hub.fail_with(503);
     expect_nothing(node, &NAME.to_uppercase(), TOKEN);
+}
+
+#[test]
+fn a_refusal_outlasts_a_crash_and_a_full_disk() {
+    for is_full in [false, true] {
+        let cluster = Cluster::start(&[SETTINGS]);
+        let ([node], hub) = (cluster.each(), &cluster.source.hub);
+        gated(&cluster);
+        run(node, TOKEN, &PIN).expect_success("pin");
+        node.stop();
+        cluster.start_first(1);
+        node.wait_for_line(&["jobs"], &["ready"]);
+        hub.make_private(NAME, "another");
+        node.fill_disk(is_full);
+        assert_eq!(load(node, NAME, TOKEN).err(), Some(401));
+        node.kill();
+        assert_eq!(
+            node.log().contains("cannot save a source's refusal"),
+            is_full
+        );
+        node.fill_disk(false);
+        hub.fail_with(503);
+        cluster.start_first(1);
+        node.wait_for_line(&["jobs"], &["ready"]);
+        expect_nothing(node, NAME, TOKEN);
+    }
 }
 
 #[test]
