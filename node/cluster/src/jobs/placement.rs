@@ -46,6 +46,7 @@ pub(super) fn place<'a>(
     let mut hosts: Vec<_> = roster
         .all()
         .filter(|host| host.obeys_job(id) && is_eligible(spec, host, now))
+        .filter(|host| !is_replaced(id, spec, host, roster))
         .collect();
     hosts.sort_by_cached_key(|host| {
         let peer = host.member.peer;
@@ -87,6 +88,19 @@ pub(super) fn place<'a>(
         placement.wanted += count_absent(id, spec, roster, now);
     }
     placement
+}
+
+/// Whether a host is down, and live ones now have the names by which a preheat asks for it.
+///
+/// A host that has lost its data returns with another id, and the roster remembers the old one.
+fn is_replaced(id: u32, spec: &Spec, host: &Host, roster: &Roster) -> bool {
+    let has_successor = |name: &String| {
+        let mut live = roster.live();
+        live.any(|other| other.obeys_job(id) && other.is_named(name))
+    };
+    let names = &spec.hosts.names;
+    let mut own = names.iter().filter(|name| host.is_named(name));
+    !spec.is_pin && host.down_since.is_some() && own.all(has_successor)
 }
 
 /// How many of the hosts that a pin names are gone, or cannot follow it. A host that has two of the names counts once.
@@ -288,6 +302,21 @@ mod tests {
             card.declined.extend((number == ranks[0]).then_some(7));
         });
         assert_eq!(chosen(true, &counted(3), &full, now), ranks[1..]);
+    }
+
+    #[test]
+    fn a_preheat_waits_for_a_named_host_until_another_has_its_name() {
+        let now = Instant::now();
+        let hosts = Selector {
+            names: ["h12".to_owned()].into(),
+            ..Selector::default()
+        };
+        let down = roster(&twelve(now), now, [1], |_, _| {});
+        assert_eq!(chosen(false, &hosts, &down, now), [12]);
+        let replaced = roster(&down, now, [1, 13], |number, card| {
+            card.name = format!("h{}.lan", number.min(12));
+        });
+        assert_eq!(chosen(false, &hosts, &replaced, now), [13]);
     }
 
     #[test]
