@@ -228,6 +228,8 @@ impl Coordinators {
         let limits = self.limits;
         self.tables.change(task, |table| {
             let was_known = table.registrants.contains(&from);
+            // Its next caller may have other credentials.
+            table.leases.refused.remove(&from);
             table.drop_registrant(cx, limits, &from);
             if was_known && table.registrants.len() == 0 {
                 table.lose_all(cx, limits);

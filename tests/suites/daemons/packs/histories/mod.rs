@@ -51,7 +51,7 @@ fn every_file_obeys_the_rule_for_versions() {
     use Step::{Change, Delete, File, Folder, Race, Remove, Restart, RollBack, Update};
     let changes = [Change, Change, Change, RollBack, Delete, Remove, Restart];
     let calls = [File, File, File, File, Folder, Update, Race, Race];
-    check(&changes, &calls, false);
+    check(&changes, &calls, false, 1);
 }
 
 #[test]
@@ -59,14 +59,15 @@ fn no_caller_gets_a_forbidden_file() {
     use Step::{Block, Change, File, Folder, Outage, Race, Remove, Restart, Rights, RightsOfAll};
     let changes = [Change, Rights, Rights, RightsOfAll, Block, Remove, Restart];
     let calls = [File, File, File, File, Folder, Folder, Folder, Race, Outage];
-    check(&changes, &calls, true);
+    // In this history, a host's caller may read a file that was just refused to its previous caller.
+    check(&changes, &calls, true, 99);
 }
 
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]
-fn check(changes: &[Step], calls: &[Step], rights_vary: bool) {
+fn check(changes: &[Step], calls: &[Step], rights_vary: bool, quick_seed: u64) {
     let variable = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let first = variable("DFNODE_RANDOM_SEED").unwrap_or(1);
-    let usual = if full() { 100 } else { 1 };
+    let (first, usual) = if full() { (1, 100) } else { (quick_seed, 1) };
+    let first = variable("DFNODE_RANDOM_SEED").unwrap_or(first);
     for seed in first..first + variable("DFNODE_PACKS_HISTORIES").unwrap_or(usual) {
         let has_same_readers = seed % 3 == 2;
         let cluster = Cluster::start(&[if has_same_readers { SAME_READERS } else { "" }; HOSTS]);
