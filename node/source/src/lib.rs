@@ -94,7 +94,7 @@ pub use self::header_role::HeaderRole;
 pub use self::headers::{check_header_count, is_signed};
 pub use self::held::{Held, held};
 use self::http::{Endpoint, HttpReader};
-use self::hubs::{Lookups, Repositories};
+use self::hubs::{Gates, Lookups, Repositories};
 pub use self::inspection::Inspection;
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
@@ -122,6 +122,7 @@ const MAX_WAITING_EVENTS: usize = 1;
 pub struct Source {
     http: Arc<HttpReader>,
     repositories: Arc<Repositories>,
+    gates: Arc<Gates>,
     lookups: Arc<Lookups>,
     gauges: Arc<Gauges>,
 }
@@ -144,6 +145,7 @@ impl Source {
         Ok(Self {
             http: Arc::new(HttpReader::new(config, routes)?),
             repositories: Arc::default(),
+            gates: Arc::default(),
             lookups: Arc::default(),
             gauges: Arc::default(),
         })
@@ -293,6 +295,7 @@ impl Source {
         Ok(Requester {
             http: &self.http,
             repositories: &self.repositories,
+            gates: &self.gates,
             lookups: &self.lookups,
             request,
             backend: backends::of(&request.what.url)?,

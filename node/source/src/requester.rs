@@ -15,7 +15,7 @@ use crate::backend::Backend;
 use crate::events::Redirects;
 use crate::failure::{final_, of_error, of_status, transient};
 use crate::http::{Endpoint, HttpReader};
-use crate::hubs::{Lookups, Repositories};
+use crate::hubs::{Gates, Lookups, Repositories};
 use crate::redact::host_of;
 use crate::response::next_chunk;
 use crate::send::FinalResponse;
@@ -42,6 +42,7 @@ pub(crate) struct Document {
 pub(crate) struct Requester<'a> {
     pub(crate) http: &'a HttpReader,
     pub(crate) repositories: &'a Repositories,
+    pub(crate) gates: &'a Gates,
     pub(crate) lookups: &'a Lookups,
     pub(crate) request: &'a ReadRequest,
     pub(crate) backend: &'static dyn Backend,

@@ -5,6 +5,8 @@ use dfnode_tracker::SourceFailure;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, LINK, LOCATION};
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::Instant;
 use url::Url;
 
 use super::expected::SHA1_DIGITS;
@@ -26,6 +28,13 @@ const FIRST_QUERY: &str = "recursive=true&expand=false";
 #[derive(Deserialize)]
 struct Revision {
     sha: String,
+    #[serde(default)]
+    gated: Value,
+}
+
+/// The field `gated` is `false`, or names the way in which the owner grants access.
+const fn names_gate(gated: &Value) -> bool {
+    !matches!(gated, Value::Null | Value::Bool(false))
 }
 
 #[derive(Deserialize)]
@@ -60,6 +69,10 @@ fn url(text: &str) -> Result<Url, SourceFailure> {
     with_query(text, &[]).map_err(final_)
 }
 
+fn api_of(place: &Place) -> String {
+    format!("{}/api/{}", place.endpoint, place.name())
+}
+
 pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
     let (revision, path) = (encode(&place.revision), encode_path(&place.path));
     url(&format!(
@@ -78,8 +91,28 @@ pub(super) async fn full_name(
     struct Repository {
         id: String,
     }
-    let url = url(&format!("{}/api/{}", place.endpoint, place.name()))?;
+    let url = url(&api_of(place))?;
     Ok(requester.json::<Repository>(url).await?.id)
+}
+
+/// Asks whether the repository is gated. A server without this route has no gates.
+pub(super) async fn is_gated(
+    requester: &Requester<'_>,
+    place: &Place,
+) -> Result<bool, SourceFailure> {
+    #[derive(Deserialize)]
+    struct Repository {
+        #[serde(default)]
+        gated: Value,
+    }
+    let (api, revision) = (api_of(place), encode(&place.revision));
+    let mut url = url(&format!("{api}/revision/{revision}"))?;
+    // The whole description names every file.
+    url.set_query(Some("expand=gated"));
+    match requester.json::<Repository>(url).await {
+        Err(SourceFailure::NotFound) => Ok(false),
+        answer => Ok(names_gate(&answer?.gated)),
+    }
 }
 
 /// Whether a request about the repository gets a 404 that no hub would send.
@@ -200,13 +233,17 @@ pub(super) async fn list(
     folder: &Place,
     cursor: Option<&str>,
 ) -> Result<Page, SourceFailure> {
-    let api = format!("{}/api/{}", folder.endpoint, folder.name());
+    let api = api_of(folder);
     let (commit, query) = match cursor.and_then(|cursor| cursor.split_once('?')) {
         Some((commit, query)) => (commit.to_owned(), query),
         None if is_hash(&folder.revision) => (folder.revision.clone(), FIRST_QUERY),
         None => {
             let url = url(&format!("{api}/revision/{}", encode(&folder.revision)))?;
-            (requester.json::<Revision>(url).await?.sha, FIRST_QUERY)
+            let asked = Instant::now();
+            let Revision { sha, gated } = requester.json(url).await?;
+            let said = (names_gate(&gated), asked);
+            requester.gates.keep(requester.request, folder, said);
+            (sha, FIRST_QUERY)
         }
     };
     if !is_hash(&commit) {

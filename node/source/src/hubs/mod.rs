@@ -2,10 +2,12 @@
 //!
 //! Before a file is read, [`Source::describe`] has the hub name its digest and authorize the caller. A listed digest
 //! authorizes nothing by itself: the caller must have read a file of the same repository and of at least the same
-//! [`Class`], and bytes that came from another repository need a content proof.
+//! [`Class`], which a gated repository must refuse to strangers. Bytes that came from another repository need a content
+//! proof.
 
 mod expected;
 mod file;
+mod gates;
 mod hub;
 mod hugging_face;
 mod lookups;
@@ -26,6 +28,7 @@ pub use self::expected::{
     DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch, id_of_pointer,
 };
 pub use self::file::{Class, File, is_hash};
+pub(crate) use self::gates::Gates;
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
 pub(crate) use self::lookups::Lookups;
@@ -133,9 +136,25 @@ impl Source {
                 Hub::ModelScope => modelscope::describe(requester, place, listed).await,
             }
         };
+        let proves_access = || Box::pin(gates::proves_access(requester, place));
         self.repositories
-            .file(request, place, question.max_age, ask)
+            .file(request, place, question.max_age, ask, proves_access)
             .await
+    }
+
+    /// Whether the hub calls the repository of `place` gated. An answer that is younger than `max_age` is reused.
+    ///
+    /// # Errors
+    /// If the hub fails or refuses the caller.
+    #[doc(hidden)]
+    #[dfnode_base::compiled_once]
+    pub async fn is_gated(
+        &self,
+        request: &ReadRequest,
+        place: &Place,
+        max_age: Duration,
+    ) -> Result<bool, SourceFailure> {
+        gates::is_gated(&self.requester(request)?, place, max_age).await
     }
 
     /// Returns the headers with which the hub answers a HEAD of the file at `place`.

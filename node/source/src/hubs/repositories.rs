@@ -40,7 +40,8 @@ struct Repository {
 #[derive(Debug, Clone, Copy)]
 struct Consent {
     asked: Instant,
-    class: Class,
+    /// `None` if the hub has not said whether that counts for other files.
+    class: Option<Class>,
     is_from_node: bool,
 }
 
@@ -108,14 +109,19 @@ impl Repositories {
     }
 
     /// Returns the listed file if the caller may read its class. Otherwise `ask` must read from the hub; it gets
-    /// what is listed.
-    pub(super) async fn file<F: Future<Output = Result<File, SourceFailure>>>(
+    /// what is listed. Its success counts for other files if it [`proves_access`](super::gates::proves_access).
+    pub(super) async fn file<F, P>(
         &self,
         request: &ReadRequest,
         place: &Place,
         max_age: Duration,
         ask: impl FnOnce(Option<File>) -> F,
-    ) -> Result<File, SourceFailure> {
+        proves_access: impl FnOnce() -> P,
+    ) -> Result<File, SourceFailure>
+    where
+        F: Future<Output = Result<File, SourceFailure>>,
+        P: Future<Output = Result<bool, SourceFailure>>,
+    {
         let listed = self
             .0
             .lock()
@@ -130,21 +136,25 @@ impl Repositories {
         let Some((file, consent)) = listed else {
             return ask(None).await;
         };
-        let (mut consent, class) = (consent.lock().await, file.class());
-        if let Some(Consent { is_from_node, .. }) =
-            consent.filter(|it| it.asked.elapsed() < AUTHORIZATION_TTL && it.class >= class)
-        {
+        let (mut consent, class) = (consent.lock().await, Some(file.class()));
+        let recent = consent.filter(|it| it.asked.elapsed() < AUTHORIZATION_TTL);
+        if let Some(Consent { is_from_node, .. }) = recent.filter(|it| it.class >= class) {
             return Ok(File {
                 is_from_node,
                 ..file
             });
         }
-        if may_be_on_display(&place.path) {
+        if may_be_on_display(&place.path) || recent.is_some_and(|it| it.class.is_none()) {
             drop(consent);
             return ask(Some(file)).await;
         }
         let asked = Instant::now();
         let file = ask(Some(file)).await?;
+        let class = match proves_access().await {
+            Ok(true) => class,
+            Ok(false) => return Ok(file),
+            Err(_) => None,
+        };
         *consent = Some(Consent {
             asked,
             class,

@@ -13,11 +13,11 @@ use crate::apply::file;
 use crate::fixture::{Cluster, Node};
 use crate::mixed;
 
-const SETTINGS: &str = "drain-timeout = '0s'";
-const NAME: &str = "team/listed-but-gated";
-const MODEL: &str = "hf://team/listed-but-gated";
-const TOKEN: &str = "hf_owners_token";
-const PIN: [&str; 5] = ["pin", MODEL, "--hosts=all", "--keep-access=7d", "--wait"];
+pub(super) const SETTINGS: &str = "drain-timeout = '0s'";
+pub(super) const NAME: &str = "team/listed-but-gated";
+pub(super) const MODEL: &str = "hf://team/listed-but-gated";
+pub(super) const TOKEN: &str = "hf_owners_token";
+pub(super) const PIN: [&str; 5] = ["pin", MODEL, "--hosts=all", "--keep-access=7d", "--wait"];
 
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
 
@@ -28,7 +28,7 @@ pub(super) fn run(node: &Node, token: &str, args: &[&str]) -> Finished {
     Job::new(command).run()
 }
 
-fn with_token<T>(token: &str, ask: impl FnOnce(&[(&str, &str)]) -> T) -> T {
+pub(super) fn with_token<T>(token: &str, ask: impl FnOnce(&[(&str, &str)]) -> T) -> T {
     let login = format!("Bearer {token}");
     ask(&[("authorization", login.as_str())][..usize::from(!token.is_empty())])
 }
@@ -103,36 +103,6 @@ fn access_outlasts_restarts_and_reaches_new_hosts() {
             expect_nothing(node, NAME, "another");
         }
     });
-}
-
-#[test]
-fn an_open_file_does_not_open_the_weights() {
-    let cluster = Cluster::start(&[SETTINGS]);
-    let ([node], hub) = (cluster.each(), &cluster.source.hub);
-    let weights = vec![7; 100_000];
-    hub.commit(
-        NAME,
-        &[("CITATION.cff", b"cite us"), ("onnx/weights", &weights)],
-    );
-    hub.make_private(NAME, TOKEN);
-    run(node, TOKEN, &PIN).expect_success("pin");
-    for token in ["", "another"] {
-        let open = ["get", MODEL, "--include", "*.cff", "-o", "open"];
-        run(node, token, &open).expect_success("get");
-        assert_eq!(run(node, token, &["get", MODEL, "-o", "all"]).code, Some(3));
-        assert!(!fs::exists(node.path("all/onnx/weights")).unwrap());
-    }
-    // A stop waits for the notes.
-    node.stop();
-    hub.fail_with(503);
-    cluster.start_first(1);
-    let path = format!("/hf/{NAME}/resolve/main/onnx/weights");
-    wait_until("the weights for their owner", || {
-        with_token(TOKEN, |login| node.fetch(&path, login)).as_ref() == Ok(&weights)
-    });
-    for token in ["", "another"] {
-        expect_nothing(node, NAME, token);
-    }
 }
 
 #[test]

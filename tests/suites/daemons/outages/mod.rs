@@ -3,6 +3,7 @@
 mod access;
 mod folders;
 mod gated;
+mod gates;
 mod kept;
 mod versions;
 

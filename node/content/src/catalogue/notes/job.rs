@@ -146,6 +146,14 @@ impl Subject {
                 Err(SourceFailure::Refused { .. } | SourceFailure::NotFound) => None,
                 answer => Some(answer?),
             };
+            // Such a sample says nothing of the other files, nor of a token.
+            if shown.is_some()
+                && matches!(self.source, Source::Listed(..))
+                && notes.is_gated(sent, sample, Duration::MAX).await?
+            {
+                let what = "it is gated, but shows its largest file to anybody".to_owned();
+                return Err(SourceFailure::Final { what });
+            }
             let _ = self.shown.set(shown);
         }
         Ok(self.shown.get().cloned().flatten())

@@ -1,10 +1,11 @@
 //! The notes of a hub's repository.
 //!
-//! A response to a caller with a login is noted only after the hub has shown that it needs none. `kept` has the
-//! notes of the pins that keep access to a repository that does need one, and `refusals` ends that access.
+//! A response to a caller with a login is noted only after the hub has shown that it needs none, which `publicity` finds out.
+//! `kept` has the notes of the pins that keep access to a repository that does need one, and `refusals` ends that access.
 
 mod branch;
 mod kept;
+mod publicity;
 mod refusals;
 mod stock;
 
@@ -16,15 +17,14 @@ use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{Class, File, Place, Question, is_hash, may_be_on_display};
-use dfnode_tracker::SourceFailure;
+use dfnode_source::hubs::{File, Place, Question, is_hash};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 pub use self::branch::Wanted;
 use self::stock::Search;
 use super::state::Notes;
-use super::topic::{CLOSED, Closure, Key, Topic, key_of};
+use super::topic::{CLOSED, Closure, Topic, key_of};
 use super::tree::{Tree, folders_of};
 
 /// The limit on a page of a hub's API that is held in memory. The hub's have 1,000 entries.
@@ -214,12 +214,6 @@ impl Repository {
         .await;
     }
 
-    /// Notes that the hub has refused a caller without a login. No earlier note counts.
-    #[dfnode_base::compiled_once]
-    pub async fn close(&self) {
-        self.topic.close().await;
-    }
-
     /// The notes of a job that has read the `file` at the place, or the folder's `tree` with that file in it.
     pub(super) async fn for_job(&self, file: File, tree: Option<Tree>) -> Option<Vec<JobNote>> {
         let (commit, is_from_node) = (file.revision.clone(), file.is_from_node);
@@ -242,81 +236,6 @@ impl Repository {
         self.topic
             .for_job(vec![text(FULL_NAME.to_owned(), &Record::FullName(name))])
             .await
-    }
-
-    fn revision_key(&self, revision: &str) -> Key {
-        key_of((self.topic.url.as_str(), revision))
-    }
-
-    /// Whether the hub has lately given a file of `commit` to a caller without a login.
-    pub fn was_public(&self, commit: &str) -> bool {
-        matches!(
-            self.notes.public.get(&self.revision_key(commit)),
-            Some(Some(_))
-        )
-    }
-
-    /// Whether the hub gives `file` to a caller without a login. The answer is reused for the whole revision, but a
-    /// success only up to the file's `class`, and not at all if even a gated model may show that file to anybody.
-    pub(super) async fn is_public(&self, caller: &Fetch, file: &Place, class: Class) -> bool {
-        let (notes, key) = (&self.notes, self.revision_key(&file.revision));
-        let _turn = notes.turns.enter(key).await;
-        match notes.public.get(&key) {
-            Some(None) => return false,
-            Some(Some(shown)) if shown >= class => return true,
-            Some(Some(_)) | None => {}
-        }
-        let Some(fetch) = anonymous(caller, file) else {
-            return false;
-        };
-        let described = notes.node.describe(&fetch, file, AFRESH).await;
-        if described.is_err() || !may_be_on_display(&file.path) {
-            notes.public.insert(key, described.is_ok().then_some(class));
-        }
-        if matches!(described, Err(SourceFailure::Refused { .. })) {
-            self.close().await;
-        }
-        described.is_ok()
-    }
-
-    /// Closes the repository if the hub also refuses the file to a caller without a login.
-    pub(super) async fn check_refusal(&self, caller: &Fetch) {
-        // An earlier success must not outweigh the refusal.
-        if self.was_public(&self.place.revision) {
-            self.notes
-                .public
-                .remove(&self.revision_key(&self.place.revision));
-        }
-        self.is_public(caller, &self.place, Class::default()).await;
-    }
-
-    /// Takes back a refusal that has ended a job's notes, if the hub gives the file to anybody again.
-    pub(super) async fn check_reopening(&self, caller: &Fetch) {
-        // The hub is always asked about a branch, but not about a commit.
-        let mut usual = self.clone();
-        self.place
-            .hub
-            .default_revision()
-            .clone_into(&mut usual.place.revision);
-        let names = [self.claims().parts, usual.claims().parts].concat();
-        let branches = self.topic.find_all(&names, Reach::Here).await;
-        let of_job = branches.into_iter().find_map(|it| it.of_job);
-        let key = key_of((self.topic.url.as_str(), CLOSED, ()));
-        if let Some(note) =
-            of_job.filter(|_| !may_be_on_display(&self.place.path) && !self.notes.public.has(&key))
-            && !self
-                .topic
-                .closure(CLOSED, Reach::Keepers)
-                .await
-                .spares(&note)
-            && let Some(fetch) = anonymous(caller, &usual.place)
-        {
-            match self.notes.node.describe(&fetch, &usual.place, AFRESH).await {
-                Ok(_) => self.topic.reopen().await,
-                Err(SourceFailure::Refused { .. }) => self.notes.public.insert(key, None),
-                Err(_) => {}
-            }
-        }
     }
 
     async fn record(&self, note: Option<Note>, closure: Closure) -> Option<Record> {

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::Handle;
+use dfnode_node::get::Fetch;
 use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
-use dfnode_source::hubs::Class;
+use dfnode_source::hubs::{Class, Place};
+use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::select;
@@ -139,6 +141,18 @@ impl Notes {
             Ok(answer) => Ok(answer),
             Err(_) => Ok(asking.await),
         }
+    }
+
+    /// Whether the hub tells `caller` that the repository is gated. An answer that is younger than `max_age` is reused.
+    pub(super) async fn is_gated(
+        &self,
+        caller: &Fetch,
+        place: &Place,
+        max_age: Duration,
+    ) -> Result<bool, SourceFailure> {
+        let read = caller.for_source(Extent::Probe, Vec::new());
+        let source = self.node.sources().source();
+        source.is_gated(&read, place, max_age).await
     }
 
     /// The listing that begins with the note `first`.
