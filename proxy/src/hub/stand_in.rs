@@ -106,7 +106,7 @@ fn worded(listing: Listing, place: &Place, tree: &Tree, form: &[u8]) -> Option<S
         );
         let (id, sha) = (json!(place.repository), json!(place.revision));
         return Some(format!(
-            r#"{{"id":{id},"sha":{sha},"private":false,"gated":false,"tags":[],"siblings":{files}}}"#
+            r#"{{"id":{id},"sha":{sha},"private":false,"gated":null,"tags":[],"siblings":{files}}}"#
         ));
     }
     let folders = tree

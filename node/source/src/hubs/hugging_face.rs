@@ -11,6 +11,7 @@ use url::Url;
 
 use super::expected::SHA1_DIGITS;
 use super::file::{File, entry, is_hash};
+use super::gates::Gate;
 use super::{DigestKind, FileHasher, MAX_GIT_BYTES, Place};
 use crate::failure::final_;
 use crate::head::{number, text};
@@ -28,13 +29,13 @@ const FIRST_QUERY: &str = "recursive=true&expand=false";
 #[derive(Deserialize)]
 struct Revision {
     sha: String,
-    #[serde(default)]
+    #[serde(default = "no_gate")]
     gated: Value,
 }
 
-/// The field `gated` is `false`, or names the way in which the owner grants access.
-const fn names_gate(gated: &Value) -> bool {
-    !matches!(gated, Value::Null | Value::Bool(false))
+/// The field `gated` otherwise names the way in which the owner grants access. A node that does not know sends `null`.
+const fn no_gate() -> Value {
+    Value::Bool(false)
 }
 
 #[derive(Deserialize)]
@@ -95,24 +96,21 @@ pub(super) async fn full_name(
     Ok(requester.json::<Repository>(url).await?.id)
 }
 
-/// Asks whether the repository is gated. A server without this route has no gates.
+/// Asks whether the repository is gated.
 pub(super) async fn is_gated(
     requester: &Requester<'_>,
     place: &Place,
 ) -> Result<bool, SourceFailure> {
     #[derive(Deserialize)]
     struct Repository {
-        #[serde(default)]
+        #[serde(default = "no_gate")]
         gated: Value,
     }
     let (api, revision) = (api_of(place), encode(&place.revision));
     let mut url = url(&format!("{api}/revision/{revision}"))?;
     // The whole description names every file.
     url.set_query(Some("expand=gated"));
-    match requester.json::<Repository>(url).await {
-        Err(SourceFailure::NotFound) => Ok(false),
-        answer => Ok(names_gate(&answer?.gated)),
-    }
+    Ok(requester.json::<Repository>(url).await?.gated != no_gate())
 }
 
 /// Whether a request about the repository gets a 404 that no hub would send.
@@ -241,8 +239,9 @@ pub(super) async fn list(
             let url = url(&format!("{api}/revision/{}", encode(&folder.revision)))?;
             let asked = Instant::now();
             let Revision { sha, gated } = requester.json(url).await?;
-            let said = (names_gate(&gated), asked);
-            requester.gates.keep(requester.request, folder, said);
+            let may_exist = gated != no_gate();
+            let gate = Gate { may_exist, asked };
+            requester.gates.keep(requester.request, folder, gate);
             (sha, FIRST_QUERY)
         }
     };

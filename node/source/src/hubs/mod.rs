@@ -2,8 +2,8 @@
 //!
 //! Before a file is read, [`Source::describe`] has the hub name its digest and authorize the caller. A listed digest
 //! authorizes nothing by itself: the caller must have read a file of the same repository and of at least the same
-//! [`Class`], which a gated repository must refuse to strangers. Bytes that came from another repository need a content
-//! proof.
+//! [`Class`], and in a gated repository one that lies behind the gate. Bytes that came from another repository need a
+//! content proof.
 
 mod expected;
 mod file;
@@ -29,6 +29,7 @@ pub use self::expected::{
 };
 pub use self::file::{Class, File, is_hash};
 pub(crate) use self::gates::Gates;
+pub use self::gates::Lack;
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
 pub(crate) use self::lookups::Lookups;
@@ -136,25 +137,20 @@ impl Source {
                 Hub::ModelScope => modelscope::describe(requester, place, listed).await,
             }
         };
-        let proves_access = || Box::pin(gates::proves_access(requester, place));
+        let prove = || Box::pin(gates::proof_of_access(requester, place));
         self.repositories
-            .file(request, place, question.max_age, ask, proves_access)
+            .file(request, place, question.max_age, ask, prove)
             .await
     }
 
-    /// Whether the hub calls the repository of `place` gated. An answer that is younger than `max_age` is reused.
-    ///
-    /// # Errors
-    /// If the hub fails or refuses the caller.
+    /// Whether the repository of `place` may be gated, so that no file of it stands for another.
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
-    pub async fn is_gated(
-        &self,
-        request: &ReadRequest,
-        place: &Place,
-        max_age: Duration,
-    ) -> Result<bool, SourceFailure> {
-        gates::is_gated(&self.requester(request)?, place, max_age).await
+    pub async fn may_be_gated(&self, request: &ReadRequest, place: &Place, lack: Lack) -> bool {
+        let Ok(requester) = self.requester(request) else {
+            return true;
+        };
+        gates::gate(&requester, place, lack).await.may_exist
     }
 
     /// Returns the headers with which the hub answers a HEAD of the file at `place`.

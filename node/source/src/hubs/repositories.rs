@@ -40,7 +40,7 @@ struct Repository {
 #[derive(Debug, Clone, Copy)]
 struct Consent {
     asked: Instant,
-    /// `None` if the hub has not said whether that counts for other files.
+    /// `None` if that proves nothing, so that each file is asked for.
     class: Option<Class>,
     is_from_node: bool,
 }
@@ -109,18 +109,18 @@ impl Repositories {
     }
 
     /// Returns the listed file if the caller may read its class. Otherwise `ask` must read from the hub; it gets
-    /// what is listed. Its success counts for other files if it [`proves_access`](super::gates::proves_access).
+    /// what is listed. Its success counts for other files if `prove` finds a [proof](super::gates::proof_of_access).
     pub(super) async fn file<F, P>(
         &self,
         request: &ReadRequest,
         place: &Place,
         max_age: Duration,
         ask: impl FnOnce(Option<File>) -> F,
-        proves_access: impl FnOnce() -> P,
+        prove: impl FnOnce() -> P,
     ) -> Result<File, SourceFailure>
     where
         F: Future<Output = Result<File, SourceFailure>>,
-        P: Future<Output = Result<bool, SourceFailure>>,
+        P: Future<Output = Option<Instant>>,
     {
         let listed = self
             .0
@@ -150,14 +150,10 @@ impl Repositories {
         }
         let asked = Instant::now();
         let file = ask(Some(file)).await?;
-        let class = match proves_access().await {
-            Ok(true) => class,
-            Ok(false) => return Ok(file),
-            Err(_) => None,
-        };
+        let proof = prove().await;
         *consent = Some(Consent {
-            asked,
-            class,
+            asked: proof.map_or(asked, |it| it.min(asked)),
+            class: proof.and(class),
             is_from_node: file.is_from_node,
         });
         Ok(file)

@@ -4,7 +4,8 @@ use std::fs;
 
 use dfnode_tests::wait::wait_until;
 
-use super::kept::{MODEL, NAME, PIN, SETTINGS, TOKEN, expect_nothing, run, with_token};
+use super::commit;
+use super::kept::{MODEL, NAME, PIN, SETTINGS, TOKEN, expect_nothing, load, run, with_token};
 use crate::fixture::{Cluster, Node};
 
 const OPEN: &str = "CITATION.cff";
@@ -36,11 +37,11 @@ fn restart_in_an_outage(cluster: &Cluster) {
 #[test]
 fn an_open_file_opens_no_other() {
     let cluster = Cluster::start(&[SETTINGS]);
-    let ([node], commit) = (cluster.each(), publish(&cluster));
+    let ([node], id) = (cluster.each(), publish(&cluster));
     cluster.source.hub.make_private(NAME, TOKEN);
     run(node, TOKEN, &PIN).expect_success("pin");
     // A listing by commit does not say whether the model is gated.
-    let by_commit = format!("{MODEL}@{commit}");
+    let by_commit = format!("{MODEL}@{id}");
     for (token, model) in [("", MODEL), ("another", MODEL), ("a third", &by_commit)] {
         let open = ["get", model, "--include", OPEN, "-o", "open"];
         run(node, token, &open).expect_success("get");
@@ -94,4 +95,34 @@ fn an_open_file_does_not_reopen_a_pin() {
     for token in STRANGERS {
         expect_nothing(node, NAME, token);
     }
+}
+
+#[test]
+fn a_pin_keeps_access_although_its_largest_file_is_open() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    hub.commit(NAME, &[(OPEN, b"cite us"), ("config.json", b"{}")]);
+    hub.make_private(NAME, TOKEN);
+    run(node, TOKEN, &PIN).expect_success("pin");
+    run(node, "another", &["get", &format!("{MODEL}/{OPEN}")]).expect_success("get");
+    restart_in_an_outage(&cluster);
+    wait_until("the file for its owner", || {
+        fetch(node, TOKEN, "config.json").is_ok()
+    });
+    for token in STRANGERS {
+        expect_nothing(node, NAME, token);
+    }
+}
+
+#[test]
+fn a_mirror_that_opens_the_gate_makes_a_pin_public() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], name) = (cluster.each(), "team/mirrored");
+    let (model, files) = (format!("hf://{name}"), commit(&cluster, name, 1).1);
+    run(node, TOKEN, &["pin", &model, "--hosts=all", "--wait"]).expect_success("pin");
+    assert!(load(node, name, "another").unwrap() == files);
+    restart_in_an_outage(&cluster);
+    wait_until("the model for anybody", || {
+        load(node, name, "").as_ref() == Ok(&files)
+    });
 }

@@ -8,24 +8,36 @@ use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
-use dfnode_source::hubs::{self, Place, Question};
+use dfnode_source::hubs::{self, Lack, Place, Question};
 use dfnode_source::{Redacted, is_web};
 use dfnode_tracker::SourceFailure;
+use futures::future::try_join_all;
 use tracing::warn;
 
 use super::folder;
 use super::noting::guarded_item;
-use super::repository::{Repository, anonymous};
+use super::repository::{AFRESH, Repository, anonymous};
 use super::state::Notes;
 use super::tree::Tree;
 use crate::image::Part;
 use crate::resolve::{Contents, File, Source};
 
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
+/// How many files of a gated repository are asked for at once.
+const PARALLEL_QUESTIONS: usize = 16;
 const IN_DETAIL: Question = Question {
     max_age: Duration::ZERO,
     wants_details: true,
 };
+
+/// What a hub does without a login.
+#[derive(Clone)]
+enum Shown {
+    /// It gives all files, and describes the sample so.
+    All(hubs::File),
+    /// It refuses this file.
+    Not(Place),
+}
 
 /// What `resolve` has found for one name of a job. It holds the credentials of the job's author.
 pub struct Subject {
@@ -38,8 +50,7 @@ pub struct Subject {
     noted: Option<String>,
     /// The file of the found commit that shows whether a hub wants a login.
     sample: Option<Place>,
-    /// What the hub has said of that file without a login. `None` is a refusal.
-    shown: OnceLock<Option<hubs::File>>,
+    shown: OnceLock<Shown>,
     /// For how many seconds its pin keeps access, if the hub wants a token.
     access_seconds: Option<u64>,
 }
@@ -91,10 +102,10 @@ impl Subject {
     /// Its private repository, and the note that admits callers to it.
     async fn term(&self, notes: &Arc<Notes>) -> Option<(Repository, Vec<JobNote>)> {
         let (seconds, sent) = (self.access_seconds?, self.sent.as_ref()?);
-        if self.shown.get()?.is_some() {
+        let Shown::Not(sample) = self.shown.get()? else {
             return None;
-        }
-        let sample = Repository::of(notes, self.sample.as_ref()?, sent.cacert.as_deref())?;
+        };
+        let sample = Repository::of(notes, sample, sent.cacert.as_deref())?;
         let term = sample.term_for_job(sent, seconds).await?;
         Some((sample, term))
     }
@@ -129,34 +140,31 @@ impl Subject {
         let Some(sample) = &self.sample else {
             return Some(true);
         };
-        Some(self.ask_hub(notes, sent, sample).await.ok()?.is_none())
+        let shown = self.ask_hub(notes, sent, sample, self.tree.as_ref()).await;
+        Some(matches!(shown.ok()?, Shown::Not(_)))
     }
 
-    /// Asks for the sample without a login, unless the hub has already answered that.
+    /// Asks for the sample without a login, unless the hub has already answered that. If a gated repository gives it,
+    /// all files of the `tree` are asked for, because a mirror may give them to anybody too.
     async fn ask_hub(
         &self,
         notes: &Notes,
         sent: &Fetch,
         sample: &Place,
-    ) -> Result<Option<hubs::File>, SourceFailure> {
-        if self.shown.get().is_none()
-            && let Some(fetch) = anonymous(sent, sample)
-        {
-            let shown = match Box::pin(notes.node.describe(&fetch, sample, IN_DETAIL)).await {
-                Err(SourceFailure::Refused { .. } | SourceFailure::NotFound) => None,
-                answer => Some(answer?),
-            };
-            // Such a sample says nothing of the other files, nor of a token.
-            if shown.is_some()
-                && matches!(self.source, Source::Listed(..))
-                && notes.is_gated(sent, sample, Duration::MAX).await?
-            {
-                let what = "it is gated, but shows its largest file to anybody".to_owned();
-                return Err(SourceFailure::Final { what });
-            }
-            let _ = self.shown.set(shown);
+        tree: Option<&Tree>,
+    ) -> Result<Shown, SourceFailure> {
+        if let Some(shown) = self.shown.get() {
+            return Ok(shown.clone());
         }
-        Ok(self.shown.get().cloned().flatten())
+        let mut shown = show(notes, sent, sample.clone(), IN_DETAIL).await?;
+        if let (Shown::All(_), Some(tree), Some(Ok(folder))) = (&shown, tree, Place::of(&sent.url))
+            && notes.may_be_gated(sent, sample, Lack::Lately).await
+            && let Some(file) =
+                first_refused(notes, sent, folder.at(&sample.revision, &folder.path), tree).await?
+        {
+            shown = Shown::Not(file);
+        }
+        Ok(self.shown.get_or_init(|| shown).clone())
     }
 
     /// The notes of a folder or a hub's file, whose author has asked for `named`. A private one has none, unless its pin
@@ -179,20 +187,20 @@ impl Subject {
         };
         let sample = self.sample.as_ref();
         let sample = sample.ok_or("none of its files shows whether the hub wants a login")?;
-        let shown = with_retries(|_| self.ask_hub(notes, sent, sample)).await;
+        let shown = with_retries(|_| self.ask_hub(notes, sent, sample, tree.as_ref())).await;
         let shown = shown.map_err(|error| error.to_string())?;
         let repository = |place: &Place| Repository::of(notes, place, sent.cacert.as_deref());
         let mut all = match (repository(&place), shown, self.access_seconds) {
-            (Some(own), Some(file), _) => own.for_job(file, tree).await.ok_or(UNFIT)?,
-            (Some(own), None, Some(seconds)) => {
+            (Some(own), Shown::All(file), _) => own.for_job(file, tree).await.ok_or(UNFIT)?,
+            (Some(own), Shown::Not(sample), Some(seconds)) => {
                 let mut request = sent.clone();
                 request.url = sample.url()?;
-                let file = with_retries(|_| notes.node.describe(&request, sample, IN_DETAIL));
+                let file = with_retries(|_| notes.node.describe(&request, &sample, IN_DETAIL));
                 let file = Box::pin(file).await.map_err(|error| error.to_string())?;
                 let kept = Box::pin(own.for_keeping_job(seconds, file, tree)).await;
                 return Ok(kept.ok_or(UNFIT)?);
             }
-            (None, ..) | (_, None, None) => return Ok(Vec::new()),
+            (None, ..) | (_, Shown::Not(_), None) => return Ok(Vec::new()),
         };
         if let Some(Ok(mut short)) = Place::of(&named.url)
             && short.repository != place.repository
@@ -205,6 +213,45 @@ impl Subject {
         }
         Ok(all)
     }
+}
+
+/// Asks the hub for `file` without the login of `sent`.
+#[dfnode_base::compiled_once]
+async fn show(
+    notes: &Notes,
+    sent: &Fetch,
+    file: Place,
+    question: Question,
+) -> Result<Shown, SourceFailure> {
+    let Some(fetch) = anonymous(sent, &file) else {
+        return Ok(Shown::Not(file));
+    };
+    match notes.node.describe(&fetch, &file, question).await {
+        Err(SourceFailure::Refused { .. } | SourceFailure::NotFound) => Ok(Shown::Not(file)),
+        answer => answer.map(Shown::All),
+    }
+}
+
+/// A file in the `tree` of `folder` that the hub does not give without a login.
+#[dfnode_base::compiled_once]
+async fn first_refused(
+    notes: &Notes,
+    sent: &Fetch,
+    folder: Place,
+    tree: &Tree,
+) -> Result<Option<Place>, SourceFailure> {
+    for items in tree.items.chunks(PARALLEL_QUESTIONS) {
+        let files = items.iter().filter(|it| !it.path.ends_with('/'));
+        let files =
+            files.map(|it| folder.at(&folder.revision, &format!("{}{}", folder.path, it.path)));
+        let asking: Vec<_> = files.map(|it| show(notes, sent, it, AFRESH)).collect();
+        for shown in try_join_all(asking).await? {
+            if let Shown::Not(file) = shown {
+                return Ok(Some(file));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// The notes of the public folders, models and hubs' files, and the claims of the tags. This uses up the listings.
@@ -271,7 +318,7 @@ pub async fn of_read(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
     all
 }
 
-/// Picks a file to test the hub with: if anybody may read this file, then anybody may read all of `tree`.
+/// Picks a file to test the hub with: without a gate, whoever may read this file may read all of `tree`.
 fn sample_of(folder: &Place, tree: &Tree, has_login: bool) -> Option<Place> {
     if let Some((guarded, _)) = guarded_item(folder, tree) {
         return Some(guarded);

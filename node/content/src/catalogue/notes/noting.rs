@@ -1,7 +1,7 @@
 //! Notes what a hub has told a caller, as far as it tells that to anybody.
 //!
-//! The answer for one file counts for its commit's files of at most its [`Class`]. A repository that is gated, or has refused a
-//! stranger, counts as private as a whole.
+//! The answer for one file counts for its commit's files of at most its [`Class`], unless the repository may be gated.
+//! After a refusal, the whole repository counts as private.
 //! Requests with a caller's own `--cacert` have separate notes, and a `get` with further headers is not noted. A noted
 //! listing cannot name a URL outside its folder.
 

@@ -33,7 +33,7 @@ pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";
-const AFRESH: Question = Question {
+pub(super) const AFRESH: Question = Question {
     max_age: Duration::ZERO,
     wants_details: false,
 };

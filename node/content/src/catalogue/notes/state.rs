@@ -10,8 +10,8 @@ use dfnode_node::Handle;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
-use dfnode_source::hubs::{Class, Place};
-use dfnode_tracker::{Extent, SourceFailure};
+use dfnode_source::hubs::{Class, Lack, Place};
+use dfnode_tracker::Extent;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::select;
@@ -143,16 +143,11 @@ impl Notes {
         }
     }
 
-    /// Whether the hub tells `caller` that the repository is gated. An answer that is younger than `max_age` is reused.
-    pub(super) async fn is_gated(
-        &self,
-        caller: &Fetch,
-        place: &Place,
-        max_age: Duration,
-    ) -> Result<bool, SourceFailure> {
+    /// Whether `caller` must assume that the repository is gated, so that no file of it stands for another.
+    pub(super) async fn may_be_gated(&self, caller: &Fetch, place: &Place, lack: Lack) -> bool {
         let read = caller.for_source(Extent::Probe, Vec::new());
         let source = self.node.sources().source();
-        source.is_gated(&read, place, max_age).await
+        source.may_be_gated(&read, place, lack).await
     }
 
     /// The listing that begins with the note `first`.

@@ -1,10 +1,8 @@
 //! Finds out whether a hub gives a repository to anybody, and notes when it no longer does.
 
-use std::time::Duration;
-
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{Class, Place, may_be_on_display};
+use dfnode_source::hubs::{Class, Lack, Place, may_be_on_display};
 use dfnode_tracker::SourceFailure;
 
 use super::{AFRESH, Repository, anonymous};
@@ -30,7 +28,7 @@ impl Repository {
         branches.into_iter().find_map(|it| it.of_job)
     }
 
-    /// Notes that the hub does not give the repository to a caller without a login. No earlier note counts.
+    /// Notes that the hub has refused a caller without a login. No earlier note counts.
     #[dfnode_base::compiled_once]
     pub async fn close(&self) {
         let claim = self.claim_of_job().await;
@@ -50,9 +48,8 @@ impl Repository {
         )
     }
 
-    /// Whether the hub gives `file` to a caller without a login, and has no gate before other files. The answer is
-    /// reused for the whole revision, but a success only up to the file's `class`. Of a file that even a gated model
-    /// may show, this only asks whether anybody gets it.
+    /// Whether the hub gives `file` to a caller without a login. The answer is reused for the whole revision, but a
+    /// success only up to the file's `class`, and not at all if the file may be on display before a gate.
     pub(in crate::catalogue::notes) async fn is_public(
         &self,
         caller: &Fetch,
@@ -69,18 +66,17 @@ impl Repository {
         let Some(fetch) = anonymous(caller, file) else {
             return false;
         };
-        let is_gated = match notes.node.describe(&fetch, file, AFRESH).await {
-            Ok(_) if may_be_on_display(&file.path) => return true,
-            Ok(_) => notes.is_gated(caller, file, Duration::MAX).await.ok(),
-            Err(SourceFailure::Refused { .. }) => Some(true),
-            Err(_) => None,
-        };
-        let is_public = is_gated == Some(false);
-        notes.public.insert(key, is_public.then_some(class));
-        if is_gated == Some(true) {
-            self.close().await;
+        if let Err(failure) = notes.node.describe(&fetch, file, AFRESH).await {
+            notes.public.insert(key, None);
+            if matches!(failure, SourceFailure::Refused { .. }) {
+                self.close().await;
+            }
+            return false;
         }
-        is_public
+        if !may_be_on_display(&file.path) && !notes.may_be_gated(caller, file, Lack::Lately).await {
+            notes.public.insert(key, Some(class));
+        }
+        true
     }
 
     /// Closes the repository if the hub also refuses the file to a caller without a login.
@@ -110,13 +106,11 @@ impl Repository {
         if closure.spares(&claim) {
             return;
         }
-        let is_gated = match notes.node.describe(&fetch, &file, AFRESH).await {
-            Ok(_) => notes.is_gated(&fetch, &file, Duration::ZERO).await,
-            Err(failure) => Err(failure),
-        };
-        match is_gated {
-            Ok(false) => self.topic.reopen().await,
-            Ok(true) | Err(SourceFailure::Refused { .. }) => notes.public.insert(key, None),
+        match notes.node.describe(&fetch, &file, AFRESH).await {
+            Ok(_) if !notes.may_be_gated(&fetch, &file, Lack::Afresh).await => {
+                self.topic.reopen().await;
+            }
+            Ok(_) | Err(SourceFailure::Refused { .. }) => notes.public.insert(key, None),
             Err(_) => {}
         }
     }
