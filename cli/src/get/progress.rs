@@ -102,9 +102,10 @@ impl Progress {
         }
     }
 
-    /// Shows the length of all files, if it is known.
+    /// Begins a round of files, and shows the length of all if it is known.
     pub(super) fn show_total(&self, length: Option<u64>) {
         self.with(|display| (display.sum.length, display.figures.length) = (length, length));
+        self.waits_for(Awaited::Files);
     }
 
     /// Takes a file that is not downloaded out of the sum.
@@ -119,6 +120,7 @@ impl Progress {
     /// Shows how many of the files are done.
     pub(super) fn show_count(&self, done: usize, all: usize) {
         self.with(|display| display.name = format!("{} ({done} of {all})", display.bare_name));
+        self.waits_for(Awaited::Files);
     }
 
     /// Records `progress` for the next update.
@@ -294,4 +296,33 @@ impl Display {
 
 pub(super) fn pause_message(pause: Pause) -> String {
     format!("the source {pause}; waiting for its rate limit, then trying again")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_in_packs_do_not_wait_for_the_node() {
+        let display = Display::new(&"s3://bucket/".parse().unwrap(), Path::new("all"));
+        let progress = Progress {
+            display: Some(Arc::new(Mutex::new(display))),
+            ..Progress::default()
+        };
+        for step in [
+            |it: &Progress| it.show_total(None),
+            |it: &Progress| it.show_count(1, 2),
+        ] {
+            progress.waits_for_node();
+            step(&progress);
+            progress.with(|display| {
+                let later = Clock::now() + Duration::from_mins(1);
+                let said = display.stall.message(later, &display.figures).unwrap();
+                assert!(
+                    said.starts_with("waiting for the remaining files"),
+                    "{said}"
+                );
+            });
+        }
+    }
 }

@@ -28,7 +28,7 @@ pub(super) enum Awaited {
     Data { host: String, cell: WaitReasonCell },
     /// This process is writing what it has received.
     Output,
-    /// One of several files has had its turn, and the others may be in any step.
+    /// Several files are on their way, alone or in packs, and may be in any step.
     Files,
 }
 
