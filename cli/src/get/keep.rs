@@ -73,7 +73,6 @@ impl Keep {
     pub(super) fn holds(&mut self, found: VersionId) -> Result<bool, Attempt> {
         let path = &self.destination.path;
         if self.expected.take_if(|it| *it != found).is_some() {
-            self.is_probing = path.is_file();
             return Err(Attempt::Outdated);
         }
         let stamp = Stamp {

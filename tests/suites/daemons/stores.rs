@@ -292,3 +292,17 @@ fn get_names_the_files_that_are_not_listed() {
     }
     assert!(named(&[]).ends_with("model/mine-9 and 2 more"));
 }
+
+#[test]
+fn changed_objects_count_as_from_the_source() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], store) = (cluster.each(), &cluster.source.store);
+    for version in 0..2 {
+        for number in 0..30 {
+            store.put(&format!("bucket/{number}"), &[version; 1000]);
+        }
+        let done = with_profile(node, KEY, &["get", "s3://bucket/", "-o", "all"]);
+        let said = &done.expect_success("get").stderr;
+        assert!(said.ends_with("): 29.30 KiB from the source\n"), "{said}");
+    }
+}

@@ -91,8 +91,9 @@ impl LastReported {
             return (fresh - source, source);
         }
         let (source, peers) = (source.min(fresh), peers.min(fresh));
-        // A block is counted when verified but reported when written, so the sums may differ briefly.
-        if peers >= source {
+        // A block is counted when verified but reported when written, so the sums may differ briefly, and it may
+        // have been counted before the caller came.
+        if (peers, state.from_peers) >= (source, state.from_source) {
             (fresh - source, source)
         } else {
             (peers, fresh - peers)
