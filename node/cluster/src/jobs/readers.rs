@@ -117,8 +117,11 @@ async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
         max_age: Duration::ZERO,
         wants_details: false,
     };
-    let described = jobs.cx.node.describe(&request, &place, question).await;
-    described.ok()?;
+    // During an outage, the notes answer a caller whose access a pin has kept.
+    match jobs.notes.describe(&request, &place, question).await {
+        Ok(described) => described.ok()?,
+        Err(recalled) => recalled.file?,
+    };
     jobs.readers.insert(reader, ());
     Some(())
 }

@@ -33,6 +33,15 @@ fn a_gated_model_has_one_row() {
 
 #[test]
 fn only_a_valid_token_shows_a_pinned_model() {
+    shows_a_pin(false);
+}
+
+#[test]
+fn only_a_kept_token_shows_a_pin_in_an_outage() {
+    shows_a_pin(true);
+}
+
+fn shows_a_pin(has_outage: bool) {
     if !rustix::process::geteuid().is_root() {
         return skip_unless_ci("needs root, to ask as another user");
     }
@@ -42,7 +51,11 @@ fn only_a_valid_token_shows_a_pinned_model() {
     cluster.source.hub.make_private(NAME, "token");
     let mut pin = node.command(&["pin", MODEL, "--hosts", "all", "--wait"]);
     pin.env("HF_TOKEN", "token");
+    pin.args(has_outage.then_some("--keep-access=1h"));
     Job::new(pin).run().expect_success("pin");
+    if has_outage {
+        cluster.source.hub.switch_off();
+    }
     let roots = node.command(&[]);
     let program = node.path("dfnode");
     fs::copy(roots.get_program(), &program).unwrap();
