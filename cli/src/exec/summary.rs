@@ -37,7 +37,7 @@ pub(crate) fn lines(usage: &Usage) -> Vec<String> {
 
 fn shared(usage: &Usage) -> String {
     if *usage == Usage::default() {
-        return format!("the proxy shared nothing, because no request reached it. {UNREACHED}");
+        return format!("the proxy shared nothing, because no request got through it. {UNREACHED}");
     }
     if usage.shared == 0 {
         return "the proxy shared nothing".to_owned();
