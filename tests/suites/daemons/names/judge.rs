@@ -3,8 +3,8 @@
 //! 1. While the source answers, a caller gets the version that it names. A folder with enough files comes in packs.
 //! 2. Otherwise a caller fails, or gets all its files of one version that the source once named.
 //! 3. That version is not older than the pin. A rollback makes a version new.
-//! 4. A caller does not fail if a job within its reach has its files, or if it has loaded them on that host and no
-//!    download has replaced them. It gets that version or a later one.
+//! 4. A caller does not fail if a job within its reach has its files, or if it has loaded them on that host. It gets
+//!    that version or a later one. Only a pin keeps a folder's file that a download replaces.
 //! 5. Hosts that know the same give the same.
 //! 6. `has` agrees with the download: after a yes it succeeds, with the version that `has` named, and then `has` says yes.
 //! 7. `get` does not replace the files of its last output with older ones.

@@ -18,6 +18,8 @@ pub(super) struct Kept {
     pub(super) at: usize,
     /// The host that was away then, until it returns.
     pub(super) unknown_to: Option<usize>,
+    /// The hosts whose caches still have its files.
+    pub(super) holders: BTreeSet<usize>,
 }
 
 /// A download while no host was away.
@@ -77,17 +79,23 @@ impl Ledger {
         self.loads.clear();
     }
 
-    /// Notes a download of a folder. A cache keeps only the newest version of a URL, unless a job holds another.
+    /// Notes a download of a folder. A cache keeps only the newest version of a URL, unless a pin holds another.
     pub(super) fn replace_files(&mut self, call: Call) {
         let new = call.part.of(&self.named[self.now()].files);
+        let is_replaced = |part: Part, at: usize| {
+            let old = part.of(&self.named[at].files);
+            old.iter()
+                .any(|(path, it)| new.get(path).is_some_and(|new| new != it))
+        };
         for load in &mut self.loads {
-            let old = load.call.part.of(&self.named[load.at].files);
-            let is_replaced = old
-                .iter()
-                .any(|(path, it)| new.get(path).is_some_and(|new| new != it));
-            if load.call.host == call.host && is_replaced {
+            if load.call.host == call.host && is_replaced(load.call.part, load.at) {
                 load.is_cached = false;
             }
+        }
+        if let Some(preheat) = &mut self.preheat
+            && is_replaced(preheat.job.part, preheat.at)
+        {
+            preheat.holders.remove(&call.host);
         }
     }
 
@@ -133,9 +141,9 @@ impl Ledger {
         kept.job.part.covers(call.part)
             && kept.unknown_to != Some(call.host)
             && kept
-                .job
-                .holder
-                .is_none_or(|it| self.are_together(it, call.host))
+                .holders
+                .iter()
+                .any(|it| self.are_together(*it, call.host))
     }
 
     /// Whether two hosts have seen the same since the pin that serves them.

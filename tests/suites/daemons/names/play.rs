@@ -140,6 +140,9 @@ impl<'a> Player<'a> {
             job,
             at: self.ledger.now(),
             unknown_to: self.ledger.away,
+            holders: job
+                .holder
+                .map_or_else(|| (0..HOSTS).collect(), |it| [it].into()),
         })
     }
 
