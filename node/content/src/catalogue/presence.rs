@@ -1,6 +1,6 @@
 //! Says whether this host has all of a target, without asking its source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_api::policy::{plain, web_urls};
 use dfnode_node::Handle;
@@ -65,11 +65,7 @@ pub async fn look_for(
             .with_disk(move |shelf, store| asker.look(shelf, store, &name))
             .await
         {
-            (Presence::Whole, tasks) => {
-                return Presence::of(
-                    who.may_see(Some(&[])) || node.hooks().may_see(who, tasks).await,
-                );
-            }
+            (Presence::Whole, tasks) => return Presence::of(may_see(node, who, tasks).await),
             (Presence::Lacking, _) => return Presence::Lacking,
             (Presence::Unknown, _) => {}
         }
@@ -137,6 +133,40 @@ fn in_stores(url: &Url) -> Vec<Target> {
         .collect()
 }
 
+/// Whether `who` may see each of `tasks`, or a pack with the same bytes. An unpacked file has only the users that its
+/// pack had at that time.
+async fn may_see(node: &Handle, who: Principal, tasks: Vec<TaskId>) -> bool {
+    let hooks = node.hooks();
+    if who.may_see(Some(&[])) || hooks.may_see(who, tasks.clone()).await {
+        return true;
+    }
+    let catalogue = Catalogue::of(node);
+    let grouping = catalogue.with_disk(move |_, store| {
+        let mut by_pack = BTreeMap::<_, Vec<_>>::new();
+        for task in tasks {
+            let stored = store.summary(task);
+            let found = stored.and_then(|it| store.find_bytes_in_pack(task, it.meta.version));
+            let pack = found.map(|it| it.pack);
+            by_pack.entry(pack).or_default().push(task);
+        }
+        Some(by_pack)
+    });
+    let Some(by_pack) = grouping.await else {
+        return false;
+    };
+    for (pack, tasks) in by_pack {
+        if let Some(pack) = pack
+            && hooks.may_see(who, vec![pack]).await
+        {
+            continue;
+        }
+        if !hooks.may_see(who, tasks).await {
+            return false;
+        }
+    }
+    true
+}
+
 async fn visible(node: &Handle, who: Principal, tasks: Vec<TaskId>) -> Vec<TaskView> {
     let views = node.hooks().views_of(tasks).await.into_iter();
     views.filter_map(|view| view.give_to(who)).collect()
@@ -151,7 +181,7 @@ async fn has_file(node: &Handle, who: Principal, url: &Url) -> bool {
             continue;
         };
         let stored = hooks.store().and_then(|store| store.summary(task));
-        if stored.is_some_and(|it| it.is_whole()) && hooks.may_see(who, vec![task]).await {
+        if stored.is_some_and(|it| it.is_whole()) && may_see(node, who, vec![task]).await {
             return true;
         }
         let in_pack = hooks.store().and_then(|store| store.find_in_pack(task));
