@@ -53,6 +53,20 @@ pub(super) fn commit_of(page: &HubPage) -> Option<String> {
     Some(serde_json::from_str::<Revision>(&page.json).ok()?.sha)
 }
 
+/// The paths of the files that the description of a repository names.
+pub(super) fn paths_of(page: &HubPage) -> Option<Vec<String>> {
+    #[derive(Deserialize)]
+    struct Description {
+        siblings: Vec<Sibling>,
+    }
+    #[derive(Deserialize)]
+    struct Sibling {
+        rfilename: String,
+    }
+    let Description { siblings } = serde_json::from_str(&page.json).ok()?;
+    Some(siblings.into_iter().map(|it| it.rfilename).collect())
+}
+
 /// The response for a page from the notes.
 pub(super) fn response(page: HubPage) -> Response<Body> {
     let mut answer = Response::new(body::full(page.json));

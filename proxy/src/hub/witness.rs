@@ -77,9 +77,19 @@ pub(super) fn saw_page(
             repository.write_tree(&place.revision, &tree).await;
         }
         let commit = page::commit_of(&page).filter(|_| listing == Some(Listing::Description));
-        repository
-            .write_page(target_of(&request), &Record::Page(page), commit.as_deref())
-            .await;
+        let described = commit
+            .as_ref()
+            .and_then(|it| Some((it, page::paths_of(&page)?)));
+        let paths = async {
+            if let Some((commit, paths)) = described {
+                repository.write_paths(commit, paths).await;
+            }
+        };
+        let (target, record) = (target_of(&request), Record::Page(page));
+        tokio::join!(
+            paths,
+            repository.write_page(target, &record, commit.as_deref())
+        );
     }));
 }
 

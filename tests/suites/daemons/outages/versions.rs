@@ -187,6 +187,37 @@ fn a_listing_with_a_further_file_hides_no_pin() {
     assert_eq!(node.load_model(NAME, &[]).unwrap().len(), 1);
 }
 
+/// The node lists a new commit in the background, so the outage may begin before that, and after a client's download.
+#[test]
+fn a_loaded_commit_counts_without_the_hubs_listing() {
+    for is_pinned in [true, false] {
+        let cluster = Cluster::start(&[""; 2]);
+        let ([loading, other], hub) = (cluster.each(), &cluster.source.hub);
+        let (first, _) = commit(&cluster, NAME, 1);
+        if is_pinned {
+            loading.ok(&["pin", MODEL, "--hosts", "all", "--wait"]);
+        }
+        loading.ok(&["get", MODEL, "-o", "first"]);
+        wait_for(loading, MODEL, "version", &first);
+        hub.fail_trees();
+        let (_, new) = commit(&cluster, NAME, 2);
+        assert!(loading.load_model(NAME, &[]).unwrap() == new);
+        let (partial, _) = commit(&cluster, NAME, 3);
+        let description = format!("/hf/api/models/{NAME}/revision/main");
+        loading.fetch(&description, &[]).unwrap();
+        read(loading, "config.json").unwrap();
+        hub.fail_with(503);
+        wait_for(loading, MODEL, "passed_over", &partial);
+        // While there is a job, only a host's own requests move a branch.
+        let node = if is_pinned { loading } else { other };
+        wait_until("the loaded commit", || {
+            node.load_model(NAME, &[]).as_ref() == Ok(&new)
+        });
+        node.ok(&["get", MODEL]);
+        expect_files(node, "model", &new);
+    }
+}
+
 #[test]
 fn a_blocked_commit_hides_no_pin() {
     let cluster = Cluster::start(&[""]);

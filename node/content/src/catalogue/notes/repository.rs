@@ -4,6 +4,7 @@
 //! `kept` has the notes of the pins that keep access to a repository that does need one, and `refusals` ends that access.
 
 mod branch;
+mod described;
 mod kept;
 mod publicity;
 mod refusals;
@@ -394,7 +395,7 @@ impl Repository {
     pub async fn recall_tree(&self, wanted: Wanted<'_>) -> Option<(String, Tree, Option<Meaning>)> {
         let closure = self.topic.closure(CLOSED, Reach::Wide).await;
         let (commit, meaning) = self.commit(wanted, closure, Reach::Wide).await?;
-        let (tree, folder) = self.listing(&commit, closure, Reach::Wide).await?;
+        let (tree, folder) = self.any_listing(&commit, closure, Reach::Wide).await?;
         Some((commit, tree.at(folder), meaning))
     }
 

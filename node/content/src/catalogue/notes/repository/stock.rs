@@ -27,7 +27,9 @@ pub(super) struct Search {
 impl Repository {
     /// The paths in the listing of `commit` around the place. That of a folder whose files are not listed ends in `/`.
     pub(super) async fn paths(&self, commit: &str, search: Search) -> Option<BTreeSet<String>> {
-        let (tree, rest) = self.listing(commit, search.closure, search.reach).await?;
+        let (tree, rest) = self
+            .any_listing(commit, search.closure, search.reach)
+            .await?;
         let folder = self.place.path.strip_suffix(rest)?;
         Some(
             tree.items
