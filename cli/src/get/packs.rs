@@ -133,17 +133,20 @@ impl<'a> Feed<'a> {
     }
 }
 
+fn stamp_of(base: &Fetch, item: &Item, file: &PackedFile) -> Stamp {
+    Stamp {
+        url: lasting_name(&moved(base, item.entry.url.clone()), false),
+        version: file.version(),
+    }
+}
+
 /// Whether enough outputs are probably not those of the listed versions. Each file's own download decides.
 async fn lacks_enough(base: &Fetch, files: &[(Planned<'_>, PackedFile)]) -> bool {
     let needed = files.len().div_ceil(WORTH_ONE_IN);
     let (mut lacking, mut unstamped) = (0, Vec::new());
     for ((path, item), file) in files {
         if path.metadata().is_ok_and(|it| it.len() == file.length) {
-            let stamp = Stamp {
-                url: lasting_name(&moved(base, item.entry.url.clone()), false),
-                version: file.version(),
-            };
-            if !stamp.is_on(path) {
+            if !stamp_of(base, item, file).is_on(path) {
                 unstamped.push((*path, *item));
             }
         } else {
@@ -180,7 +183,7 @@ async fn bring<'a>(
     let (planned, files): (Vec<_>, Vec<_>) = files.into_iter().unzip();
     let mut slices = Vec::new();
     if is_worth {
-        let downloading = Box::pin(download(shared, base, files));
+        let downloading = Box::pin(download(shared, base, files, &planned));
         if let Some(Some(got)) = shared.stop.run_until_cancelled(downloading).await {
             failures.store(0, Ordering::Relaxed);
             slices = got;
@@ -194,7 +197,12 @@ async fn bring<'a>(
 }
 
 /// Returns no slices if the node has no use for the pack, and `None` if that has failed.
-async fn download(shared: &Shared, base: &Fetch, files: Vec<PackedFile>) -> Option<Vec<Slice>> {
+async fn download(
+    shared: &Shared,
+    base: &Fetch,
+    files: Vec<PackedFile>,
+    planned: &[Planned<'_>],
+) -> Option<Vec<Slice>> {
     let mut request = shared.opener.open(base.clone()).await.ok()?.request;
     let question = TakesPacks {
         request: request.clone(),
@@ -223,7 +231,13 @@ async fn download(shared: &Shared, base: &Fetch, files: Vec<PackedFile>) -> Opti
         failed.add("the node could not confirm that the pack matches the listing".to_owned());
         return None;
     };
-    Some(slices(&pack, &lengths, summary, saved))
+    let is_mixed = 0 < summary.from_cache && summary.from_cache < summary.bytes;
+    let is_unchanged = |index: usize| {
+        let (path, item) = planned[index];
+        is_mixed
+            && PackedFile::of(&item.entry).is_some_and(|it| stamp_of(base, item, &it).is_on(path))
+    };
+    Some(slices(&pack, &lengths, is_unchanged, summary, saved))
 }
 
 /// Waits for the end of a pack's download. The descriptor that it returns is never a pipe.
@@ -261,10 +275,12 @@ async fn follow(
     }
 }
 
-/// Gives each file its place, and a part of the figures. Their sums are exact.
+/// Gives each file its place, and a part of the figures. Their sums are exact. The bytes from the cache go to unchanged
+/// files first, which the report leaves out.
 fn slices(
     pack: &Started,
     lengths: &[u64],
+    is_unchanged: impl Fn(usize) -> bool,
     mut all: GetSummary,
     mut saved: Option<u64>,
 ) -> Vec<Slice> {
@@ -274,9 +290,11 @@ fn slices(
         bytes
     };
     let mut end = 0;
-    let slice = |&bytes: &u64| {
-        let from_peers = take(&mut all.from_peers, bytes);
-        let from_source = take(&mut all.from_source, bytes - from_peers);
+    let slice = |(index, &bytes): (usize, &u64)| {
+        let fetched = bytes - take(&mut all.from_cache, bytes * u64::from(is_unchanged(index)));
+        let from_peers = take(&mut all.from_peers, fetched);
+        let from_source = take(&mut all.from_source, fetched - from_peers);
+        take(&mut all.from_cache, fetched - from_peers - from_source);
         end += bytes;
         Slice {
             pack: pack.clone(),
@@ -292,5 +310,5 @@ fn slices(
             saved: saved.as_mut().map(|saved| take(saved, from_peers)),
         }
     };
-    lengths.iter().map(slice).collect()
+    lengths.iter().enumerate().map(slice).collect()
 }

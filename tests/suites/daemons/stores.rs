@@ -297,12 +297,18 @@ fn get_names_the_files_that_are_not_listed() {
 fn changed_objects_count_as_from_the_source() {
     let cluster = Cluster::start(&[""]);
     let ([node], store) = (cluster.each(), &cluster.source.store);
-    for version in 0..2 {
-        for number in 0..30 {
-            store.put(&format!("bucket/{number}"), &[version; 1000]);
-        }
-        let done = with_profile(node, KEY, &["get", "s3://bucket/", "-o", "all"]);
+    // The second folder comes in packs.
+    for (folder, count, half) in [("few", 60, "29.30"), ("many", 300, "146.48")] {
+        let get = ["get", &format!("s3://bucket/{folder}/"), "-o", folder];
+        let put = |number, version| {
+            store.put(&format!("bucket/{folder}/{number:03}"), &[version; 1000]);
+        };
+        (0..count).for_each(|number| put(number, 0));
+        with_profile(node, KEY, &get).expect_success("get");
+        (0..count).step_by(2).for_each(|number| put(number, 1));
+        let done = with_profile(node, KEY, &get);
         let said = &done.expect_success("get").stderr;
-        assert!(said.ends_with("): 29.30 KiB from the source\n"), "{said}");
+        let origin = format!("): {half} KiB from the source\n");
+        assert!(said.ends_with(&origin), "{said}");
     }
 }
