@@ -66,6 +66,26 @@ fn a_restart_fails_only_pins_that_need_a_login() {
 }
 
 #[test]
+fn a_pin_is_renewed_without_its_dead_host_and_names_it() {
+    let cluster = Cluster::start(&["drain-timeout = '0s'"; 2]);
+    let [asking, other] = cluster.each();
+    let url = cluster.source.publish("model", b"old");
+    let hosts = format!("{},{}", asking.name(), other.name());
+    asking.ok(&["pin", &url, "--hosts", &hosts, "--wait"]);
+    other.stop();
+    asking.wait_for_hosts(1);
+    cluster.source.publish("model", b"newer");
+    asking.ok(&["pin", &url, "--hosts", &hosts]);
+    let why = format!("only 1 of 2 hosts have it; {} is down", other.name());
+    asking.wait_for_line(&["jobs", &url], &[&why]);
+    let mistyped = asking.run(&["pin", &url, "--hosts", "hots-1"]);
+    assert!(
+        mistyped.stderr.contains("no live host is called"),
+        "{mistyped:#?}"
+    );
+}
+
+#[test]
 fn pins_follow_deaths_and_joins_but_not_restarts() {
     let deaths = if full() { 3 } else { 1 };
     let count = 5 + deaths;

@@ -159,8 +159,9 @@ impl Jobs {
                 } else {
                     MAKE_ROOM
                 };
+                let hosts = placed.declining.iter().map(|it| it.name());
                 Some(Finding {
-                    hosts: placed.declining.iter().map(|it| it.name().into()).collect(),
+                    hosts: hosts.chain(placed.absent).map(Into::into).collect(),
                     ..finding(kind, job, &what, remedy)
                 })
             });

@@ -19,6 +19,8 @@ pub(super) struct Placement<'a> {
     pub(super) chosen: Vec<&'a Host>,
     /// The hosts that would be chosen, but have declined the job.
     pub(super) declining: Vec<&'a Host>,
+    /// The names by which a pin asks for hosts that are gone, or cannot follow it.
+    pub(super) absent: Vec<String>,
     /// How many there should be.
     pub(super) wanted: usize,
 }
@@ -37,8 +39,8 @@ pub(super) fn place<'a>(
     {
         return Placement {
             chosen: vec![host],
-            declining: Vec::new(),
             wanted: 1,
+            ..Placement::default()
         };
     }
     // A pin that replaces another stays on its hosts, which have the unchanged files.
@@ -85,7 +87,8 @@ pub(super) fn place<'a>(
     };
     placement.wanted = groups.values().map(wanted).fold(0, usize::saturating_add);
     if spec.is_pin && spec.hosts.count.is_none() {
-        placement.wanted += count_absent(id, spec, roster, now);
+        placement.absent = absent(id, spec, roster, now);
+        placement.wanted += placement.absent.len();
     }
     placement
 }
@@ -103,16 +106,20 @@ fn is_replaced(id: u32, spec: &Spec, host: &Host, roster: &Roster) -> bool {
     !spec.is_pin && host.down_since.is_some() && own.all(has_successor)
 }
 
-/// How many of the hosts that a pin names are gone, or cannot follow it. A host that has two of the names counts once.
-fn count_absent(id: u32, spec: &Spec, roster: &Roster, now: Instant) -> usize {
-    let mut absent = BTreeSet::new();
-    for name in &spec.hosts.names {
+/// See [`Placement::absent`]. A host that has two of the names counts once.
+fn absent(id: u32, spec: &Spec, roster: &Roster, now: Instant) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let is_absent = |name: &&String| {
         let named = || roster.all().filter(|host| host.is_named(name));
-        if !named().any(|host| host.obeys_job(id) && is_there(spec, host, now)) {
-            absent.insert(named().next().map(|host| host.member.peer).ok_or(name));
-        }
-    }
-    absent.len()
+        !named().any(|host| host.obeys_job(id) && is_there(spec, host, now))
+            && seen.insert(
+                named()
+                    .next()
+                    .map(|host| host.member.peer)
+                    .ok_or((*name).clone()),
+            )
+    };
+    spec.hosts.names.iter().filter(is_absent).cloned().collect()
 }
 
 /// Whether the asking host has gone before it had read everything.

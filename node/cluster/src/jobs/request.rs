@@ -215,6 +215,11 @@ pub(crate) fn check_hosts(
     roster: &Roster,
 ) -> Result<(), String> {
     let id = ids_of(jobs, actor).start;
+    let all = jobs.all();
+    let is_pinned_on = |name| {
+        let mut specs = all.values().map(|job| &job.spec);
+        specs.any(|it| it.is_pin && it.hosts.names.contains(name))
+    };
     for name in &spec.hosts.names {
         match roster
             .live()
@@ -227,6 +232,8 @@ pub(crate) fn check_hosts(
                     "{name} runs a dfnode that is too old for this job; upgrade and restart it"
                 ));
             }
+            // That is no typing mistake, and a dead host must not keep a new version from the others.
+            None if spec.is_pin && is_pinned_on(name) => {}
             None => {
                 return Err(format!(
                     "no live host is called {name}; `dfnode hosts` lists them"

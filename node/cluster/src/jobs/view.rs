@@ -296,6 +296,9 @@ impl JobView {
                         ..host
                     }),
             );
+            let absent = placement.absent.iter();
+            self.hosts
+                .extend(absent.map(|name| HostProgress::absent(name, roster)));
         }
         self.hosts
             .sort_by_key(|host| (host.ready, host.problem.is_none(), host.bytes));
@@ -400,6 +403,21 @@ impl JobView {
 }
 
 impl HostProgress {
+    /// The row of a host that a pin names in vain.
+    fn absent(name: &str, roster: &Roster) -> Self {
+        let is_live = roster.live().any(|host| host.is_named(name));
+        let problem = if is_live {
+            "cannot follow this pin; upgrade it"
+        } else {
+            "is down"
+        };
+        Self {
+            name: name.to_owned(),
+            problem: Some(problem.to_owned()),
+            ..Self::default()
+        }
+    }
+
     fn printable(self) -> Self {
         let (name, address) = (printable(&self.name), printable(&self.address));
         Self {
