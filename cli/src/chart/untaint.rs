@@ -94,6 +94,13 @@ impl Remover<'_> {
                     if position.advance(&event) {
                         self.handle_event(&event);
                     }
+                    // A forgotten version is no fault.
+                    let status = &event["object"];
+                    ensure!(
+                        event["type"] != "ERROR" || status["code"] == StatusCode::GONE.as_u16(),
+                        "the Kubernetes API says {}",
+                        status["message"]
+                    );
                     line.clear();
                 }
             }

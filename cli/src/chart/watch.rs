@@ -10,11 +10,12 @@ use super::lists::metadata;
 pub(super) struct Position(Option<String>);
 
 impl Position {
-    /// The query for a watch that lasts `seconds`. Bookmarks keep the version recent while nothing changes.
+    /// The query for a watch that lasts `seconds`. Bookmarks keep the version recent while nothing changes. The API takes
+    /// a replay with bookmarks for a streamed list, which it refuses if its etcd is old.
     pub(super) fn query(&self, seconds: u64) -> String {
         Serializer::new(String::new())
             .append_pair("watch", "true")
-            .append_pair("allowWatchBookmarks", "true")
+            .append_pair("allowWatchBookmarks", &self.0.is_some().to_string())
             .append_pair("resourceVersion", self.0.as_deref().unwrap_or("0"))
             .append_pair("timeoutSeconds", &seconds.to_string())
             .finish()
@@ -57,7 +58,7 @@ mod tests {
             let event = json!({"type": kind, "object": {"metadata": {"resourceVersion": version}}});
             assert_eq!(position.advance(&event), is_object, "{event}");
             let query = position.query(120);
-            let expected = format!("&resourceVersion={next}&");
+            let expected = format!("Bookmarks={}&resourceVersion={next}&", next != "0");
             assert!(query.contains(&expected), "{event}: {query}");
         }
     }
