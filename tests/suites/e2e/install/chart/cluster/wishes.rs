@@ -227,8 +227,12 @@ pub(super) fn remove_the_installation(site: &mut Site<'_>) {
     site.cluster
         .run("helm uninstall dfnode --cascade foreground --wait");
     site.cluster.run("kubectl delete secret dfnode-key");
-    let left = site.cluster.list("pods -l app.kubernetes.io/name");
-    assert!(left.is_empty(), "{left:?}");
+    // Helm does not wait for a pod that an earlier rollout is still removing.
+    wait_for("the removal of all pods", || {
+        site.cluster
+            .list("pods -l app.kubernetes.io/name")
+            .is_empty()
+    });
     for host in site.hosts {
         site.cluster.on(host, "rm -r /var/lib/dfnode");
     }
