@@ -13,7 +13,6 @@ use dfnode_store::outside::{HashedFile, OfferError, Refusal};
 use dfnode_store::version_id;
 use dfnode_tracker::{Detour, TaskId, VersionId};
 use dfnode_transport::Transport;
-use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::views::Views;
@@ -80,10 +79,7 @@ pub(crate) enum Command {
     /// Make a caller's verified file the content of its task.
     Adopt(Box<Adoption>, oneshot::Sender<Result<(), Refusal>>),
     /// Make a file from a pack a task.
-    Unpack(
-        Box<Unpacked>,
-        oneshot::Sender<Option<BoxFuture<'static, bool>>>,
-    ),
+    Unpack(Box<Unpacked>, oneshot::Sender<Option<()>>),
     /// Apply the live settings.
     SettingsChanged,
     /// Forget a task.
@@ -150,7 +146,7 @@ impl Driver {
             }
             Command::Unpack(_, reply) if reply.is_closed() => {}
             Command::Unpack(file, reply) => {
-                drop(reply.send(self.tasks.enter_unpacked(now, &mut self.machines, *file)));
+                let _ = reply.send(self.tasks.enter_unpacked(now, &mut self.machines, *file));
             }
             Command::OfferVersion(task, version, reply) => {
                 let _ =

@@ -308,6 +308,7 @@ impl Driver {
             }
             self.tasks.pack();
             self.tasks.expire_superseded(now);
+            self.tasks.release_loose(now, &mut self.machines);
             self.exchange
                 .end_isolations(now, &mut self.machines.tracker);
             self.context.compression.release_idle();

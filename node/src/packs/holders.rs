@@ -48,7 +48,7 @@ pub(crate) async fn unpack_here(
     if node.packs.upload.is_none() {
         return Ok(false);
     }
-    unpack(&node, task).await;
+    unpack(&node, task, false).await;
     let store = node.store.upgrade();
     Ok(store.is_some_and(|it| it.may_be_in_pack(task) && it.has_all(task)))
 }
@@ -145,7 +145,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
         return;
     }
     let task = task_of(request, None);
-    unpack(node, task).await;
+    unpack(node, task, request.is_to_keep() || request.is_background()).await;
     // Another host's pack may have a later version.
     if !node.joined.is_cancelled() {
         return;

@@ -23,7 +23,7 @@ use dfnode_base::limits::Limiter;
 use dfnode_gossip::PeerId;
 use dfnode_http::Recent;
 use futures::future::{BoxFuture, Shared};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 pub(crate) use self::digests::find_blocked;
@@ -62,6 +62,8 @@ pub(crate) struct Packs {
     turns: Recent<u32, Arc<Semaphore>>,
     /// The places of the downloads that keep their pack's files.
     kept: Arc<Semaphore>,
+    /// Held while a pack is dissolved, during which its files are in memory.
+    dissolving: Arc<Mutex<()>>,
     /// The hints of each bucket.
     hints: Recent<String, SharedHints>,
     /// The folders of which this host has lately left a hint.
@@ -77,6 +79,7 @@ impl Packs {
             started: Instant::now(),
             turns: Recent::new(Duration::MAX),
             kept: Arc::new(Semaphore::new(MAX_KEPT)),
+            dissolving: Arc::default(),
             hints: Recent::new(HINTS_LIFETIME),
             hinted: Recent::new(Duration::from_mins(1)),
             upload,

@@ -1,4 +1,7 @@
 //! Makes a packed file a task of its own, so that all that concerns one file needs no second implementation.
+//!
+//! That evicts nothing. A file without spare room stays [loose](dfnode_store::loose), and its pack keeps it. The files
+//! of a pack that must go take its room.
 
 use std::sync::Arc;
 
@@ -8,12 +11,15 @@ use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::authority;
 use dfnode_source::pack::PackedFile;
+use dfnode_store::loose::Room;
 use dfnode_store::packs::{InPack, Table};
 use dfnode_store::whole_digest::Algorithm;
-use dfnode_store::{About, Store};
+use dfnode_store::{About, Pin, Store};
 use dfnode_tracker::TaskId;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::{mpsc, oneshot};
+use tracing::warn;
 use url::Url;
 
 use super::digests::digest_of;
@@ -40,16 +46,41 @@ fn store_of(node: &Operations) -> Option<Store> {
     node.store.upgrade().map(|store| Store::clone(&store))
 }
 
-/// Unpacks a file, if a pack stands for it. The version that the source has named later stays.
+/// Unpacks a file, if a pack stands for it. The version that the source has named later stays. If the file `must_stay`
+/// and has no spare room, its pack is dissolved.
 #[dfnode_base::compiled_once]
-pub(super) async fn unpack(node: &Operations, task: TaskId) -> Option<()> {
+pub(super) async fn unpack(node: &Operations, task: TaskId, must_stay: bool) -> Option<()> {
     let store = store_of(node).filter(|store| store.may_be_in_pack(task))?;
     let own = store.clone();
     let found = spawn_blocking(move || own.find_in_pack(task)).await;
-    unpack_from(node, &store, found.ok()??).await
+    let found = found.ok()??;
+    let (pack, _in_use) = (found.pack, enter(node, &store, &found).await?);
+    let (commands, own) = (node.commands.clone(), store.clone());
+    let settle = move || {
+        let is_settled = own.settle(task, Room::Spare);
+        if !is_settled {
+            own.touch(pack);
+        }
+        let left = own.files_of_pack(pack);
+        (is_settled, left.is_some_and(|it| it.is_empty()))
+    };
+    let finishing = async move {
+        let (is_settled, is_needless) = spawn_blocking(settle).await.ok()?;
+        if is_needless {
+            remove_pack(&commands, pack).await;
+        }
+        Some(is_settled)
+    };
+    // The work must end even if the caller leaves.
+    let is_settled = tokio::spawn(finishing.boxed()).await.ok()??;
+    if must_stay && !is_settled {
+        dissolve(node, &store, pack).await.ok()?;
+    }
+    Some(())
 }
 
-async fn unpack_from(node: &Operations, store: &Store, found: InPack) -> Option<()> {
+/// Makes a file a task, which stays for as long as the pin.
+async fn enter(node: &Operations, store: &Store, found: &InPack) -> Option<Pin> {
     let (row, pack) = (found.row(), store.summary(found.pack)?);
     let file = PackedFile {
         path: row.path.clone(),
@@ -57,7 +88,7 @@ async fn unpack_from(node: &Operations, store: &Store, found: InPack) -> Option<
         tag: row.tag.clone(),
     };
     let (task, url) = (row.task, file.url(&found.table.folder.parse().ok()?));
-    let _in_use = store.pin(task);
+    let in_use = store.pin(task);
     let bytes = store
         .read_bytes(pack.task, &pack.meta, found.range())
         .await?;
@@ -76,30 +107,17 @@ async fn unpack_from(node: &Operations, store: &Store, found: InPack) -> Option<
         bytes,
     };
     let command = |reply| Command::Unpack(Box::new(unpacked), reply);
-    let storing = node.ask_driver(command).await.ok()??;
-    // The driver must learn of a failure even if the caller leaves.
-    let (commands, store) = (node.commands.clone(), store.clone());
-    let from = pack.task;
-    let finishing = async move {
-        let is_stored = storing.await;
-        let needless = if is_stored {
-            let mark_unpacked = move || {
-                store.note_unpacked(task);
-                // Otherwise a folder that comes file by file would need twice its room.
-                (store.file_count(from) == 0).then_some(from)
-            };
-            spawn_blocking(mark_unpacked).await.ok()?
-        } else {
-            Some(task)
-        };
-        if let Some(needless) = needless {
-            let (reply, _) = tokio::sync::oneshot::channel();
-            let command = Command::Remove(Principal::Program, removal(needless), reply);
-            drop(commands.send(command).await);
-        }
-        is_stored.then_some(())
-    };
-    tokio::spawn(finishing.boxed()).await.ok()?
+    node.ask_driver(command).await.ok()??;
+    Some(in_use)
+}
+
+/// Returns whether the pack is gone, or `None` if the node is stopping.
+async fn remove_pack(commands: &mpsc::Sender<Command>, pack: TaskId) -> Option<bool> {
+    let (reply, removed) = oneshot::channel();
+    let command = Command::Remove(Principal::Program, removal(pack), reply);
+    commands.send(command).await.ok()?;
+    let removed = removed.await.ok()?;
+    Some(matches!(removed, Ok(_) | Err(RemoveError::NotFound)))
 }
 
 const fn removal(task: TaskId) -> RemoveRequest {
@@ -115,27 +133,61 @@ pub(super) async fn dissolve(
     store: &Store,
     pack: TaskId,
 ) -> Result<bool, OpError> {
+    let turn = Arc::clone(&node.packs.dissolving).lock_owned().await;
     let own = store.clone();
     let find = move || {
-        let table = own.pack_table(pack)?;
+        let table = own.pack_table(pack).filter(|_| own.has_all(pack))?;
         let found = table.rows.iter().filter_map(|it| own.find_in_pack(it.task));
         Some(found.filter(|it| it.pack == pack).collect::<Vec<_>>())
     };
     let files = spawn_blocking(find).await.ok().flatten();
-    let (mut files, mut running) = (
-        files.unwrap_or_default().into_iter(),
-        FuturesUnordered::new(),
-    );
+    let files = files.unwrap_or_default();
+    let (mut files, mut running, mut entered) = (files.iter(), FuturesUnordered::new(), Vec::new());
     loop {
         for found in files.by_ref().take(FILES_AT_ONCE - running.len()) {
-            running.push(unpack_from(node, store, found).boxed());
+            let entering =
+                async move { Some((found.row().task, enter(node, store, found).await?)) };
+            running.push(entering.boxed());
         }
-        if running.next().await.is_none() {
+        let Some(file) = running.next().await else {
             break;
+        };
+        entered.extend(file);
+    }
+    let (commands, store) = (node.commands.clone(), store.clone());
+    let finishing = async move {
+        let is_gone = remove_pack(&commands, pack).await?;
+        let settling = spawn_blocking(move || settle_all(&store, &entered, is_gone));
+        settling.await.ok()?;
+        drop(turn);
+        Some(is_gone)
+    };
+    // The files would be lost if this ended with its caller.
+    let is_gone = tokio::spawn(finishing.boxed()).await.ok().flatten();
+    is_gone.ok_or_else(OpError::stopping)
+}
+
+/// Writes the files of a pack to the disk. Blocking.
+fn settle_all(store: &Store, files: &[(TaskId, Pin)], is_pack_gone: bool) {
+    let room = if is_pack_gone {
+        Room::OfPack
+    } else {
+        Room::Spare
+    };
+    let mut lost = 0_usize;
+    for &(task, _) in files {
+        if !store.settle(task, room) && is_pack_gone {
+            // Another pack may have an older version.
+            store.note_unpacked(task);
+            lost += 1;
         }
     }
-    let removed = remove_alone(node, pack).await?;
-    Ok(matches!(removed, Ok(_) | Err(RemoveError::NotFound)))
+    if lost > 0 {
+        warn!(
+            files = lost,
+            "the disk cannot take all files of a dissolved pack; evicting the rest"
+        );
+    }
 }
 
 /// See [`Hooks::remove_alone`](crate::hooks::Hooks::remove_alone).

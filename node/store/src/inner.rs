@@ -211,7 +211,7 @@ impl Inner {
     }
 
     /// Reserves `need` more bytes for a task, evicting others as necessary.
-    fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
+    pub(super) fn make_room(&self, entry: &Entry, need: u64) -> Result<(), ReserveError> {
         let mut config = self.limits_for(entry);
         let mut may_raise = config.spare_bytes.is_none();
         loop {

@@ -31,6 +31,8 @@ mod index;
 mod inner;
 mod lent;
 mod lock;
+#[doc(hidden)]
+pub mod loose;
 mod newer;
 pub mod notes;
 pub mod outside;
@@ -116,6 +118,7 @@ struct Threads {
     writers: Mutex<Vec<JoinHandle<()>>>,
     committer: Mutex<Option<JoinHandle<()>>>,
     packs: packs::Packs,
+    loose: loose::LooseFiles,
     /// Released last, after all writes have ended.
     _lock: FolderLock,
 }
@@ -173,6 +176,7 @@ impl Store {
             writers: Mutex::new(writers),
             committer: Mutex::new(Some(committer)),
             packs: packs::Packs::default(),
+            loose: loose::LooseFiles::default(),
             _lock: lock,
         };
         let opened = Opened {

@@ -1,7 +1,7 @@
 //! Says which files lie in which packs. A pack is an ordinary task, whose content is that of many small files.
 //!
 //! Each pack has a *table* in a file of its own: a line of JSON, and then a line with the index of each file that was
-//! *unpacked*. Such a file has become a task of its own, so the pack no longer stands for it, whatever becomes of that
+//! *unpacked*. Such a file has become a task on the disk, so the pack no longer stands for it, whatever becomes of that
 //! task. Memory holds only a few bytes of each file's id, and the tables that were used last. Tables are not synced.
 //!
 //! Once a pack's files have been hashed, a file beside the table has the [`DigestStart`] of each, and then a checksum.
@@ -340,15 +340,23 @@ impl Store {
         self.packs().numbers.contains_key(&task)
     }
 
-    /// How many files a task stands for.
+    /// The files that a pack stands for.
+    #[doc(hidden)]
+    pub fn files_of_pack(&self, pack: TaskId) -> Option<Vec<TaskId>> {
+        let state = &mut *self.packs();
+        let number = *state.numbers.get(&pack)?;
+        let (table, known) = (state.table(pack)?, state.packs.get(&number)?);
+        let rows = table.rows.iter().enumerate();
+        let left = rows.filter(|(index, _)| !known.unpacked.contains(index));
+        Some(left.map(|(_, row)| row.task).collect())
+    }
+
+    /// How many files a task counts as. A loose file counts for itself, and not for its pack.
     #[doc(hidden)]
     pub fn file_count(&self, task: TaskId) -> u32 {
-        let state = &mut *self.packs();
-        let number = state.numbers.get(&task).copied();
-        let table = number.and_then(|_| state.table(task));
-        let known = number.and_then(|it| state.packs.get(&it));
-        let count = table.zip(known).map_or(1, |(table, known)| {
-            table.rows.len().saturating_sub(known.unpacked.len())
+        let count = self.files_of_pack(task).map_or(1, |files| {
+            let loose = self.loose_tasks();
+            files.iter().filter(|it| !loose.contains(it)).count()
         });
         count.try_into().unwrap_or(u32::MAX)
     }

@@ -42,7 +42,9 @@ impl Store {
         digest: Option<BlockDigest>,
     ) -> Result<(), PutError> {
         let inner = self.inner();
-        let entry = inner.version(task, version).ok_or(PutError::NotReserved)?;
+        let entry = inner.version(task, version);
+        let entry = entry.filter(|it| !self.reject_loose(it));
+        let entry = entry.ok_or(PutError::NotReserved)?;
         let taken = entry.put(block, bytes, digest)?;
         inner.queue.count_waiting(taken.added, taken.freed);
         if taken.ready {
@@ -131,7 +133,7 @@ impl Store {
 
     /// Drops an untrusted block. It may be put again.
     pub fn discard(&self, task: TaskId, block: BlockIndex) {
-        if let Some(entry) = self.inner().entry(task) {
+        if let Some(entry) = self.inner().entry(task).filter(|it| !self.reject_loose(it)) {
             self.inner().discard(&entry, block);
         }
     }

@@ -192,6 +192,9 @@ impl Store {
         if *entry.opened.borrow() != Opening::Ready {
             return Err(ReadError::Absent);
         }
+        if let Some(file) = entry.open_loose()? {
+            return Ok((file, entry.progress.subscribe()));
+        }
         // This recreates the file if it was deleted externally.
         entry.check(Clock::now())?;
         let mut file = File::open(&entry.path);

@@ -46,7 +46,11 @@ impl Store {
         about: About,
         wanted: Wanted,
     ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
+        let was_loose = self.is_loose(task);
         let (entry, is_new) = self.inner().enter(task, meta, about);
+        if was_loose && is_new {
+            self.note_unpacked(task);
+        }
         let mut opened = entry.opened.subscribe();
         let inner = Arc::clone(self.inner());
         let mut more = None;
@@ -132,6 +136,9 @@ impl Store {
 
     /// Removes a task even if it is pinned, and returns the bytes freed. Open descriptors stay readable.
     pub fn remove(&self, task: TaskId) -> u64 {
+        if self.is_loose(task) {
+            self.note_unpacked(task);
+        }
         self.inner().remove(task)
     }
 

@@ -70,6 +70,12 @@ impl Catalog {
                 .saturating_add(config.free_floor_bytes)
     }
 
+    /// Whether `need` more bytes fit without evicting anything, now or later.
+    pub(super) fn has_spare_room(&self, config: &StoreConfig, need: u64, free: u64) -> bool {
+        need <= config.cache_bytes.saturating_sub(self.used_bytes())
+            && free >= self.wanted_free(config, need)
+    }
+
     /// Returns an error if `need` more bytes would not fit even after evicting everything possible.
     fn shortage(&self, config: &StoreConfig, need: u64, free: u64) -> Option<ReserveError> {
         let limit = largest_file();

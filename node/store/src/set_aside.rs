@@ -136,7 +136,8 @@ impl Store {
         adapt: impl Fn(&mut SignedBatch),
     ) -> Option<StoredTask> {
         let inner = self.inner();
-        let old = inner.entry(task).filter(|entry| entry.is_complete())?;
+        let old = inner.entry(task);
+        let old = old.filter(|entry| entry.is_complete() && !entry.is_loose())?;
         let mut batches = inner.batches(&old).ok()?;
         let have = old.held().written;
         if old.meta().layout.blocks() != Some(have.len()) {

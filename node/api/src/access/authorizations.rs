@@ -28,6 +28,8 @@ pub(super) struct Authorizations {
     granted: Vec<(VersionId, Credential, Now)>,
     users: Option<BTreeSet<u32>>,
     authorities: BTreeSet<String>,
+    /// Whether the source has denied the task to any caller.
+    pub(super) has_refusal: bool,
 }
 
 impl Authorizations {
@@ -59,14 +61,14 @@ impl Authorizations {
         own.map(|one| (one.1, one.2)).collect()
     }
 
-    /// Takes over the `grants` and `users` of a pack for its file. Nothing changes if the file has grants of its own.
+    /// Takes over the `grants` and `users` of a pack for its file. Nothing changes if the file has grants or refusals of its own.
     pub(super) fn inherit(
         &mut self,
         version: VersionId,
         grants: Vec<(Credential, Now)>,
         users: Vec<u32>,
     ) {
-        if self.granted.is_empty() {
+        if self.granted.is_empty() && !self.has_refusal {
             let grants = grants.into_iter();
             self.granted = grants.map(|(who, at)| (version, who, at)).collect();
         }
@@ -86,13 +88,19 @@ impl Authorizations {
             granted,
             users,
             authorities,
+            has_refusal,
         } = self;
-        owner.is_some() || !granted.is_empty() || users.is_some() || !authorities.is_empty()
+        *has_refusal
+            || owner.is_some()
+            || !granted.is_empty()
+            || users.is_some()
+            || !authorities.is_empty()
     }
 
     /// Revokes every authorization for the secrets in `credential`.
     pub(super) fn revoke(&mut self, credential: Credential) {
         let secrets = credential.without_choice();
+        self.has_refusal = true;
         self.granted
             .retain(|(_, granted, _)| granted.without_choice() != secrets);
     }

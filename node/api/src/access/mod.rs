@@ -254,6 +254,11 @@ impl Access {
         self.trim(file.0, None);
     }
 
+    /// Whether the source has denied the task to a caller, so that the grants of its pack no longer hold for it.
+    pub fn has_refusal(&self, task: TaskId) -> bool {
+        self.tasks.get(&task).is_some_and(|it| it.has_refusal)
+    }
+
     /// Withdraws all grants, because the task's version is obsolete.
     pub fn restart(&mut self, task: TaskId) {
         if let Some(known) = self.tasks.get_mut(&task) {

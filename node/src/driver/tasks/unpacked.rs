@@ -3,21 +3,20 @@
 use dfnode_gossip::Now;
 use dfnode_store::{StoredTask, version_id};
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
-use futures::future::BoxFuture;
 
 use super::Tasks;
 use crate::driver::context::Machines;
 use crate::unpacker::Unpacked;
 
 impl Tasks {
-    /// Returns `None` if the file must stay in its pack, because its task is in use. Otherwise the future says whether
-    /// the task has the file or a later version. If not, the task must be removed.
+    /// Returns `None` if the file must stay in its pack, because its task is in use. Otherwise the task has a later
+    /// version or the file, which may be [loose](dfnode_store::loose).
     pub(in crate::driver) fn enter_unpacked(
         &mut self,
         now: Now,
         machines: &mut Machines,
         file: Unpacked,
-    ) -> Option<BoxFuture<'static, bool>> {
+    ) -> Option<()> {
         let Unpacked {
             from,
             task,
@@ -33,7 +32,7 @@ impl Tasks {
                 clock.age_of(stored.about.validated_at_ms) < clock.age_of(about.validated_at_ms);
             if is_same && stored.is_whole() || !is_same && is_later {
                 machines.access.inherit(from, (task, version));
-                return Some(Box::pin(async { true }));
+                return Some(());
             }
         }
         // The event of an eviction may be on its way, and would make the tracker forget the new task.
@@ -47,16 +46,9 @@ impl Tasks {
                 return None;
             }
         }
-        store.remove(task);
-        self.forget(now, machines, task);
         let count = meta.layout.blocks()?;
-        let reserved = store.reserve(task, &meta, about.clone());
-        let (mut rest, mut digests, mut is_put) = (bytes, Vec::new(), true);
-        for block in (0..count).map(BlockIndex) {
-            let bytes = rest.split_to(rest.len().min(meta.layout.block_bytes() as usize));
-            digests.push(BlockDigest::of(&bytes));
-            is_put &= store.put(task, version, block, bytes).is_ok();
-        }
+        let blocks = bytes.chunks(meta.layout.block_bytes() as usize);
+        let digests: Vec<_> = blocks.map(BlockDigest::of).collect();
         let first = BlockIndex(0);
         let signed = SignedBatch::signing_bytes(&task, &version, first, &digests);
         let batch = SignedBatch {
@@ -66,11 +58,9 @@ impl Tasks {
             digests,
             signature: context.identity.sign(&signed).to_vec(),
         };
-        if !is_put || store.put_batch(task, batch.clone()).is_err() {
-            store.remove(task);
-            return None;
-        }
-        store.complete(task);
+        let named = (task, &meta, about.clone());
+        store.add_loose(named, batch.clone(), bytes).ok()?;
+        self.forget(now, machines, task);
         let stored = StoredTask {
             task,
             meta,
@@ -83,13 +73,20 @@ impl Tasks {
         self.restore(now, machines, stored);
         machines.access.inherit(from, (task, version));
         machines.tracker.register_held(now, &task);
-        let progress = store.progress(task);
-        Some(Box::pin(async move {
-            let (Ok(()), Some(mut progress)) = (reserved.await, progress) else {
-                return false;
-            };
-            let written = progress.wait_for(|it| it.is_whole() || it.failure.is_some());
-            written.await.is_ok_and(|it| it.is_whole())
-        }))
+        self.release_loose(now, machines);
+        Some(())
+    }
+
+    /// Takes the loose files out of memory that are too many or too old.
+    pub(in crate::driver) fn release_loose(&mut self, now: Now, machines: &mut Machines) {
+        for task in self.context.store.take_surplus_loose() {
+            if machines.access.has_refusal(task) {
+                // Its pack would bring back the grant that the source has withdrawn.
+                self.context.store.remove(task);
+            } else {
+                self.context.store.release_loose(task);
+            }
+            self.forget(now, machines, task);
+        }
     }
 }

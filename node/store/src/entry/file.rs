@@ -37,6 +37,9 @@ impl Entry {
         if let Some(file) = &self.lock().file {
             return Ok(Arc::clone(file));
         }
+        if self.is_loose() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).mode(0o600);
         let mut opened = options.open(&self.path);

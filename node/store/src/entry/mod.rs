@@ -8,6 +8,7 @@ mod account;
 mod begun;
 mod file;
 mod fresh;
+mod loose;
 mod moved;
 mod output;
 mod outside;
@@ -110,6 +111,8 @@ struct State {
     file: Option<Arc<File>>,
     /// The name that the file had under another task id. It stays until the index lists this entry.
     former_path: Option<PathBuf>,
+    /// The content of a [loose file](crate::loose).
+    loose: Option<Bytes>,
     pending: BTreeMap<BlockIndex, Bytes>,
     /// Blocks that are being written. Other writers skip them.
     writing: BTreeSet<BlockIndex>,
@@ -203,6 +206,7 @@ impl Entry {
                 stage: Stage::Waiting,
                 file: None,
                 former_path: None,
+                loose: None,
                 pending: BTreeMap::new(),
                 writing: BTreeSet::new(),
                 begun: BTreeMap::new(),
@@ -310,6 +314,9 @@ impl Entry {
 
     /// The bytes to reserve: the whole version, or only the written bytes if the reservation is partial.
     pub(super) fn needed_bytes(&self) -> u64 {
+        if self.is_loose() {
+            return 0;
+        }
         if self.is_part() {
             return self.written_bytes();
         }
@@ -463,8 +470,9 @@ impl Entry {
     /// Where to find a block.
     pub(super) fn locate(&self, block: BlockIndex) -> BlockLocation {
         let state = self.lock();
-        if let Some(bytes) = state.pending.get(&block) {
-            return BlockLocation::Memory(bytes.clone());
+        let pending = state.pending.get(&block).cloned();
+        if let Some(bytes) = pending.or_else(|| state.loose_block(block)) {
+            return BlockLocation::Memory(bytes);
         }
         if state.outside.as_ref().is_some_and(|it| it.holds(block)) {
             return BlockLocation::Outside;
@@ -496,7 +504,7 @@ impl Entry {
         let mut state = self.lock();
         state.stage = Stage::Removed;
         state.file = None;
-        state.outside = None;
+        (state.outside, state.loose) = (None, None);
         self.opened.send_if_modified(|opening| {
             let waited = *opening == Opening::Pending;
             if waited {

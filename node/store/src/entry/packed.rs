@@ -37,6 +37,7 @@ impl Entry {
             stage: Stage::Ready,
             file: None,
             former_path: None,
+            loose: None,
             pending,
             writing,
             begun,

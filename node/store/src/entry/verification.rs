@@ -208,6 +208,9 @@ impl Verification {
 impl Entry {
     /// Marks all blocks as unverified if the file was modified externally or the round expired. Blocks briefly.
     pub(crate) fn check(&self, now: Now) -> io::Result<()> {
+        if self.is_loose() {
+            return Ok(());
+        }
         let writes = self.lock().verification.writes();
         let mut stamp = Stamp::of(&*self.file()?)?;
         if fs::metadata(&self.path).map_or(true, |found| Stamp::from(&found).inode != stamp.inode) {

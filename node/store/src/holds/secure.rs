@@ -19,6 +19,7 @@ use crate::entry::{Custody, Entry};
 use crate::files::is_unusable;
 use crate::index::Changes;
 use crate::inner::Inner;
+use crate::loose::Room;
 use crate::outside::record;
 use crate::{Store, StoredTask};
 
@@ -122,6 +123,13 @@ impl Store {
     async fn whole_entry(&self, task: TaskId, how: Keeping) -> Result<Arc<Entry>, HoldError> {
         let entry = self.inner().entry(task).filter(|it| it.is_complete());
         let entry = entry.ok_or(HoldError::Missing(task))?;
+        if entry.is_loose() {
+            let store = self.clone();
+            let settled = spawn_blocking(move || store.settle(task, Room::Any)).await;
+            if !settled.unwrap_or(false) {
+                return Err(HoldError::NoRoom);
+            }
+        }
         if self.inner().catalog().is_unreadable(task) {
             let entry = Arc::clone(&entry);
             let audit = move |inner: &Inner| {

@@ -4,6 +4,7 @@ mod digests;
 mod faults;
 mod folder;
 mod histories;
+mod room;
 mod users;
 
 use std::fs;

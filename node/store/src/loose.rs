@@ -1,0 +1,189 @@
+//! Keeps a file that was read from a pack in memory, so that reading it takes no room and evicts nothing.
+//!
+//! Such a *loose* file is a whole task for callers and peers, but has no charge, no file and no row in the index. Its pack
+//! goes on standing for it until it *settles* on the disk, or is removed or replaced. It may therefore leave the memory at
+//! any time, and be unpacked again.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dfnode_base::ambient::Clock;
+use dfnode_gossip::Now;
+use dfnode_tracker::{Meta, SignedBatch, TaskId};
+use tracing::debug;
+
+use crate::entry::Entry;
+use crate::inner::Inner;
+use crate::{About, PutError, Store, StoreEvent};
+
+/// The limit on the memory of the loose files that are not in use. Each counts [`ENTRY_BYTES`] more.
+const MAX_LOOSE_BYTES: u64 = 32 * 1024 * 1024;
+const ENTRY_BYTES: u64 = 4096;
+/// A loose file stays for this long after it was last asked for.
+const LIFETIME: Duration = Duration::from_secs(30);
+
+/// The room that a loose file may take on the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    /// What is free within all limits.
+    Spare,
+    /// What its pack has just left.
+    OfPack,
+    /// That of other files too.
+    Any,
+}
+
+/// The loose files, the last used at the back. Some may have been removed.
+#[derive(Default)]
+pub(crate) struct LooseFiles(Mutex<VecDeque<Listed>>);
+
+struct Listed {
+    task: TaskId,
+    bytes: u64,
+    used: Now,
+}
+
+impl Store {
+    fn loose_files(&self) -> MutexGuard<'_, VecDeque<Listed>> {
+        let files = self.0.loose.0.lock();
+        files.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lists `entry` as just used if it is loose, and otherwise not at all.
+    fn relist(&self, entry: &Entry) {
+        let listed = entry.loose().map(|bytes| Listed {
+            task: entry.task,
+            bytes: bytes.len() as u64 + ENTRY_BYTES,
+            used: Clock::now(),
+        });
+        let mut files = self.loose_files();
+        files.retain(|it| it.task != entry.task);
+        files.extend(listed);
+    }
+
+    pub(crate) fn is_loose(&self, task: TaskId) -> bool {
+        let catalog = self.inner().catalog();
+        catalog.is_packed(task) == Some(false)
+            && catalog.entry(task).is_some_and(|it| it.is_loose())
+    }
+
+    pub(crate) fn loose_tasks(&self) -> BTreeSet<TaskId> {
+        let mut tasks: BTreeSet<_> = self.loose_files().iter().map(|it| it.task).collect();
+        tasks.retain(|task| self.is_loose(*task));
+        tasks
+    }
+
+    /// Makes verified `bytes` a loose file, which replaces what the task has.
+    ///
+    /// # Errors
+    /// If they do not have the version's length.
+    pub fn add_loose(
+        &self,
+        (task, meta, about): (TaskId, &Meta, About),
+        batch: SignedBatch,
+        bytes: Bytes,
+    ) -> Result<(), PutError> {
+        if meta.layout.length() != Some(bytes.len() as u64) {
+            return Err(PutError::Length(batch.first));
+        }
+        let inner = self.inner();
+        inner.remove(task);
+        let entry = inner.catalog().enter(|generation, unwritten| {
+            let place = (generation, inner.path_of(task, generation));
+            let entry = Entry::new(task, meta, about, place, unwritten);
+            entry.make_loose(bytes, batch);
+            entry
+        });
+        self.relist(&entry);
+        Ok(())
+    }
+
+    /// Writes a task to the disk, if it is loose and finds room. Returns whether it is there; no pack stands for it then.
+    /// Blocking.
+    pub fn settle(&self, task: TaskId, room: Room) -> bool {
+        let Some(entry) = self.inner().entry(task) else {
+            return false;
+        };
+        let is_settled = self.inner().settle(&entry, room);
+        self.relist(&entry);
+        if is_settled {
+            self.note_unpacked(task);
+        }
+        is_settled
+    }
+
+    /// The loose files that must leave the memory, by [`Self::release_loose`] or [`Self::remove`].
+    pub fn take_surplus_loose(&self) -> Vec<TaskId> {
+        let (now, mut surplus) = (Clock::now(), Vec::new());
+        let mut files = self.loose_files();
+        let mut total: u64 = files.iter().map(|it| it.bytes).sum();
+        files.retain(|it| {
+            let is_due = total > MAX_LOOSE_BYTES || now.saturating_since(it.used) > LIFETIME;
+            if !is_due || self.inner().catalog().is_pinned(it.task) {
+                return true;
+            }
+            total -= it.bytes;
+            surplus.extend(self.is_loose(it.task).then_some(it.task));
+            false
+        });
+        surplus
+    }
+
+    /// Leaves a loose file to its pack.
+    pub fn release_loose(&self, task: TaskId) {
+        self.inner().remove(task);
+    }
+
+    /// Evicts a loose file, because its blocks cannot be replaced. Returns whether `entry` was one.
+    pub(crate) fn reject_loose(&self, entry: &Entry) -> bool {
+        let (task, is_loose) = (entry.task, entry.is_loose());
+        if is_loose {
+            self.remove(task);
+            self.inner().emit(StoreEvent::Evicted { task });
+        }
+        is_loose
+    }
+}
+
+impl Inner {
+    fn settle(&self, entry: &Arc<Entry>, room: Room) -> bool {
+        let _one_at_a_time = self
+            .admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(bytes) = entry.loose() else {
+            return !entry.progress.borrow().gone;
+        };
+        let need = bytes.len() as u64;
+        let has_room = match room {
+            Room::Spare => {
+                let (config, free) = (self.limits_for(entry), self.free_bytes());
+                self.catalog().has_spare_room(&config, need, free)
+            }
+            Room::OfPack => true,
+            Room::Any => self.make_room(entry, need).is_ok(),
+        };
+        if !has_room {
+            return false;
+        }
+        let written = entry.write_loose(&bytes);
+        let mut catalog = self.catalog();
+        if catalog.peek(entry.task, |it| it.generation) != Some(entry.generation) {
+            return false;
+        }
+        if let Err(error) = written {
+            catalog.exempt(entry.task);
+            entry.set_part(false);
+            debug!(task = %entry.task, %error, "cannot write an unpacked file");
+            return false;
+        }
+        catalog.admit(entry.task, need);
+        drop(catalog);
+        self.written_bytes.fetch_add(need, Ordering::Relaxed);
+        self.committer.touch(entry, 0);
+        true
+    }
+}

@@ -1,0 +1,84 @@
+//! Single files of packs, in a cache that has no room for a second copy of them.
+
+use dfnode_tests::wait::wait_until;
+
+use super::SOURCE_REFUSED;
+use super::folder::{FILES, Folder, URL, get_as, name, url_of};
+use crate::fixture::Cluster;
+
+/// The folder fits, with room for a few more of its files.
+const TIGHT: &str = "cache-size = '2600K'";
+
+#[test]
+fn a_full_disk_serves_its_packs() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    a.fill_disk(true);
+    folder.store.switch_off();
+    assert_eq!(b.get(&url_of(3)), folder.content(3));
+    folder.get(a, None, "again");
+    a.fill_disk(false);
+    assert!(a.has(URL));
+}
+
+#[test]
+fn reading_evicts_no_pack() {
+    let cluster = Cluster::start(&[TIGHT]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    folder.store.switch_off();
+    folder.get(a, None, "again");
+    a.stop();
+    a.start();
+    assert!(a.has(URL));
+    folder.get(a, None, "restarted");
+    let said = a.ok(&["rm", URL]);
+    assert!(said.contains(&format!("{FILES} files")), "{said}");
+    assert_eq!(a.tasks(), 0);
+}
+
+#[test]
+fn rm_of_one_file_needs_no_room() {
+    let cluster = Cluster::start(&[TIGHT]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    let said = a.ok(&["rm", &url_of(105)]);
+    assert!(said.contains("1 file"), "{said}");
+    a.stop();
+    a.start();
+    let lost = (0..FILES).filter(|it| !a.has(&url_of(*it)));
+    assert_eq!(lost.collect::<Vec<_>>(), [105]);
+    assert!(!folder.is_on_disk(a, 105));
+}
+
+#[test]
+fn a_pin_takes_the_room_of_its_packs() {
+    let cluster = Cluster::start(&[TIGHT]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    folder.store.take_counts();
+    a.ok(&["pin", URL, "--hosts=1", "--wait"]);
+    assert_eq!(folder.store.take_counts().files, 0);
+    assert_eq!((a.packs(), a.tasks()), (0, FILES as u64));
+}
+
+#[test]
+fn a_pack_does_not_undo_a_refusal() {
+    for readers in [&[][..], &["ann"]] {
+        let cluster = Cluster::start(&[""]);
+        let ([a], folder) = (cluster.each(), Folder::new(&cluster, readers));
+        let (user, url) = (readers.first().copied(), url_of(5));
+        let get = |flags: &[&str]| get_as(a, user, &[&[&*url, "-o", "-"], flags].concat());
+        folder.get(a, user, "out");
+        a.fill_disk(true);
+        get(&[]).expect_success("get");
+        let key = format!("data/set/{}", name(5));
+        folder.store.set_readers(&key, &["bob"]);
+        let refused = || get(&["--max-age", "0"]).code == SOURCE_REFUSED;
+        wait_until("the refusal", refused);
+        folder.store.fail_with(503);
+        let done = get(&["--timeout", "3s"]);
+        assert!(done.code != Some(0) && done.stdout.is_empty(), "{done:#?}");
+    }
+}
