@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
 use super::Hints;
-use super::unpack::unpack;
+use super::unpack::{Purpose, unpack};
 use crate::driver::Command;
 use crate::ops::{Call, OpError, Operations, Topic};
 
@@ -37,18 +37,34 @@ const UNPACK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_MISSES: u32 = 16;
 
 /// Has a member unpack a file. It replies whether it has the file as a task, and has had it in a pack.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct UnpackFile(TaskId);
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct UnpackFile {
+    task: TaskId,
+    is_anonymous: bool,
+}
+
+impl UnpackFile {
+    fn of(request: &Fetch) -> Self {
+        Self {
+            task: task_of(request, None),
+            is_anonymous: !request.has_credentials(),
+        }
+    }
+}
 
 pub(crate) async fn unpack_here(
     node: Arc<Operations>,
     _: Principal,
-    UnpackFile(task): UnpackFile,
+    UnpackFile { task, is_anonymous }: UnpackFile,
 ) -> Result<bool, OpError> {
     if node.packs.upload.is_none() {
         return Ok(false);
     }
-    unpack(&node, task, false).await;
+    let purpose = Purpose {
+        must_stay: false,
+        is_anonymous,
+    };
+    unpack(&node, task, purpose).await;
     let store = node.store.upgrade();
     Ok(store.is_some_and(|it| it.may_be_in_pack(task) && it.has_all(task)))
 }
@@ -144,8 +160,12 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
     if request.source == SourcePolicy::Only {
         return;
     }
-    let task = task_of(request, None);
-    unpack(node, task, request.is_to_keep() || request.is_background()).await;
+    let wanted @ UnpackFile { task, is_anonymous } = UnpackFile::of(request);
+    let purpose = Purpose {
+        must_stay: request.is_to_keep() || request.is_background(),
+        is_anonymous,
+    };
+    unpack(node, task, purpose).await;
     // Another host's pack may have a later version.
     if !node.joined.is_cancelled() {
         return;
@@ -169,10 +189,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
         let mut members = node.ask_driver(Command::ClusterView).await.ok()?.members;
         members.retain(|it| hosts.contains(&it.peer));
         members.sort_by_key(|it| hosts.iter().position(|host| *host == it.peer));
-        let (topic, call) = (
-            Topic::of(node, &bucket).await,
-            Call::of(&UnpackFile(task)).ok()?,
-        );
+        let (topic, call) = (Topic::of(node, &bucket).await, Call::of(&wanted).ok()?);
         for member in &members {
             if topic.ask::<UnpackFile>(member, &call).await == Ok(true) {
                 return Some(());
@@ -191,7 +208,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
 /// Has the members unpack a file that neither the source nor a coordinator can give. Returns whether one has it.
 #[dfnode_base::compiled_once]
 pub(super) async fn ask_members(node: &Operations, request: &Fetch) -> bool {
-    let call = Call::of(&UnpackFile(task_of(request, None))).ok();
+    let call = Call::of(&UnpackFile::of(request)).ok();
     let Some(call) = call.filter(|_| is_in_store(&request.url) && request.pack().is_none()) else {
         return false;
     };

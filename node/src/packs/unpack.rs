@@ -42,18 +42,37 @@ pub struct Singled {
     pub file: Url,
 }
 
+/// What a file is [unpacked](unpack) for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Purpose {
+    pub(super) must_stay: bool,
+    pub(super) is_anonymous: bool,
+}
+
 fn store_of(node: &Operations) -> Option<Store> {
     node.store.upgrade().map(|store| Store::clone(&store))
 }
 
 /// Unpacks a file, if a pack stands for it. The version that the source has named later stays. If the file `must_stay`
 /// and has no spare room, its pack is dissolved.
+///
+/// If the caller `is_anonymous`, a private pack stays closed, because its file would hide a public copy on a peer.
 #[dfnode_base::compiled_once]
-pub(super) async fn unpack(node: &Operations, task: TaskId, must_stay: bool) -> Option<()> {
+pub(super) async fn unpack(
+    node: &Operations,
+    task: TaskId,
+    Purpose {
+        must_stay,
+        is_anonymous,
+    }: Purpose,
+) -> Option<()> {
     let store = store_of(node).filter(|store| store.may_be_in_pack(task))?;
     let own = store.clone();
     let found = spawn_blocking(move || own.find_in_pack(task)).await;
     let found = found.ok()??;
+    if is_anonymous && !store.summary(found.pack)?.meta.public {
+        return None;
+    }
     let (pack, _in_use) = (found.pack, enter(node, &store, &found).await?);
     let (commands, own) = (node.commands.clone(), store.clone());
     let settle = move || {

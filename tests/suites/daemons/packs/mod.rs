@@ -4,6 +4,7 @@ mod digests;
 mod faults;
 mod folder;
 mod histories;
+mod public;
 mod room;
 mod users;
 
