@@ -66,7 +66,9 @@ pub(crate) async fn unpack_here(
     };
     unpack(&node, task, purpose).await;
     let store = node.store.upgrade();
-    Ok(store.is_some_and(|it| it.may_be_in_pack(task) && it.has_all(task)))
+    let own = store.filter(|it| it.may_be_in_pack(task) && it.has_all(task));
+    let own = own.and_then(|store| store.summary(task));
+    Ok(own.is_some_and(|it| it.meta.public || !is_anonymous))
 }
 
 impl Hints {

@@ -1,7 +1,7 @@
 //! Makes a packed file a task of its own, so that all that concerns one file needs no second implementation.
 //!
-//! That evicts nothing. A file without spare room stays [loose](dfnode_store::loose), and its pack keeps it. The files
-//! of a pack that must go take its room.
+//! Reading a file evicts nothing. Without spare room it stays [loose](dfnode_store::loose), and its pack keeps it. The
+//! files of a pack that must go take spare room first, and then the pack's.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn store_of(node: &Operations) -> Option<Store> {
 }
 
 /// Unpacks a file, if a pack stands for it. The version that the source has named later stays. If the file `must_stay`
-/// and has no spare room, its pack is dissolved.
+/// and has no spare room, its pack is dissolved, or else others are evicted.
 ///
 /// If the caller `is_anonymous`, a private pack stays closed, because its file would hide a public copy on a peer.
 #[dfnode_base::compiled_once]
@@ -93,7 +93,11 @@ pub(super) async fn unpack(
     // The work must end even if the caller leaves.
     let is_settled = tokio::spawn(finishing.boxed()).await.ok()??;
     if must_stay && !is_settled {
-        dissolve(node, &store, pack).await.ok()?;
+        if !store.is_in_use(pack) {
+            dissolve(node, &store, pack).await.ok()?;
+        }
+        let settling = spawn_blocking(move || store.settle(task, Room::Any));
+        settling.await.ok()?;
     }
     Some(())
 }
@@ -175,9 +179,17 @@ pub(super) async fn dissolve(
     }
     let (commands, store) = (node.commands.clone(), store.clone());
     let finishing = async move {
+        let own = store.clone();
+        let left = spawn_blocking(move || {
+            entered.retain(|it| !own.settle(it.0, Room::Spare));
+            entered
+        });
+        let left = left.await.ok()?;
         let is_gone = remove_pack(&commands, pack).await?;
-        let settling = spawn_blocking(move || settle_all(&store, &entered, is_gone));
-        settling.await.ok()?;
+        if is_gone {
+            let settling = spawn_blocking(move || take_room_of_pack(&store, &left));
+            settling.await.ok()?;
+        }
         drop(turn);
         Some(is_gone)
     };
@@ -186,16 +198,11 @@ pub(super) async fn dissolve(
     is_gone.ok_or_else(OpError::stopping)
 }
 
-/// Writes the files of a pack to the disk. Blocking.
-fn settle_all(store: &Store, files: &[(TaskId, Pin)], is_pack_gone: bool) {
-    let room = if is_pack_gone {
-        Room::OfPack
-    } else {
-        Room::Spare
-    };
+/// Writes the files of a pack that has just gone to the disk. Blocking.
+fn take_room_of_pack(store: &Store, files: &[(TaskId, Pin)]) {
     let mut lost = 0_usize;
     for &(task, _) in files {
-        if !store.settle(task, room) && is_pack_gone {
+        if !store.settle(task, Room::OfPack) {
             // Another pack may have an older version.
             store.note_unpacked(task);
             lost += 1;

@@ -46,6 +46,7 @@ struct Listed {
     used: Now,
 }
 
+#[doc(hidden)]
 impl Store {
     fn loose_files(&self) -> MutexGuard<'_, VecDeque<Listed>> {
         let files = self.0.loose.0.lock();
@@ -135,6 +136,11 @@ impl Store {
     /// Leaves a loose file to its pack.
     pub fn release_loose(&self, task: TaskId) {
         self.inner().remove(task);
+    }
+
+    /// Whether somebody has pinned the task, so that it cannot be removed.
+    pub fn is_in_use(&self, task: TaskId) -> bool {
+        self.inner().catalog().is_pinned(task)
     }
 
     /// Evicts a loose file, because its blocks cannot be replaced. Returns whether `entry` was one.

@@ -28,7 +28,7 @@ pub(super) struct Authorizations {
     granted: Vec<(VersionId, Credential, Now)>,
     users: Option<BTreeSet<u32>>,
     authorities: BTreeSet<String>,
-    /// Whether the source has denied the task to any caller.
+    /// Whether the source has denied the task to a caller who had a grant.
     pub(super) has_refusal: bool,
 }
 
@@ -100,9 +100,10 @@ impl Authorizations {
     /// Revokes every authorization for the secrets in `credential`.
     pub(super) fn revoke(&mut self, credential: Credential) {
         let secrets = credential.without_choice();
-        self.has_refusal = true;
+        let before = self.granted.len();
         self.granted
             .retain(|(_, granted, _)| granted.without_choice() != secrets);
+        self.has_refusal |= self.granted.len() < before;
     }
 
     /// Whether the source gave `version` to `credential` within `age`.

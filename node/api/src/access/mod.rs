@@ -254,7 +254,7 @@ impl Access {
         self.trim(file.0, None);
     }
 
-    /// Whether the source has denied the task to a caller, so that the grants of its pack no longer hold for it.
+    /// Whether the source has withdrawn a grant of the task, so that the grants of its pack no longer hold for it.
     pub fn has_refusal(&self, task: TaskId) -> bool {
         self.tasks.get(&task).is_some_and(|it| it.has_refusal)
     }

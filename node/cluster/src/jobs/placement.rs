@@ -116,7 +116,7 @@ fn absent(id: u32, spec: &Spec, roster: &Roster, now: Instant) -> Vec<String> {
                 named()
                     .next()
                     .map(|host| host.member.peer)
-                    .ok_or((*name).clone()),
+                    .ok_or_else(|| (*name).clone()),
             )
     };
     spec.hosts.names.iter().filter(is_absent).cloned().collect()

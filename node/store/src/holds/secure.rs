@@ -124,7 +124,7 @@ impl Store {
         let entry = self.inner().entry(task).filter(|it| it.is_complete());
         let entry = entry.ok_or(HoldError::Missing(task))?;
         if entry.is_loose() {
-            let store = self.clone();
+            let (store, _in_use) = (self.clone(), self.pin(task));
             let settled = spawn_blocking(move || store.settle(task, Room::Any)).await;
             if !settled.unwrap_or(false) {
                 return Err(HoldError::NoRoom);

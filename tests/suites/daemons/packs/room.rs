@@ -64,6 +64,20 @@ fn a_pin_takes_the_room_of_its_packs() {
 }
 
 #[test]
+fn a_strangers_refusal_takes_no_file_from_its_reader() {
+    let cluster = Cluster::start(&[TIGHT]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &["ann"]));
+    folder.get(a, Some("ann"), "out");
+    a.fill_disk(true);
+    let done = get_as(a, Some("eve"), &[&url_of(5), "-o", "-"]);
+    assert_eq!(done.code, SOURCE_REFUSED, "{done:#?}");
+    wait_until("the file's return to its pack", || {
+        a.tasks() == a.packs() as u64
+    });
+    assert!(a.has(&url_of(5)));
+}
+
+#[test]
 fn a_pack_does_not_undo_a_refusal() {
     for readers in [&[][..], &["ann"]] {
         let cluster = Cluster::start(&[""]);
