@@ -30,6 +30,12 @@ use crate::holders::WantedVersion;
 /// pays because a direct download costs the source another full copy.
 const SPACE_WAIT_BYTES_PER_SEC: u64 = 100_000_000;
 const MAX_SPACE_WAIT: Duration = Duration::from_secs(5);
+/// The pauses before the tries at a file that a member has unpacked. Its reply may overtake its word to the coordinator.
+const UNPACK_PAUSES: [Duration; 3] = [
+    Duration::ZERO,
+    Duration::from_millis(200),
+    Duration::from_secs(1),
+];
 
 /// A caller and its history.
 struct Serving {
@@ -41,8 +47,8 @@ struct Serving {
     returns: Returns,
     /// How many wrong copies of a hub's file it has met.
     wrong_copies: u32,
-    /// Whether the members have been asked to unpack its file.
-    has_searched_packs: bool,
+    /// How often the members have been asked to unpack its file.
+    pack_searches: usize,
 }
 
 pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
@@ -52,7 +58,7 @@ pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
         has_waited: false,
         returns: Returns::default(),
         wrong_copies: 0,
-        has_searched_packs: false,
+        pack_searches: 0,
     };
     let mut next = Some(first);
     while let Some(stage) = next {
@@ -157,10 +163,12 @@ impl Serving {
         has_started: bool,
     ) -> Option<Stage> {
         self.context.report(Report::Left(caller)).await;
-        if !std::mem::replace(&mut self.has_searched_packs, true)
+        self.pack_searches += 1;
+        if let Some(&pause) = UNPACK_PAUSES.get(self.pack_searches - 1)
             && let Some(unpacker) = self.context.news.unpacker.get()
             && unpacker.ask_members(Arc::clone(&self.job.request)).await
         {
+            sleep(pause).await;
             if has_started {
                 self.job.sender.send(GetEvent::Restarted).ok()?;
             }
