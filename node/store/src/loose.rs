@@ -4,17 +4,20 @@
 //! goes on standing for it until it *settles* on the disk, or is removed or replaced. It may therefore leave the memory at
 //! any time, and be unpacked again.
 
+mod list;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
-use dfnode_gossip::Now;
 use dfnode_tracker::{Meta, SignedBatch, TaskId};
 use tracing::debug;
 
+use self::list::Listed;
+pub(crate) use self::list::LooseFiles;
 use crate::entry::Entry;
 use crate::inner::Inner;
 use crate::{About, PutError, Store, StoreEvent};
@@ -34,16 +37,6 @@ pub enum Room {
     OfPack,
     /// That of other files too.
     Any,
-}
-
-/// The loose files, the last used at the back. Some may have been removed.
-#[derive(Default)]
-pub(crate) struct LooseFiles(Mutex<VecDeque<Listed>>);
-
-struct Listed {
-    task: TaskId,
-    bytes: u64,
-    used: Now,
 }
 
 #[doc(hidden)]

@@ -1,0 +1,17 @@
+//! The order in which loose files leave the memory.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use dfnode_gossip::Now;
+use dfnode_tracker::TaskId;
+
+/// The loose files, the last used at the back. Some may have been removed.
+#[derive(Default)]
+pub(crate) struct LooseFiles(pub(super) Mutex<VecDeque<Listed>>);
+
+pub(super) struct Listed {
+    pub(super) task: TaskId,
+    pub(super) bytes: u64,
+    pub(super) used: Now,
+}
