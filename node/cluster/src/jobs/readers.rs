@@ -1,12 +1,13 @@
 //! Lets `has` and `ls` show a private model to a user whom its hub lets read it. That gives no access to its bytes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::Target;
 use dfnode_content::catalogue::{Catalogue, Group};
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::{Place, Question, may_be_on_display};
+use dfnode_source::hubs::{Place, may_be_on_display};
 use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,8 @@ use crate::error::Error;
 /// The limit on the models about which one command asks their hub.
 /// `ls` hides further private models, but `has` tries the one that it is given.
 const MAX_MODELS: usize = 32;
+/// The limit on the files of one model that are asked for, if a gated model shows them to anybody.
+const MAX_FILES: usize = 64;
 /// How long the hub may delay a list of all models.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -89,14 +92,14 @@ pub(crate) async fn try_login(
     Ok(())
 }
 
-/// The file that the hub is least likely to give to those who may not read the whole model.
-fn guarded_path(group: &Group) -> Option<String> {
+/// The files that the hub is least likely to give to those who may not read the whole model, the likeliest last.
+fn guarded_paths(group: &Group) -> impl Iterator<Item = String> {
     let files = group
         .members
         .iter()
         .filter_map(|it| Some((it.length, it.name.parse::<Target>().ok()?.place()?.path)));
-    let (_, path) = files.filter(|(_, path)| !may_be_on_display(path)).max()?;
-    Some(path)
+    let files: BTreeSet<_> = files.filter(|(_, path)| !may_be_on_display(path)).collect();
+    files.into_iter().rev().take(MAX_FILES).map(|it| it.1)
 }
 
 async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
@@ -104,24 +107,21 @@ async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
     if jobs.readers.has(&reader) {
         return None;
     }
-    let path = guarded_path(&group)?;
-    let place = Place {
-        endpoint: group.source.clone(),
-        path,
-        ..group.target.place()?
-    };
-    let mut request = sent.clone();
-    request.url = place.url().ok()?;
-    jobs.cx.node.hooks().policy().check_url(&request.url).ok()?;
-    let question = Question {
-        max_age: Duration::ZERO,
-        wants_details: false,
-    };
-    // During an outage, the notes answer a caller whose access a pin has kept.
-    match jobs.notes.describe(&request, &place, question).await {
-        Ok(described) => described.ok()?,
-        Err(recalled) => recalled.file?,
-    };
-    jobs.readers.insert(reader, ());
-    Some(())
+    let mut may_read = false;
+    for path in guarded_paths(&group) {
+        let place = Place {
+            endpoint: group.source.clone(),
+            path,
+            ..group.target.place()?
+        };
+        let mut request = sent.clone();
+        request.url = place.url().ok()?;
+        jobs.cx.node.hooks().policy().check_url(&request.url).ok()?;
+        let stands_for_all = Box::pin(jobs.notes.check_reader(&request, &place)).await?;
+        may_read = true;
+        if stands_for_all {
+            break;
+        }
+    }
+    may_read.then(|| jobs.readers.insert(reader, ()))
 }

@@ -9,7 +9,7 @@ use dfnode_testkit::skip::skip_unless_ci;
 use dfnode_tests::lab::Job;
 use dfnode_tests::wait::wait_until;
 
-use super::commit;
+use super::{commit, kept};
 use crate::fixture::Cluster;
 
 const NAME: &str = "team/model";
@@ -47,9 +47,12 @@ fn shows_a_pin(has_outage: bool) {
     }
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
-    commit(&cluster, NAME, 1);
-    cluster.source.hub.make_private(NAME, "token");
-    let mut pin = node.command(&["pin", MODEL, "--hosts", "all", "--wait"]);
+    // Its largest file is open to anybody.
+    let (name, model) = (kept::NAME, kept::MODEL);
+    let files: [(_, &[u8]); 2] = [("CITATION.cff", b"cite us"), ("config.json", b"{}")];
+    cluster.source.hub.commit(name, &files);
+    cluster.source.hub.make_private(name, "token");
+    let mut pin = node.command(&["pin", model, "--hosts", "all", "--wait"]);
     pin.env("HF_TOKEN", "token");
     pin.args(has_outage.then_some("--keep-access=1h"));
     Job::new(pin).run().expect_success("pin");
@@ -63,7 +66,7 @@ fn shows_a_pin(has_outage: bool) {
     for folder in [node.data(), home, home.parent().unwrap()] {
         fs::set_permissions(folder, Permissions::from_mode(0o755)).unwrap();
     }
-    for (uid, args, word) in [(4001, &["has", MODEL][..], "yes"), (4002, &["ls"], MODEL)] {
+    for (uid, args, word) in [(4001, &["has", model][..], "yes"), (4002, &["ls"], model)] {
         for token in ["", "wrong", "token"] {
             let mut command = Command::new(&program);
             command

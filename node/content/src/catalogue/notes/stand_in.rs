@@ -8,7 +8,7 @@ use dfnode_api::stand_in::{Answer, Attempt, Filters, Meaning, StandIn, Witness};
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, Place, Question};
+use dfnode_source::hubs::{File, Lack, Place, Question};
 use dfnode_source::{Page, ReadRequest, Redacted, secrets};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
@@ -18,7 +18,7 @@ use tracing::warn;
 use super::folder;
 use super::meaning::page_of;
 use super::noting::{guarded_file, note_access, note_file, note_listing};
-use super::repository::{Recalled, Repository, Wanted, anonymous};
+use super::repository::{AFRESH, Recalled, Repository, Wanted, anonymous};
 use super::state::Notes;
 use super::topic::key_of;
 use super::tree::Tree;
@@ -171,6 +171,20 @@ impl Notes {
             Self::wait_of_clients(),
         ))
         .await
+    }
+
+    /// Returns `None` unless the caller gets the file at `place`, and otherwise whether that shows its right to all files.
+    /// During an outage, the notes answer a caller whose access a pin has kept.
+    #[dfnode_base::compiled_once]
+    pub async fn check_reader(self: &Arc<Self>, request: &Fetch, place: &Place) -> Option<bool> {
+        match self.describe(request, place, AFRESH).await {
+            Ok(described) => described.ok()?,
+            Err(recalled) => return recalled.file.map(|_| true),
+        };
+        let stranger = anonymous(request, place)?;
+        let is_open = self.may_be_gated(request, place, Lack::Lately).await
+            && self.node.describe(&stranger, place, AFRESH).await.is_ok();
+        Some(!is_open)
     }
 
     async fn ask_file(
