@@ -77,6 +77,19 @@ impl Access {
             && known.is_granted(now, version, applicant.credential, age)
     }
 
+    /// The file's pack loses the grant too, because it would bring it back when the file is unpacked again.
+    fn revoke_if_denied(&mut self, caller: CallerId, failure: &SourceFailure) {
+        let Some(applicant) = self.callers.get(&caller).filter(|_| is_denial(failure)) else {
+            return;
+        };
+        let pack = self.tasks.get(&caller.task).and_then(|it| it.pack);
+        for task in [caller.task].into_iter().chain(pack) {
+            if let Some(known) = self.tasks.get_mut(&task) {
+                known.revoke(applicant.credential);
+            }
+        }
+    }
+
     fn handle_unconfirmed(
         &mut self,
         now: Now,
@@ -84,16 +97,14 @@ impl Access {
         meta: &Meta,
         failure: SourceFailure,
     ) {
+        self.revoke_if_denied(caller, &failure);
         let (Some(known), Some(applicant)) = (
             self.tasks.get_mut(&caller.task),
             self.callers.get_mut(&caller),
         ) else {
             return;
         };
-        if is_denial(&failure) {
-            applicant.is_refused = true;
-            known.revoke(applicant.credential);
-        }
+        applicant.is_refused |= is_denial(&failure);
         // Public content is no secret, so it is served while the source is down.
         // One file's failure ends the check of a pack, and the source may have refused another.
         let is_known = meta.public && !is_denial(&failure)
@@ -114,18 +125,14 @@ impl Access {
 
     /// Handles the failure of a read on a caller's behalf. After a refusal, reads use other callers' requests.
     pub fn handle_read_failure(&mut self, caller: CallerId, failure: &SourceFailure) {
-        let (Some(known), Some(applicant)) = (
-            self.tasks.get_mut(&caller.task),
-            self.callers.get_mut(&caller),
-        ) else {
+        self.revoke_if_denied(caller, failure);
+        let applicant = self.callers.get_mut(&caller);
+        let Some(applicant) = applicant.filter(|_| self.tasks.contains_key(&caller.task)) else {
             return;
         };
         let is_refused = matches!(failure, SourceFailure::Refused { .. });
         applicant.has_failed = true;
         applicant.is_refused |= is_refused;
-        if is_denial(failure) {
-            known.revoke(applicant.credential);
-        }
         if is_refused && !is_web(&applicant.request.url) {
             // This caller can renew its credential, or open its file again, and go on.
             self.dismiss(caller, Dismissal::Failed(failure.clone().into()));

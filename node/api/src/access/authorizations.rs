@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 use dfnode_http::AUTHORIZATION_TTL;
-use dfnode_tracker::{Meta, VersionId};
+use dfnode_tracker::{Meta, TaskId, VersionId};
 
 use super::Credential;
 use crate::get::ContentName;
@@ -28,8 +28,8 @@ pub(super) struct Authorizations {
     granted: Vec<(VersionId, Credential, Now)>,
     users: Option<BTreeSet<u32>>,
     authorities: BTreeSet<String>,
-    /// Whether the source has denied the task to a caller who had a grant.
-    pub(super) has_refusal: bool,
+    /// The pack whose grants it has taken over.
+    pub(super) pack: Option<TaskId>,
 }
 
 impl Authorizations {
@@ -61,14 +61,14 @@ impl Authorizations {
         own.map(|one| (one.1, one.2)).collect()
     }
 
-    /// Takes over the `grants` and `users` of a pack for its file. Nothing changes if the file has grants or refusals of its own.
+    /// Takes over the `grants` and `users` of a pack for its file. Nothing changes if the file has grants of its own.
     pub(super) fn inherit(
         &mut self,
         version: VersionId,
         grants: Vec<(Credential, Now)>,
         users: Vec<u32>,
     ) {
-        if self.granted.is_empty() && !self.has_refusal {
+        if self.granted.is_empty() {
             let grants = grants.into_iter();
             self.granted = grants.map(|(who, at)| (version, who, at)).collect();
         }
@@ -88,22 +88,16 @@ impl Authorizations {
             granted,
             users,
             authorities,
-            has_refusal,
+            pack: _,
         } = self;
-        *has_refusal
-            || owner.is_some()
-            || !granted.is_empty()
-            || users.is_some()
-            || !authorities.is_empty()
+        owner.is_some() || !granted.is_empty() || users.is_some() || !authorities.is_empty()
     }
 
     /// Revokes every authorization for the secrets in `credential`.
     pub(super) fn revoke(&mut self, credential: Credential) {
         let secrets = credential.without_choice();
-        let before = self.granted.len();
         self.granted
             .retain(|(_, granted, _)| granted.without_choice() != secrets);
-        self.has_refusal |= self.granted.len() < before;
     }
 
     /// Whether the source gave `version` to `credential` within `age`.

@@ -251,12 +251,8 @@ impl Access {
             .collect::<Vec<_>>();
         let known = self.tasks.entry(file.0).or_default();
         known.inherit(file.1, grants, users);
+        known.pack = Some(pack.0);
         self.trim(file.0, None);
-    }
-
-    /// Whether the source has withdrawn a grant of the task, so that the grants of its pack no longer hold for it.
-    pub fn has_refusal(&self, task: TaskId) -> bool {
-        self.tasks.get(&task).is_some_and(|it| it.has_refusal)
     }
 
     /// Withdraws all grants, because the task's version is obsolete.

@@ -80,12 +80,7 @@ impl Tasks {
     /// Takes the loose files out of memory that are too many or too old.
     pub(in crate::driver) fn release_loose(&mut self, now: Now, machines: &mut Machines) {
         for task in self.context.store.take_surplus_loose() {
-            if machines.access.has_refusal(task) {
-                // Its pack would bring back the grant that the source has withdrawn.
-                self.context.store.remove(task);
-            } else {
-                self.context.store.release_loose(task);
-            }
+            self.context.store.release_loose(task);
             self.forget(now, machines, task);
         }
     }
