@@ -4,6 +4,7 @@
 //! files of a pack that must go take spare room first, and then the pack's.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_api::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_api::policy::plain;
@@ -19,6 +20,7 @@ use dfnode_tracker::TaskId;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 use tracing::warn;
 use url::Url;
 
@@ -29,6 +31,8 @@ use crate::unpacker::Unpacked;
 
 /// How many files of a pack are unpacked at once.
 const FILES_AT_ONCE: usize = 16;
+/// The files that settle within this time share one write of the index.
+const SAVE_DELAY: Duration = Duration::from_secs(1);
 
 /// Says of a URL whether a removal means it.
 pub type IsMeant = Arc<dyn Fn(&Url) -> bool + Send + Sync>;
@@ -74,7 +78,7 @@ pub(super) async fn unpack(
         return None;
     }
     let (pack, _in_use) = (found.pack, enter(node, &store, &found).await?);
-    let (commands, own) = (node.commands.clone(), store.clone());
+    let (commands, own, flushing) = (node.commands.clone(), store.clone(), store.clone());
     let settle = move || {
         let is_settled = own.settle(task, Room::Spare);
         if !is_settled {
@@ -85,7 +89,7 @@ pub(super) async fn unpack(
     };
     let finishing = async move {
         let (is_settled, is_needless) = spawn_blocking(settle).await.ok()?;
-        if is_needless {
+        if is_needless && flushing.try_flush().await.is_ok() {
             remove_pack(&commands, pack).await;
         }
         Some(is_settled)
@@ -93,12 +97,20 @@ pub(super) async fn unpack(
     // The work must end even if the caller leaves.
     let is_settled = tokio::spawn(finishing.boxed()).await.ok()??;
     if must_stay && !is_settled {
-        if !store.is_in_use(pack) {
+        let own = store.clone();
+        if spawn_blocking(move || own.can_dissolve(pack)).await.ok()? {
             dissolve(node, &store, pack).await.ok()?;
         }
         let settling = spawn_blocking(move || store.settle(task, Room::Any));
         settling.await.ok()?;
     }
+    let store = node.store.clone();
+    tokio::spawn(async move {
+        sleep(SAVE_DELAY).await;
+        if let Some(store) = store.upgrade() {
+            store.save_unpacked().await;
+        }
+    });
     Some(())
 }
 
@@ -185,11 +197,14 @@ pub(super) async fn dissolve(
             entered
         });
         let left = left.await.ok()?;
+        store.flush().await;
         let is_gone = remove_pack(&commands, pack).await?;
         if is_gone {
-            let settling = spawn_blocking(move || take_room_of_pack(&store, &left));
+            let own = store.clone();
+            let settling = spawn_blocking(move || take_room_of_pack(&own, &left));
             settling.await.ok()?;
         }
+        store.save_unpacked().await;
         drop(turn);
         Some(is_gone)
     };

@@ -205,6 +205,7 @@ impl Store {
 
     /// Flushes the store, then unlocks the folder unless another handle exists.
     pub async fn close(self) {
+        self.save_unpacked().await;
         self.flush().await;
         // Joining fails only after a panic, which has already been reported.
         let _ = spawn_blocking(move || drop(self)).await;

@@ -25,6 +25,8 @@ use crate::{About, PutError, Store, StoreEvent};
 /// The limit on the memory of the loose files that are not in use. Each counts [`ENTRY_BYTES`] more.
 const MAX_LOOSE_BYTES: u64 = 32 * 1024 * 1024;
 const ENTRY_BYTES: u64 = 4096;
+/// Most file systems give each file whole blocks of this length.
+const DISK_BLOCK_BYTES: u64 = 4096;
 /// A loose file stays for this long after it was last asked for.
 const LIFETIME: Duration = Duration::from_secs(30);
 
@@ -104,12 +106,12 @@ impl Store {
         let is_settled = self.inner().settle(&entry, room);
         self.relist(&entry);
         if is_settled {
-            self.note_unpacked(task);
+            self.note_settled(task);
         }
         is_settled
     }
 
-    /// The loose files that must leave the memory, by [`Self::release_loose`] or [`Self::remove`].
+    /// The loose files that must leave the memory, by [`Self::release_loose`].
     pub fn take_surplus_loose(&self) -> Vec<TaskId> {
         let (now, mut surplus) = (Clock::now(), Vec::new());
         let mut files = self.loose_files();
@@ -131,9 +133,15 @@ impl Store {
         self.inner().remove(task);
     }
 
-    /// Whether somebody has pinned the task, so that it cannot be removed.
-    pub fn is_in_use(&self, task: TaskId) -> bool {
-        self.inner().catalog().is_pinned(task)
+    /// Whether a pack can be removed now, and the disk would keep its floor with the pack's files in its place. Blocking.
+    pub fn can_dissolve(&self, pack: TaskId) -> bool {
+        let (inner, Some(table)) = (self.inner(), self.pack_table(pack)) else {
+            return false;
+        };
+        let padding = |length: u64| length.next_multiple_of(DISK_BLOCK_BYTES) - length;
+        let growth: u64 = table.rows.iter().map(|it| padding(it.length)).sum();
+        let wanted = inner.config().free_floor_bytes.saturating_add(growth);
+        inner.free_bytes() >= wanted && !inner.catalog().is_pinned(pack)
     }
 
     /// Evicts a loose file, because its blocks cannot be replaced. Returns whether `entry` was one.

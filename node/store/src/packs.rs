@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::{Bytes, BytesMut};
 use dfnode_base::ambient::random_bytes;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::{folder, simulated};
 use dfnode_tracker::{BlockIndex, Digest, Meta, TaskId, VersionId};
 use serde::{Deserialize, Serialize};
@@ -127,6 +128,8 @@ struct State {
     index: BTreeSet<u64>,
     recent: VecDeque<(TaskId, Arc<Table>)>,
     added: usize,
+    /// The lines that wait for their files to be in the index.
+    unsaved: Vec<(TaskId, usize)>,
 }
 
 struct Known {
@@ -141,6 +144,23 @@ fn fingerprint(task: TaskId) -> u64 {
 }
 
 impl State {
+    /// Adds the indexes of unpacked files to their packs' tables.
+    fn append(&self, lines: Vec<(TaskId, usize)>) {
+        for (pack, index) in lines {
+            // The pack may have gone and come again.
+            let known = self.numbers.get(&pack).and_then(|it| self.packs.get(it));
+            let is_due = known.is_some_and(|it| it.unpacked.contains(&index));
+            let Some(path) = self.path(pack).filter(|_| is_due) else {
+                continue;
+            };
+            let file = File::options().append(true).open(&path);
+            // A table that may lack the note must not be read after a restart.
+            if file.and_then(|mut it| writeln!(it, "{index}")).is_err() {
+                drop(fs::remove_file(path));
+            }
+        }
+    }
+
     fn path(&self, pack: TaskId) -> Option<PathBuf> {
         Some(self.folder.as_ref()?.join(hex::encode(pack.as_bytes())))
     }
@@ -394,19 +414,39 @@ impl Store {
     #[doc(hidden)]
     pub fn note_unpacked(&self, task: TaskId) {
         let state = &mut *self.packs();
+        let lines = self.mark_unpacked(state, task);
+        state.append(lines);
+    }
+
+    /// Like [`Self::note_unpacked`], but a restart forgets it before [`Self::save_unpacked`]. Otherwise a crash could leave
+    /// the file neither in its pack nor in the index.
+    pub(crate) fn note_settled(&self, task: TaskId) {
+        let state = &mut *self.packs();
+        let lines = self.mark_unpacked(state, task);
+        state.unsaved.extend(lines);
+    }
+
+    /// Writes the index, and then notes the files that have settled in their packs' tables.
+    #[doc(hidden)]
+    pub async fn save_unpacked(&self) {
+        let lines = std::mem::take(&mut self.packs().unsaved);
+        if !lines.is_empty() && self.try_flush().await.is_ok() {
+            let store = self.clone();
+            drop(spawn_blocking(move || store.packs().append(lines)).await);
+        }
+    }
+
+    /// Returns the packs that stood for the file, with its index in each.
+    fn mark_unpacked(&self, state: &mut State, task: TaskId) -> Vec<(TaskId, usize)> {
+        let mut lines = Vec::new();
         for InPack { pack, index, .. } in state.places(task, |pack| self.has_all(pack)) {
             let known = state.numbers.get(&pack);
             let known = known.and_then(|number| state.packs.get_mut(number));
-            if known.is_some_and(|it| it.unpacked.insert(index))
-                && let Some(path) = state.path(pack)
-            {
-                let file = File::options().append(true).open(&path);
-                // A table that may lack the note must not be read after a restart.
-                if file.and_then(|mut it| writeln!(it, "{index}")).is_err() {
-                    drop(fs::remove_file(path));
-                }
+            if known.is_some_and(|it| it.unpacked.insert(index)) {
+                lines.push((pack, index));
             }
         }
+        lines
     }
 
     /// Reads and verifies a few bytes of a task. Returns `None` if any is missing.

@@ -64,17 +64,40 @@ fn a_pin_takes_the_room_of_its_packs() {
 }
 
 #[test]
-fn a_strangers_refusal_takes_no_file_from_its_reader() {
-    let cluster = Cluster::start(&[TIGHT]);
-    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &["ann"]));
-    folder.get(a, Some("ann"), "out");
+fn a_pin_on_a_full_disk_dissolves_no_pack() {
+    let cluster = Cluster::start(&[""]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    let packs = a.packs();
     a.fill_disk(true);
-    let done = get_as(a, Some("eve"), &[&url_of(5), "-o", "-"]);
-    assert_eq!(done.code, SOURCE_REFUSED, "{done:#?}");
+    assert_ne!(a.run(&["pin", URL, "--hosts=1", "--wait"]).code, Some(0));
+    a.fill_disk(false);
+    assert_eq!(a.packs(), packs);
+    assert!(a.has(URL));
+}
+
+#[test]
+fn a_refusal_takes_no_file_from_other_readers() {
+    let cluster = Cluster::start(&[TIGHT]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &["ann", "eve"]));
+    for user in ["ann", "eve"] {
+        folder.get(a, Some(user), user);
+    }
+    a.fill_disk(true);
+    folder
+        .store
+        .set_readers(&format!("data/set/{}", name(5)), &["ann"]);
+    let get =
+        |user, flags: &[&str]| get_as(a, Some(user), &[&[&*url_of(5), "-o", "-"], flags].concat());
+    wait_until("the refusal", || {
+        get("eve", &["--max-age", "0"]).code == SOURCE_REFUSED
+    });
     wait_until("the file's return to its pack", || {
         a.tasks() == a.packs() as u64
     });
-    assert!(a.has(&url_of(5)));
+    folder.store.fail_with(503);
+    assert_ne!(get("eve", &["--timeout", "3s"]).code, Some(0));
+    get("ann", &["--max-age", "0"]).expect_success("get");
 }
 
 #[test]
