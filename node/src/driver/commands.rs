@@ -80,6 +80,8 @@ pub(crate) enum Command {
     Adopt(Box<Adoption>, oneshot::Sender<Result<(), Refusal>>),
     /// Make a file from a pack a task.
     Unpack(Box<Unpacked>, oneshot::Sender<Option<()>>),
+    /// Tell a task's coordinator again that this node has it.
+    RegisterHeld(TaskId),
     /// Apply the live settings.
     SettingsChanged,
     /// Forget a task.
@@ -148,6 +150,7 @@ impl Driver {
             Command::Unpack(file, reply) => {
                 let _ = reply.send(self.tasks.enter_unpacked(now, &mut self.machines, *file));
             }
+            Command::RegisterHeld(task) => self.machines.tracker.register_held(now, &task),
             Command::OfferVersion(task, version, reply) => {
                 let _ =
                     reply.send(

@@ -68,7 +68,12 @@ pub(crate) async fn unpack_here(
     let store = node.store.upgrade();
     let own = store.filter(|it| it.may_be_in_pack(task) && it.has_all(task));
     let own = own.and_then(|store| store.summary(task));
-    Ok(own.is_some_and(|it| it.meta.public || !is_anonymous))
+    let has_it = own.is_some_and(|it| it.meta.public || !is_anonymous);
+    if has_it {
+        // A coordinator ignores a holder's version while the asker still tries the source.
+        let _ = node.commands.send(Command::RegisterHeld(task)).await;
+    }
+    Ok(has_it)
 }
 
 impl Hints {
