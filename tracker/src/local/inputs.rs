@@ -194,6 +194,14 @@ impl LocalTracker {
         self.settle(now);
     }
 
+    /// Notes that the source has given the task's version to a caller of this node, by way of another task.
+    #[doc(hidden)]
+    pub fn note_authorized(&mut self, id: &TaskId) {
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.note_authorized();
+        }
+    }
+
     /// Has a wanted block requested from peers before all others.
     #[doc(hidden)]
     pub fn hasten(&mut self, now: Now, id: &TaskId, block: BlockIndex) {

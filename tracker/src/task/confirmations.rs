@@ -330,8 +330,7 @@ impl Task {
         if is_outage(&failure) && earlier.is_none() && (has_copy || may_find) {
             inquiry.given_up = Some(failure);
             self.stop_reading(cx);
-        } else if is_outage(&failure) && self.session.is_complete() {
-            // A private copy still needs each caller's authorization.
+        } else if is_outage(&failure) && has_copy {
             self.serve_unconfirmed(cx, cx.now.into());
         } else {
             // The coordinator may only know that nobody can read, or why another host cannot.

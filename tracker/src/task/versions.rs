@@ -50,6 +50,10 @@ impl Task {
         }
     }
 
+    pub(crate) fn note_authorized(&mut self) {
+        self.authorized_version = self.version();
+    }
+
     /// Whether blocks of the current version may be taken from peers for the present callers.
     pub(super) fn is_authorized(&self) -> bool {
         let Some(meta) = &self.session.meta else {

@@ -72,6 +72,8 @@ impl Tasks {
         };
         self.restore(now, machines, stored);
         machines.access.inherit(from, (task, version));
+        // Otherwise an outage would fail the task, whatever grants its callers have.
+        machines.tracker.note_authorized(&task);
         machines.tracker.register_held(now, &task);
         self.release_loose(now, machines);
         Some(())
