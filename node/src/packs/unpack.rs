@@ -203,6 +203,7 @@ pub(super) async fn dissolve(
             let own = store.clone();
             let settling = spawn_blocking(move || take_room_of_pack(&own, &left));
             settling.await.ok()?;
+            store.flush().await;
         }
         store.save_unpacked().await;
         drop(turn);
