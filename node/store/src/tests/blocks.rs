@@ -17,6 +17,8 @@ async fn blocks_are_readable_before_and_after_writing() {
     progress.wait_for(Progress::is_whole).await.unwrap();
     assert_eq!(progress.borrow().watermark(), 3 * SIXTEEN + 5);
     assert_holds(&store, task(1), &meta, 1, &all).await;
+    // A writer counts its block after it has announced it.
+    store.flush().await;
     assert_eq!(store.stats().waiting_bytes, 0);
     let file = store.open_file(task(1)).unwrap();
     let mut last = [0; 5];
