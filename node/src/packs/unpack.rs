@@ -3,7 +3,7 @@
 //! Reading a file evicts nothing. Without spare room it stays [loose](dfnode_store::loose), and its pack keeps it. The
 //! files of a pack that must go take spare room first, and then the pack's.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dfnode_api::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
@@ -104,7 +104,7 @@ pub(super) async fn unpack(
         let settling = spawn_blocking(move || store.settle(task, Room::Any));
         settling.await.ok()?;
     }
-    let store = node.store.clone();
+    let store = Weak::clone(&node.store);
     tokio::spawn(async move {
         sleep(SAVE_DELAY).await;
         if let Some(store) = store.upgrade() {
