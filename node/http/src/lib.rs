@@ -1,6 +1,7 @@
 //! Outgoing HTTP connections to sources and registries, for the node and its proxy.
 //!
 //! - [`HttpClient`] sends requests over pooled connections, and retries on a new connection if a pooled one is dead.
+//! - [`classify()`] tells content, refusals and outages apart.
 //! - [`Http2Link`] carries the requests of one client that needs HTTP/2.
 //! - [`RedirectChain`] decides which redirects are followed, and with which headers.
 //! - [`Resume`] joins responses that break off into one range, and decides when to retry.
@@ -21,6 +22,7 @@
 
 mod allowlist;
 mod budgeted;
+mod classify;
 mod client;
 mod client_certificate;
 mod connection_login;
@@ -52,6 +54,7 @@ mod trust;
 mod via;
 
 pub use self::allowlist::Allowlist;
+pub use self::classify::{ResponseClass, classify};
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
 pub use self::dial::{CONNECT_LIMIT, DialConfig, DialError, Dialer};
