@@ -102,7 +102,7 @@ settings! { |config|
     source_keys, set_source_keys: BTreeMap<String, NodeKey> = BTreeMap::new();
     /// The mounts that are the same on every host, so that their files are shared. Default: none.
     shared_mounts, set_shared_mounts: Vec<PathBuf> = Vec::new();
-    /// The folders of stores whose objects all have the same readers. Each URL is normalized, and ends in `/`. Default: none.
+    /// The folders of stores and hubs whose files all have the same readers. Each URL is normalized, and ends in `/`. Default: none.
     same_readers, set_same_readers: Vec<Url> = Vec::new();
 }
 

@@ -11,6 +11,7 @@ use dfnode_content::destination::Destination;
 use dfnode_content::moved;
 use dfnode_content::stamp::Stamp;
 use dfnode_node::get::{Fetch, SourcePolicy};
+use dfnode_node::ops::RenewAccess;
 use dfnode_tracker::TaskId;
 
 use super::keep::Keep;
@@ -71,8 +72,34 @@ pub(super) async fn fetch<'a>(
     if outcome.is_err() || session.report.is_unchanged() {
         session.progress.drop_part(item.entry.length);
     }
+    if item.is_pinned && session.report.is_unchanged() && !session.report.unconfirmed {
+        Box::pin(
+            shared
+                .stop
+                .run_until_cancelled(renew_access(shared, plan, item)),
+        )
+        .await;
+    }
     let outcome = outcome.map(|()| Exit::Ok);
     (path, session.end(&outcome).0, outcome)
+}
+
+/// Lets a hub's file that needs no download count for a pin that keeps access.
+async fn renew_access(shared: &Shared, plan: &Plan, item: &Item) {
+    let mut useless = shared.without_kept_access.lock().await;
+    if useless.contains(&item.base) {
+        return;
+    }
+    let request = moved(&plan.bases[item.base].0, item.entry.url.clone());
+    let Ok(opened) = shared.opener.open(request).await else {
+        return;
+    };
+    let errand = RenewAccess {
+        request: opened.request.clone(),
+    };
+    if !matches!(shared.finder.lock().await.run(&errand).await, Ok(Ok(true))) {
+        useless.insert(item.base);
+    }
 }
 
 fn destination_of(path: &Path, item: &Item) -> Destination {

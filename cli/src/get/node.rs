@@ -15,8 +15,8 @@ use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
 use dfnode_node::ops::{
-    Inspect, ListFolder, OpError, Operation, Principal, Recall, ShowReason, ShowUpstreamHub,
-    TakesPacks,
+    Inspect, ListFolder, OpError, Operation, Principal, Recall, RenewAccess, ShowReason,
+    ShowUpstreamHub, TakesPacks,
 };
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
@@ -126,6 +126,7 @@ errands!(
     Inspect,
     ListFolder,
     Recall,
+    RenewAccess,
     ShowReason,
     ShowUpstreamHub,
     TakesPacks

@@ -1,5 +1,6 @@
 //! The node, the credentials and the options that all downloads of one command use.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
@@ -29,6 +30,8 @@ pub(super) struct Shared {
     /// Downloads share the output's disk, except one that has found it full.
     pub(super) disk: RwLock<()>,
     pub(super) failed_packs: FailedPacks,
+    /// The positions of the command's URLs to which no pin keeps this caller's access.
+    pub(super) without_kept_access: Mutex<BTreeSet<usize>>,
 }
 
 impl Shared {
@@ -53,6 +56,7 @@ impl Shared {
             has_told_of_writer: AtomicBool::new(false),
             disk: RwLock::new(()),
             failed_packs: FailedPacks::default(),
+            without_kept_access: Mutex::default(),
         })
     }
 

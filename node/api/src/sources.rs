@@ -261,6 +261,16 @@ impl Sources {
         Ok(self.source.inspect(&read).await?)
     }
 
+    /// See [`StandIn::renew_access`]. The request has been [directed](Self::directed).
+    #[dfnode_base::compiled_once]
+    pub async fn renew_access(&self, request: &Fetch) -> bool {
+        let (Some(stand_in), Some(Ok(place))) = (self.stand_in(request), Place::of(&request.url))
+        else {
+            return false;
+        };
+        request.has_credentials() && stand_in.renew_access(request, &place).await == Ok(true)
+    }
+
     /// See [`StandIn::recall`].
     #[dfnode_base::compiled_once]
     pub async fn recall(

@@ -142,6 +142,10 @@ pub trait StandIn: Send + Sync {
         filters: &'a Filters,
     ) -> Answer<'a, (Page, Meaning)>;
 
+    /// Renews a caller's kept access to a hub's file that it has already. Returns whether a pin keeps any access to
+    /// that repository.
+    fn renew_access<'a>(self: Arc<Self>, request: &'a Fetch, place: &'a Place) -> Answer<'a, bool>;
+
     /// Finds the owner that `place` lacks. If the request forbids the source, only the notes are asked.
     fn with_owner<'a>(
         self: Arc<Self>,

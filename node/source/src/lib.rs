@@ -94,7 +94,7 @@ pub use self::header_role::HeaderRole;
 pub use self::headers::{check_header_count, is_signed};
 pub use self::held::{Held, held};
 use self::http::{Endpoint, HttpReader};
-use self::hubs::{Gates, Lookups, Repositories};
+use self::hubs::{Grants, Listings, Lookups};
 pub use self::inspection::Inspection;
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
@@ -121,8 +121,8 @@ const MAX_WAITING_EVENTS: usize = 1;
 #[derive(Debug, Clone)]
 pub struct Source {
     http: Arc<HttpReader>,
-    repositories: Arc<Repositories>,
-    gates: Arc<Gates>,
+    listings: Arc<Listings>,
+    grants: Arc<Grants>,
     lookups: Arc<Lookups>,
     gauges: Arc<Gauges>,
 }
@@ -144,8 +144,8 @@ impl Source {
     ) -> Result<Self, SourceSetupError> {
         Ok(Self {
             http: Arc::new(HttpReader::new(config, routes)?),
-            repositories: Arc::default(),
-            gates: Arc::default(),
+            listings: Arc::default(),
+            grants: Arc::default(),
             lookups: Arc::default(),
             gauges: Arc::default(),
         })
@@ -294,8 +294,8 @@ impl Source {
     fn requester<'a>(&'a self, request: &'a ReadRequest) -> Result<Requester<'a>, SourceFailure> {
         Ok(Requester {
             http: &self.http,
-            repositories: &self.repositories,
-            gates: &self.gates,
+            listings: &self.listings,
+            grants: &self.grants,
             lookups: &self.lookups,
             request,
             backend: backends::of(&request.what.url)?,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dfnode_http::{ResponseClass, classify};
 use dfnode_tracker::SourceFailure;
 use hyper::header::HeaderMap;
 use hyper::{Method, StatusCode};
@@ -15,7 +16,7 @@ use crate::backend::Backend;
 use crate::events::Redirects;
 use crate::failure::{final_, of_error, of_status, transient};
 use crate::http::{Endpoint, HttpReader};
-use crate::hubs::{Gates, Lookups, Repositories};
+use crate::hubs::{Grants, Listings, Lookups};
 use crate::redact::host_of;
 use crate::response::next_chunk;
 use crate::send::FinalResponse;
@@ -41,8 +42,8 @@ pub(crate) struct Document {
 #[derive(Clone, Copy)]
 pub(crate) struct Requester<'a> {
     pub(crate) http: &'a HttpReader,
-    pub(crate) repositories: &'a Repositories,
-    pub(crate) gates: &'a Gates,
+    pub(crate) listings: &'a Listings,
+    pub(crate) grants: &'a Grants,
     pub(crate) lookups: &'a Lookups,
     pub(crate) request: &'a ReadRequest,
     pub(crate) backend: &'static dyn Backend,
@@ -96,9 +97,10 @@ impl<'a> Requester<'a> {
         if is_ready || status.is_redirection() && self.backend.is_answer(method, headers) {
             return Ok(answer);
         }
-        let failure = of_status(status, headers, &answer.host);
-        self.repositories.hear(self.request, &failure, headers);
-        Err(failure)
+        if classify(status, headers) == ResponseClass::Denied {
+            self.grants.revoke(self.request);
+        }
+        Err(of_status(status, headers, &answer.host))
     }
 
     /// [Asks](Self::ask), and [accepts](Self::accept) the answer.

@@ -39,6 +39,14 @@ pub struct Inspect {
     pub request: Fetch,
 }
 
+/// Renews the caller's kept access to a hub's file that it has already. The reply says whether that is of any use in
+/// the file's repository.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RenewAccess {
+    /// The file.
+    pub request: Fetch,
+}
+
 /// Asks whether the node takes a request for this pack. An older one would hang up on such a request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TakesPacks {
@@ -79,6 +87,18 @@ pub(super) async fn inspect(
         return Ok(Err(blocked.into()));
     }
     Ok(node.sources.inspect(settings, uid_of(who), request).await)
+}
+
+pub(super) async fn renew_access(
+    node: Arc<Operations>,
+    who: Principal,
+    RenewAccess { request }: RenewAccess,
+) -> Result<bool, OpError> {
+    let settings = node.settings.borrow().of_sources();
+    let Some(request) = node.sources.directed(settings, uid_of(who), request).await else {
+        return Ok(false);
+    };
+    Ok(node.policy.check_url(&request.url).is_err() || node.sources.renew_access(&request).await)
 }
 
 pub(super) async fn recall(

@@ -35,7 +35,7 @@ pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::everywhere::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 #[doc(hidden)]
-pub use self::folders::{Inspect, Recall, TakesPacks};
+pub use self::folders::{Inspect, Recall, RenewAccess, TakesPacks};
 pub use self::layers::ShowLayers;
 pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
@@ -88,6 +88,7 @@ crate::operations! {
         "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
         "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
         "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
+        "renew-access":      RenewAccess      => bool,                                Use,    folders::renew_access;
         "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;
         "takes-packs":       TakesPacks       => bool,                                Use,    folders::takes_packs;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
@@ -182,6 +183,7 @@ mod tests {
                     "list-folder",
                     "recall",
                     "inspect",
+                    "renew-access",
                     "offer-output",
                     "takes-packs",
                     "reason",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::head;
-use dfnode_http::{Body, copy};
+use dfnode_http::{Body, ResponseClass, classify, copy};
 use dfnode_source::hubs::{Hub, Place, is_hash};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
@@ -54,6 +54,9 @@ pub(super) fn saw_page(
     let (client, origin) = (Arc::clone(&shared.client), site.origin.clone());
     shared.notes.spawn(Box::pin(async move {
         if remove_login(request.headers_mut()) {
+            if repository.is_lately_closed().await {
+                return;
+            }
             let Ok(answer) = client.send_in_time(&origin, copy(&request)).await else {
                 return;
             };
@@ -110,10 +113,8 @@ fn tree_of(folder: &Place, page: &HubPage) -> Option<Tree> {
     files.collect::<Option<_>>().map(Tree::new)
 }
 
-/// To a user whom it knows, the hub denies that a private repository exists.
 fn is_refusal(answer: &Response<Body>) -> bool {
-    let code = answer.headers().get(ERROR_CODE);
-    matches!(answer.status().as_u16(), 401 | 403) || code.is_some_and(|code| code == "RepoNotFound")
+    classify(answer.status(), answer.headers()) == ResponseClass::Denied
 }
 
 /// What a response without content says.
@@ -185,7 +186,7 @@ pub(super) fn saw_relayed(
         }
         match lack {
             Lack::Refused => repository.close().await,
-            Lack::File(commit) => repository.write_file(&commit, &Record::Absent).await,
+            Lack::File(commit) => repository.write_absent(&commit).await,
             Lack::Folder => {
                 repository
                     .write_page(target_of(&request), &Record::Absent, None)

@@ -49,7 +49,7 @@ settings! {
     #[arg(long, value_name = "DIR", env = "DFNODE_SHARED_MOUNT", value_delimiter = ',')]
     shared_mount: Vec<PathBuf>, LiveOnHost;
 
-    /// A store's folder whose objects all have the same readers, such as `s3://BUCKET/PREFIX/?endpoint=URL`; the store then authorizes a caller once for many small files
+    /// A store's or hub's folder whose files all have the same readers, such as `s3://BUCKET/PREFIX/?endpoint=URL`; the source then authorizes a caller once for many files
     #[arg(long, value_name = "URL", env = "DFNODE_SAME_READERS", value_delimiter = ',')]
     same_readers: Vec<StoreFolder>, LiveOnHost;
 

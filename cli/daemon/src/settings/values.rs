@@ -111,10 +111,13 @@ impl FromStr for StoreFolder {
                 .any(|(name, _)| name == "endpoint" || name == "region")
         };
         let url = text.parse().ok();
-        match url.filter(|url| is_in_store(url) && url.path().ends_with('/') && names_server(url)) {
+        let is_known = |url: &Url| {
+            is_in_store(url) && names_server(url) || matches!(url.scheme(), "hf" | "modelscope")
+        };
+        match url.filter(|url| is_known(url) && url.path().ends_with('/')) {
             Some(url) => normalize(&url).map(Self).map_err(ValueError),
             None => wrong(
-                "write a store's folder with a final `/` and its server, such as s3://BUCKET/PREFIX/?endpoint=URL or s3://BUCKET/?region=REGION",
+                "write a store's folder with a final `/` and its server, such as s3://BUCKET/PREFIX/?endpoint=URL or s3://BUCKET/?region=REGION, or a hub's, such as hf://OWNER/REPOSITORY/FOLDER/",
             ),
         }
     }

@@ -1,7 +1,7 @@
 //! The rule for *kept access*: who gets the pin of a gated or private repository while its hub is down.
 //!
-//! **A caller gets such a pin only if the hub has accepted its token within the pin's time, has not refused that token
-//! since, and neither refuses nor limits it at this moment.**
+//! **A caller gets a file of such a pin only if the hub has given that file to its token within the pin's time, has
+//! refused that token nothing in the repository since, and neither refuses nor limits it at this moment.**
 //!
 //! Only bearer tokens count. Members keep a hash of each, from which a password could be guessed.
 
@@ -11,8 +11,6 @@ use dfnode_source::{Auth, secrets};
 use dfnode_tracker::SourceFailure;
 
 use crate::get::Fetch;
-
-const TOO_MANY_REQUESTS: u16 = 429;
 
 /// A caller's bearer token. It does not print.
 pub struct Token(String);
@@ -45,7 +43,7 @@ impl Token {
 /// What a hub does with a token at this moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// It gives a file that needs a token.
+    /// It gives the file.
     Accepted,
     /// It refuses the file, or denies that the file exists.
     Refused,
@@ -60,10 +58,7 @@ impl Standing {
     pub const fn of(failure: &SourceFailure) -> Self {
         match failure {
             SourceFailure::Refused { .. } | SourceFailure::NotFound => Self::Refused,
-            SourceFailure::Busy {
-                status: TOO_MANY_REQUESTS,
-                ..
-            }
+            SourceFailure::Busy { status: ..500, .. }
             | SourceFailure::Final { .. }
             | SourceFailure::Changed => Self::Undecided,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } => Self::Down,
@@ -71,7 +66,7 @@ impl Standing {
     }
 }
 
-/// How long ago a hub last accepted and refused a token, as far as the reachable hosts remember.
+/// How long ago a hub last gave a file to a token and refused that token any, as far as the reachable hosts remember.
 #[derive(Debug, Clone, Copy)]
 pub struct History {
     /// The age of the last acceptance. In doubt, it must be too high.
@@ -81,11 +76,20 @@ pub struct History {
 }
 
 impl History {
-    /// Whether the token gets a pin that keeps access for `time`.
+    /// The age of the acceptance, unless a refusal has followed it.
+    pub fn unrefused_age(self) -> Option<Duration> {
+        self.accepted
+            .filter(|age| self.refused.is_none_or(|refused| *age < refused))
+    }
+
+    /// Whether the last answer is an acceptance within this `time`.
+    pub fn is_within(self, time: Duration) -> bool {
+        self.unrefused_age().is_some_and(|age| age < time)
+    }
+
+    /// Whether the token gets the file of a pin that keeps access for `time`.
     pub fn admits(self, time: Duration, standing: Standing) -> bool {
-        let is_current = |age| age < time && self.refused.is_none_or(|refused| age < refused);
-        matches!(standing, Standing::Accepted | Standing::Down)
-            && self.accepted.is_some_and(is_current)
+        matches!(standing, Standing::Accepted | Standing::Down) && self.is_within(time)
     }
 }
 

@@ -3,6 +3,7 @@
 //! A rule and a request each become a few *keys*, and match if they have one in common. A key that ends in `/` covers
 //! all keys below it. Keys exist only in memory.
 
+use dfnode_source::hubs::usual_host;
 use dfnode_source::{is_web, normalize, served_at};
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -15,8 +16,6 @@ const DOCKER_HUB: [&str; 4] = [
     "index.docker.io",
     "registry.hub.docker.com",
 ];
-const HUGGING_FACE: [&str; 3] = ["huggingface.co", "www.huggingface.co", "hf.co"];
-const MODELSCOPE: [&str; 2] = ["modelscope.cn", "www.modelscope.cn"];
 /// For each vendor's store: its scheme, the label that follows a bucket's name in a host, and its domain.
 const VENDORS: [(&str, &str, &str); 6] = [
     ("s3", "s3", ".amazonaws.com"),
@@ -103,9 +102,10 @@ pub fn web_urls(url: &Url) -> Vec<Url> {
 /// The one name of a host.
 pub(super) fn host(name: &str) -> String {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
-    let mut known = [&DOCKER_HUB[..], &HUGGING_FACE, &MODELSCOPE].into_iter();
-    let same = known.find(|names| names.contains(&name.as_str()));
-    same.map_or(name, |names| names[0].to_owned())
+    if DOCKER_HUB.contains(&name.as_str()) {
+        return DOCKER_HUB[0].to_owned();
+    }
+    usual_host(&name).to_owned()
 }
 
 fn host_of(url: &Url) -> String {
@@ -160,7 +160,7 @@ fn tidied(url: &Url) -> Url {
 
 fn hub_name(url: &Url, servers: &[Server]) -> Option<HubName> {
     let at = server(url);
-    let public = [("hf", HUGGING_FACE[0]), ("modelscope", MODELSCOPE[0])];
+    let public = [("hf", "huggingface.co"), ("modelscope", "modelscope.cn")];
     let public = public.iter().filter(|it| it.1 == at).map(|it| (it.0, ""));
     let own = servers.iter().filter(|it| server(&it.1) == at);
     let mut known = public.chain(own.map(|it| (it.0, it.1.path().trim_end_matches('/'))));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_http::{AUTHORIZATION_TTL, Recent};
 use dfnode_source::Source;
-use dfnode_source::hubs::{Place, Question, may_be_on_display};
+use dfnode_source::hubs::{Place, Question};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::time::timeout;
 use url::Url;
@@ -85,7 +85,7 @@ impl Refusals {
         let smallest = page
             .entries
             .iter()
-            .filter(|it| !it.path.ends_with('/') && !may_be_on_display(&it.path))
+            .filter(|it| !it.path.ends_with('/'))
             .min_by_key(|it| it.length);
         let Some(entry) = smallest else {
             return Some(Answer::Gives);

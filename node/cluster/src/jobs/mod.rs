@@ -30,6 +30,7 @@ mod names;
 mod placement;
 mod presence;
 mod progress;
+mod publicity;
 mod readers;
 mod reading;
 pub(crate) mod region;
@@ -109,6 +110,7 @@ pub(crate) fn start(record: &Arc<RecordStore>, data: &Path) -> Arc<Jobs> {
     jobs.cx.spawn(follow::run(Arc::clone(&jobs)));
     holders::start(&jobs);
     catalogue::start(&jobs);
+    jobs.cx.spawn(publicity::run(Arc::clone(&jobs)));
     restart::resume(&jobs);
     jobs.cx
         .spawn(listing::serve_older_members(Arc::clone(&jobs)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_content::Target;
 use dfnode_content::catalogue::{Catalogue, Group};
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::{Place, may_be_on_display};
+use dfnode_source::hubs::Place;
 use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,10 @@ use crate::error::Error;
 /// The limit on the models about which one command asks their hub.
 /// `ls` hides further private models, but `has` tries the one that it is given.
 const MAX_MODELS: usize = 32;
-/// The limit on the files of one model that are asked for, if a gated model shows them to anybody.
-const MAX_FILES: usize = 64;
+/// A model with more files stays hidden, unless the hub calls it ungated.
+const MAX_FILES: usize = 1000;
+/// How many of them are asked for at once.
+const FILES_AT_ONCE: usize = 32;
 /// How long the hub may delay a list of all models.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -92,36 +94,39 @@ pub(crate) async fn try_login(
     Ok(())
 }
 
-/// The files that the hub is least likely to give to those who may not read the whole model, the likeliest last.
-fn guarded_paths(group: &Group) -> impl Iterator<Item = String> {
-    let files = group
-        .members
-        .iter()
-        .filter_map(|it| Some((it.length, it.name.parse::<Target>().ok()?.place()?.path)));
-    let files: BTreeSet<_> = files.filter(|(_, path)| !may_be_on_display(path)).collect();
-    files.into_iter().rev().take(MAX_FILES).map(|it| it.1)
-}
-
+/// The user must get each file that this host has, or any one if the hub calls the model ungated.
 async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
     let reader = (uid, group.family.clone(), group.source.clone());
     if jobs.readers.has(&reader) {
         return None;
     }
-    let mut may_read = false;
-    for path in guarded_paths(&group) {
-        let place = Place {
-            endpoint: group.source.clone(),
-            path,
-            ..group.target.place()?
-        };
-        let mut request = sent.clone();
-        request.url = place.url().ok()?;
-        jobs.cx.node.hooks().policy().check_url(&request.url).ok()?;
-        let stands_for_all = Box::pin(jobs.notes.check_reader(&request, &place)).await?;
-        may_read = true;
-        if stands_for_all {
-            break;
+    let top = Place {
+        endpoint: group.source.clone(),
+        ..group.target.place()?
+    };
+    let members = group.members.iter();
+    let paths: BTreeSet<_> = members
+        .filter_map(|it| Some(it.name.parse::<Target>().ok()?.place()?.path))
+        .collect();
+    let files: Vec<_> = paths.iter().map(|it| top.at(&top.revision, it)).collect();
+    let (first, rest) = files.split_first()?;
+    check_file(jobs, sent, first).await?;
+    if !rest.is_empty() && !jobs.notes.is_ungated(sent, first).await {
+        if files.len() > MAX_FILES {
+            return None;
+        }
+        for files in rest.chunks(FILES_AT_ONCE) {
+            let checks: Vec<_> = files.iter().map(|it| check_file(jobs, sent, it)).collect();
+            join_all(checks).await.into_iter().collect::<Option<()>>()?;
         }
     }
-    may_read.then(|| jobs.readers.insert(reader, ()))
+    jobs.readers.insert(reader, ());
+    Some(())
+}
+
+async fn check_file(jobs: &Jobs, sent: &Fetch, file: &Place) -> Option<()> {
+    let mut request = sent.clone();
+    request.url = file.url().ok()?;
+    jobs.cx.node.hooks().policy().check_url(&request.url).ok()?;
+    jobs.notes.may_read(&request, file).await.then_some(())
 }

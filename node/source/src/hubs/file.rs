@@ -23,34 +23,6 @@ pub struct File {
     pub is_from_node: bool,
 }
 
-/// Files below this length are of one step.
-const FIRST_STEP_BYTES: u64 = 1024 * 1024;
-/// Each further step ends at this many times the length of the last.
-const STEP_FACTOR: u64 = 16;
-
-/// How much a file is worth guarding. A hub's consent to read one file counts only for files of at most its class,
-/// because a gated repository may show any small file to anybody.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Class {
-    is_outside_git: bool,
-    step: Option<u32>,
-}
-
-impl Class {
-    /// The class of a file as a listing describes it.
-    pub fn listed(digest: Option<&str>, length: Option<u64>) -> Self {
-        // A gated repository lists asterisks for a digest in LFS.
-        Self::new(digest.is_none_or(|it| it.len() != SHA1_DIGITS), length)
-    }
-
-    fn new(is_outside_git: bool, length: Option<u64>) -> Self {
-        Self {
-            is_outside_git,
-            step: (length.unwrap_or(0) / FIRST_STEP_BYTES).checked_ilog(STEP_FACTOR),
-        }
-    }
-}
-
 impl File {
     /// A file as a listing describes it.
     pub fn new(revision: &str, digest: Option<&str>, length: Option<u64>) -> Self {
@@ -80,11 +52,6 @@ impl File {
             (None, Some(digest)) if digest.len() != SHA1_DIGITS => DigestKind::Sha256,
             (None, _) => DigestKind::Tag,
         }
-    }
-
-    /// For which files a consent to read this one counts.
-    pub fn class(&self) -> Class {
-        Class::new(self.kind() == DigestKind::Sha256, self.length)
     }
 
     pub(super) fn expected(&self) -> Option<Expected> {

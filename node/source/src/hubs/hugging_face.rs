@@ -11,7 +11,7 @@ use url::Url;
 
 use super::expected::SHA1_DIGITS;
 use super::file::{File, entry, is_hash};
-use super::gates::Gate;
+use super::grants::Gate;
 use super::{DigestKind, FileHasher, MAX_GIT_BYTES, Place};
 use crate::failure::final_;
 use crate::head::{number, text};
@@ -29,13 +29,9 @@ const FIRST_QUERY: &str = "recursive=true&expand=false";
 #[derive(Deserialize)]
 struct Revision {
     sha: String,
-    #[serde(default = "no_gate")]
+    /// `false`, or the way in which the owner grants access.
+    #[serde(default)]
     gated: Value,
-}
-
-/// The field `gated` otherwise names the way in which the owner grants access. A node that does not know sends `null`.
-const fn no_gate() -> Value {
-    Value::Bool(false)
 }
 
 #[derive(Deserialize)]
@@ -96,21 +92,21 @@ pub(super) async fn full_name(
     Ok(requester.json::<Repository>(url).await?.id)
 }
 
-/// Asks whether the repository is gated.
-pub(super) async fn is_gated(
+/// Asks whether the hub calls the repository ungated.
+pub(super) async fn is_ungated(
     requester: &Requester<'_>,
     place: &Place,
 ) -> Result<bool, SourceFailure> {
     #[derive(Deserialize)]
     struct Repository {
-        #[serde(default = "no_gate")]
+        #[serde(default)]
         gated: Value,
     }
     let (api, revision) = (api_of(place), encode(&place.revision));
     let mut url = url(&format!("{api}/revision/{revision}"))?;
     // The whole description names every file.
     url.set_query(Some("expand=gated"));
-    Ok(requester.json::<Repository>(url).await?.gated != no_gate())
+    Ok(requester.json::<Repository>(url).await?.gated == false)
 }
 
 /// Whether a request about the repository gets a 404 that no hub would send.
@@ -239,9 +235,11 @@ pub(super) async fn list(
             let url = url(&format!("{api}/revision/{}", encode(&folder.revision)))?;
             let asked = Instant::now();
             let Revision { sha, gated } = requester.json(url).await?;
-            let may_exist = gated != no_gate();
-            let gate = Gate { may_exist, asked };
-            requester.gates.keep(requester.request, folder, gate);
+            let is_absent = gated == false;
+            let answers = requester.grants.of(requester.request, folder);
+            if is_hash(&sha) {
+                answers.keep_gate(&sha, Gate { is_absent, asked });
+            }
             (sha, FIRST_QUERY)
         }
     };
@@ -253,7 +251,7 @@ pub(super) async fn list(
     let files = || items.iter().map(|item| item.file(folder));
     let entries = bounded(files().filter_map(|file| entry(folder, file)))?;
     requester
-        .repositories
+        .listings
         .keep_listing(requester.request, folder, files());
     let mut page = Page::new(entries, next.map(|query| format!("{commit}?{query}")));
     page.commit = Some(commit);

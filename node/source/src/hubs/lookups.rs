@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::file::File;
-use super::repositories::{file_key, key_of};
+use super::listings::{file_key, key_of};
 use super::{Place, hugging_face};
 use crate::requester::Requester;
 

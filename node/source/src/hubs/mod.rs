@@ -1,19 +1,17 @@
 //! Model hubs: git repositories whose files are named by their digests.
 //!
-//! Before a file is read, [`Source::describe`] has the hub name its digest and authorize the caller. A listed digest
-//! authorizes nothing by itself: the caller must have read a file of the same repository and of at least the same
-//! [`Class`], and in a gated repository one that lies behind the gate. Bytes that came from another repository need a
-//! content proof.
+//! Before a file is read, [`Source::authorize`] has the hub name its digest and authorize the caller. `grants` says when
+//! the answer for another file spares that request. Bytes that came from another repository need a content proof.
 
 mod expected;
 mod file;
-mod gates;
+mod grants;
 mod hub;
 mod hugging_face;
+mod listings;
 mod lookups;
 mod modelscope;
 mod place;
-mod repositories;
 mod spellings;
 
 use std::time::Duration;
@@ -22,21 +20,21 @@ use dfnode_tracker::{Digest, SourceFailure, VersionId};
 use hyper::Method;
 use hyper::header::HeaderMap;
 use hyper::http::request::Parts;
+use tokio::time::Instant;
 use url::Url;
 
 pub use self::expected::{
     DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch, id_of_pointer,
 };
-pub use self::file::{Class, File, is_hash};
-pub(crate) use self::gates::Gates;
-pub use self::gates::Lack;
+pub use self::file::{File, is_hash};
+pub(crate) use self::grants::Grants;
+pub use self::grants::{Extension, Grant};
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
+pub(crate) use self::listings::Listings;
 pub(crate) use self::lookups::Lookups;
 pub use self::place::{Place, path_with_escaped_revision};
-pub(crate) use self::repositories::Repositories;
-pub use self::repositories::may_be_on_display;
-pub use self::spellings::server_of;
+pub use self::spellings::{names_of_server, server_of, usual_host};
 use crate::auth::Auth;
 use crate::backend::Backend;
 use crate::failure::{SourceFuture, final_};
@@ -48,10 +46,21 @@ use crate::{ContentName, ReadRequest, Source};
 /// What a caller needs to know of a file.
 #[derive(Debug, Clone, Copy)]
 pub struct Question {
-    /// A listing that is at most this old spares the request, once the caller has read a file of the repository.
+    /// How old the listing of a branch may be, if it is to name the digest.
     pub max_age: Duration,
     /// Whether the length and the kind of digest are worth further requests.
     pub wants_details: bool,
+}
+
+impl Question {
+    /// A caller that takes nothing old is authorized for each file.
+    pub const fn extension(self) -> Extension<'static> {
+        if self.max_age.is_zero() {
+            Extension::Never
+        } else {
+            Extension::IfUngated
+        }
+    }
 }
 
 /// How to read a file that the hub has just authorized.
@@ -119,38 +128,64 @@ impl Source {
     /// If the hub fails, refuses the caller, or has no such file.
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
-    pub async fn describe(
+    pub async fn authorize(
         &self,
         request: &ReadRequest,
         place: &Place,
         question: Question,
-    ) -> Result<File, SourceFailure> {
+        extension: Extension<'_>,
+    ) -> Result<Grant, SourceFailure> {
         let requester = &self.requester(request)?;
         if place.path.is_empty() || place.path.ends_with('/') {
             return Err(final_("the URL names a folder; download it with -r"));
         }
-        let ask = |listed| async move {
+        let listed = self.listings.file(request, place, question.max_age);
+        let asking = Box::pin(async {
+            let listed = listed.clone();
             match place.hub {
                 Hub::HuggingFace => {
                     hugging_face::describe(requester, place, listed, question.wants_details).await
                 }
                 Hub::ModelScope => modelscope::describe(requester, place, listed).await,
             }
-        };
-        let prove = || Box::pin(gates::proof_of_access(requester, place));
-        self.repositories
-            .file(request, place, question.max_age, ask, prove)
+        });
+        let answers = self.grants.of(request, place);
+        answers
+            .authorize(requester, place, listed.clone(), extension, asking)
             .await
     }
 
-    /// Whether the repository of `place` may be gated, so that no file of it stands for another.
+    /// Like [`Self::authorize`], for a caller that needs only the file.
+    ///
+    /// # Errors
+    /// As that function.
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
-    pub async fn may_be_gated(&self, request: &ReadRequest, place: &Place, lack: Lack) -> bool {
+    pub async fn describe(
+        &self,
+        request: &ReadRequest,
+        place: &Place,
+        question: Question,
+    ) -> Result<File, SourceFailure> {
+        let authorizing = self.authorize(request, place, question, question.extension());
+        Ok(authorizing.await?.file)
+    }
+
+    /// Whether the hub tells the caller now that the repository of `place` has no gate.
+    #[doc(hidden)]
+    #[dfnode_base::compiled_once]
+    pub async fn is_ungated(&self, request: &ReadRequest, place: &Place) -> bool {
         let Ok(requester) = self.requester(request) else {
-            return true;
+            return false;
         };
-        gates::gate(&requester, place, lack).await.may_exist
+        let answers = self.grants.of(request, place);
+        answers.ask_gate(&requester, place).await.is_some()
+    }
+
+    /// Whether the hub has denied the caller anything in the repository of `place` since that `time`.
+    #[doc(hidden)]
+    pub fn has_denied_since(&self, request: &ReadRequest, place: &Place, time: Instant) -> bool {
+        self.grants.of(request, place).has_refusal_since(time)
     }
 
     /// Returns the headers with which the hub answers a HEAD of the file at `place`.

@@ -92,7 +92,7 @@ async fn items(
     // These files need no listing of their own.
     let files = items.iter().map(|item| item.file(folder));
     requester
-        .repositories
+        .listings
         .keep_listing(requester.request, folder, files);
     Ok(items)
 }

@@ -21,9 +21,30 @@ const READS: [&str; 8] = [
     "xet-read-token",
 ];
 
-/// The host of `url`, and its port unless that is the default. It is the same for `http` and `https`.
+/// The host names of each vendor's hub, the usual one first.
+const VENDORS: [&[&str]; 2] = [
+    &["huggingface.co", "www.huggingface.co", "hf.co"],
+    &["modelscope.cn", "www.modelscope.cn"],
+];
+
+/// The usual name of a vendor's hub for any of its names, and any other `host` unchanged.
+pub fn usual_host(host: &str) -> &str {
+    let same = VENDORS.into_iter().find(|names| names.contains(&host));
+    same.map_or(host, |names| names[0])
+}
+
+/// All names of a [server](server_of).
+pub fn names_of_server(server: &str) -> Vec<String> {
+    let same = VENDORS.into_iter().find(|names| names[0] == server);
+    same.unwrap_or(&[server])
+        .iter()
+        .map(|it| (*it).to_owned())
+        .collect()
+}
+
+/// The [usual host](usual_host) of `url`, and its port unless that is the default. It is the same for `http` and `https`.
 pub fn server_of(url: &Url) -> String {
-    let host = url.host_str().unwrap_or_default().trim_end_matches('.');
+    let host = usual_host(url.host_str().unwrap_or_default().trim_end_matches('.'));
     url.port()
         .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
@@ -35,6 +56,13 @@ fn words(path: &str) -> Vec<String> {
 }
 
 impl Place {
+    /// The URL of the repository, which is the same for all its spellings.
+    pub fn in_any_spelling(&self) -> Option<Url> {
+        let hub: Url = self.endpoint.parse().ok()?;
+        let path = words(&format!("{}/{}", hub.path(), self.name())).join("/");
+        format!("https://{}/{path}", server_of(&hub)).parse().ok()
+    }
+
     /// Whether a GET of `url`, which is on the hub's [server](server_of), needs only the right to read this repository.
     pub fn is_read_by(&self, url: &Url) -> bool {
         let after_name = || {

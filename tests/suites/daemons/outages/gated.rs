@@ -88,14 +88,13 @@ fn shows_a_pin(has_outage: bool) {
 }
 
 #[test]
-fn a_pin_warns_if_no_file_shows_that_it_is_public() {
+fn a_public_pin_needs_no_particular_file() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
-    // Even a gated model shows this file to anybody.
     cluster.source.hub.commit(NAME, &[("README.md", b"text")]);
     let mut pin = node.command(&["pin", MODEL, "--hosts", "all", "--wait"]);
     pin.env("HF_TOKEN", "token");
     let done = Job::new(pin).run();
     let said = &done.expect_success("pin").stderr;
-    assert!(said.contains("is not known to be public"), "{said}");
+    assert!(!said.contains("is not known to be public"), "{said}");
 }

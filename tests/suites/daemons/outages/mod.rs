@@ -1,6 +1,7 @@
 //! What works while a source is down, and what must not.
 
 mod access;
+mod by_file;
 mod folders;
 mod gated;
 mod gates;

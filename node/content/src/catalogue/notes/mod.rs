@@ -2,14 +2,13 @@
 //!
 //! A note says what a source gave to anybody, as a node itself has seen it. It counts until a refusal closes its
 //! repository or folder. A job carries the notes of its names in the cluster's record, so every host has them as its own.
-//! Only `repository/kept.rs` notes what needs a token.
+//! Only `repository/kept` notes what needs a token. A caller's own `--cacert` has separate notes.
 //!
 //! - `topic` reads and writes the notes of one registry, repository or folder. `long` divides long ones.
 //! - `claims` stores the numbered versions of tags, branches and folders, for the rule for names.
 //! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
 //!   `tree`. [`crate::registry`] words those of images.
 //! - `stand_in` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
-//!   `noting` writes what a hub has said.
 //! - `meaning` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
@@ -18,7 +17,6 @@ mod folder;
 pub mod job;
 mod long;
 mod meaning;
-mod noting;
 mod repository;
 mod stand_in;
 mod state;

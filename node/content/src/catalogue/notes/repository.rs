@@ -1,14 +1,20 @@
 //! The notes of a hub's repository.
 //!
-//! A response to a caller with a login is noted only after the hub has shown that it needs none, which `publicity` finds out.
-//! `kept` has the notes of the pins that keep access to a repository that does need one, and `refusals` ends that access.
+//! - `publicity` notes the files of downloads, if the hub gives them without a login. `closures` ends those notes.
+//! - `job_listing` has the files of a job. `survey` asks which of them are public, and `checks` keeps the answer current.
+//! - `kept` has the notes of the pins that keep access to the other files, and `refusals` ends that access.
+//! - `branch`, `stock` and `described` find the commit that a branch means.
 
 mod branch;
+mod checks;
+mod closures;
 mod described;
+mod job_listing;
 mod kept;
 mod publicity;
 mod refusals;
 mod stock;
+mod survey;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +29,18 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 pub use self::branch::Wanted;
+use self::closures::Closures;
+pub(super) use self::job_listing::JobListing;
+pub(super) use self::kept::KeptPin;
 use self::stock::Search;
+pub(super) use self::survey::Survey;
 use super::state::Notes;
-use super::topic::{CLOSED, Closure, Topic, key_of};
+use super::topic::{Closure, Topic, key_of};
 use super::tree::{Tree, folders_of};
 
 /// The limit on a page of a hub's API that is held in memory. The hub's have 1,000 entries.
 pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
-/// The kind of tree whose files anybody may read.
+/// The kind of tree that a job carries. Anybody may read those of its files that have a digest and are [checked](checks).
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";
@@ -86,11 +96,18 @@ pub struct Repository {
     allowlist: Option<Arc<Allowlist>>,
     /// When the caller came.
     asked: Instant,
+    /// Whether the caller has kept its access to the file at the place. This matters only for the notes of pins.
+    has_kept_file: bool,
     pub(super) place: Place,
 }
 
 fn text(name: String, record: &impl Serialize) -> (String, String) {
     (name, serde_json::to_string(record).unwrap_or_default())
+}
+
+/// How long ago a hub was `asked`, for a note.
+fn lag_ms(asked: Instant) -> u64 {
+    u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The request of `caller` for `place`, without its login.
@@ -117,6 +134,7 @@ impl Repository {
             roots: roots.map(Arc::from),
             allowlist: None,
             asked: Instant::now(),
+            has_kept_file: false,
             place: place.clone(),
         })
     }
@@ -131,6 +149,10 @@ impl Repository {
         let mut other = self.clone();
         path.clone_into(&mut other.place.path);
         other
+    }
+
+    fn is_folder(&self) -> bool {
+        self.place.path.is_empty() || self.place.path.ends_with('/')
     }
 
     /// Whether callers' requests are noted. The many files of data sets would push out the notes of models and images.
@@ -167,11 +189,11 @@ impl Repository {
         }
     }
 
-    /// Notes the [`Record::File`] or [`Record::Absent`] of the place.
+    /// Notes that `commit` lacks the file at the place.
     #[dfnode_base::compiled_once]
-    pub async fn write_file(&self, commit: &str, record: &Record) {
-        self.write(vec![text(self.file_name(commit), record)], Some(commit))
-            .await;
+    pub async fn write_absent(&self, commit: &str) {
+        let texts = vec![text(self.file_name(commit), &Record::Absent)];
+        self.write(texts, Some(commit)).await;
     }
 
     /// Notes the [`Record::Page`] or [`Record::Absent`] of a path and query, which may name the revision's `commit`.
@@ -184,7 +206,7 @@ impl Repository {
     /// Records that the branch has a `commit` that is already known for it, which may be a rollback.
     #[dfnode_base::compiled_once]
     pub async fn confirm(&self, commit: &str) {
-        let closure = self.topic.closure(CLOSED, Reach::Here).await;
+        let closure = self.closures(Reach::Here).await;
         let claims = self.known(closure, Reach::Here).await.counting(false);
         if claims.iter().any(|it| it.version == commit) {
             self.write_commit(Some(commit)).await;
@@ -215,21 +237,10 @@ impl Repository {
         .await;
     }
 
-    /// The notes of a job that has read the `file` at the place, or the folder's `tree` with that file in it.
-    pub(super) async fn for_job(&self, file: File, tree: Option<Tree>) -> Option<Vec<JobNote>> {
-        let (commit, is_from_node) = (file.revision.clone(), file.is_from_node);
-        let note = match tree {
-            Some(tree) => text(
-                format!("{FILES} {commit} {}", self.place.path),
-                &Tree {
-                    is_from_node,
-                    ..tree
-                },
-            ),
-            None => text(self.file_name(&commit), &Record::File(file)),
-        };
-        let mut texts = Box::pin(self.claim_for_job(&commit)).await;
-        texts.push(note);
+    /// The notes of a job for the place: its claim and its `listing`.
+    async fn for_job(&self, listing: &JobListing) -> Option<Vec<JobNote>> {
+        let mut texts = Box::pin(self.claim_for_job(&listing.place.revision)).await;
+        texts.push(listing.text());
         self.topic.for_job(texts).await
     }
 
@@ -253,14 +264,14 @@ impl Repository {
                 return true;
             }
         }
-        self.known(Closure::default(), Reach::Here).await.has_job()
+        self.known(Closures::default(), Reach::Here).await.has_job()
     }
 
     /// A tree that covers the place, and the place's path in it. Members are asked only for the top folder's.
     async fn tree(
         &self,
         (kind, commit): (&str, &str),
-        closure: Closure,
+        closure: Closures,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         let folders: Vec<_> = folders_of(&self.place.path).collect();
@@ -274,7 +285,7 @@ impl Repository {
                 .topic
                 .current(&format!("{kind} {commit} {folder}"), reach)
                 .await;
-            if let Some(note) = note.filter(|note| closure.spares(note))
+            if let Some(note) = note.filter(|note| closure.names.spares(note))
                 && let Some(tree) = self.notes.tree(&self.topic, &note).await
                 && tree.covers(rest)
             {
@@ -288,7 +299,7 @@ impl Repository {
     async fn listing(
         &self,
         commit: &str,
-        closure: Closure,
+        closure: Closures,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         for (kind, reach) in [
@@ -312,7 +323,7 @@ impl Repository {
     async fn commit(
         &self,
         wanted: Wanted<'_>,
-        closure: Closure,
+        closure: Closures,
         reach: Reach,
     ) -> Option<(String, Option<Meaning>)> {
         if !self.is_branch() {
@@ -329,14 +340,14 @@ impl Repository {
 
     /// What the branch would mean during an outage. This serves nothing, so only the keepers are asked for notes.
     pub(super) async fn would_mean(&self, wanted: Wanted<'_>) -> Option<Meaning> {
-        let closure = self.topic.closure(CLOSED, Reach::Here).await;
+        let closure = self.closures(Reach::Here).await;
         self.commit(wanted, closure, Reach::Keepers).await?.1
     }
 
     /// What the notes say of the file at the place.
     #[dfnode_base::compiled_once]
     pub async fn recall_file(&self, wanted: Wanted<'_>, reach: Reach) -> Option<Recalled> {
-        let closure = self.topic.closure(CLOSED, reach).await;
+        let closure = self.closures(reach).await;
         let (commit, meaning) = self.commit(wanted, closure, reach).await?;
         let (file, mut is_held) = match self.file_at(&commit, closure, Reach::Here).await {
             // A commit never changes, so members can add nothing.
@@ -346,7 +357,7 @@ impl Repository {
         if self.topic.is_of_pins() && file.is_some() {
             // The listing also has the files that the pin's filters have left out.
             is_held = Box::pin(self.is_pinned(&commit)).await;
-            if !is_held {
+            if !(is_held && self.has_kept_file) {
                 return None;
             }
         }
@@ -361,39 +372,53 @@ impl Repository {
         })
     }
 
+    /// The file at the place if it may be served, or `None` inside if `commit` lacks it. Also whether a job holds it.
+    #[dfnode_base::compiled_once]
     async fn file_at(
         &self,
         commit: &str,
-        closure: Closure,
+        closure: Closures,
         reach: Reach,
     ) -> Option<(Option<File>, bool)> {
         let found = self.topic.find(&self.file_name(commit), reach).await;
-        let noted = self.record(found.youngest, closure).await;
+        let is_later = found
+            .youngest
+            .as_ref()
+            .is_some_and(|it| closure.files.spares(it));
+        let noted = match self.record(found.youngest, closure.names).await {
+            Some(Record::File(file)) if is_later => Some(Some(file)),
+            Some(Record::Absent) => Some(None),
+            Some(_) | None => None,
+        };
         let reach = if noted.is_some() { Reach::Here } else { reach };
-        let tree = self.tree((FILES, commit), closure, reach).await;
-        let item = tree.as_ref().and_then(|(tree, path)| tree.get(path));
-        let file = match (noted, &tree) {
+        let (mut listed, mut is_held) = (None, false);
+        for of_job in self.job_listings(commit, reach).await {
+            if let Some(at) = of_job.listing.position(&self.place.path)
+                && let Some(file) = of_job.listing.file_at(at)
+                && self.is_checked(&of_job, at, closure, reach).await
+            {
+                listed.get_or_insert(file);
+                is_held |= of_job.listing.tree.items[at].held;
+            }
+        }
+        let file = match (noted, listed) {
+            (Some(Some(file)), Some(_)) if is_hash(commit) => Some(file),
             // Without commits, a later download may have noted a version that no job holds.
-            (Some(Record::File(file)), _) if tree.is_none() || is_hash(commit) => Some(file),
-            (_, Some((tree, _))) => item.map(|item| {
-                let mut file = File::listed(commit, item.tag.as_deref(), item.length);
-                file.is_from_node = tree.is_from_node;
-                file
-            }),
-            (Some(Record::Absent), None) => None,
-            (_, None) => {
-                let (tree, path) = self.tree((LISTING, commit), closure, reach).await?;
+            (_, Some(file)) => Some(file),
+            (Some(file), None) => file,
+            (None, None) => {
+                let (tree, path) = self.listing(commit, closure, reach).await?;
                 return tree.get(path).is_none().then_some((None, false));
             }
         };
-        let is_held = item.is_some_and(|item| item.held) && self.is_in_job(commit).await;
+        let is_held = is_held && self.is_in_job(commit).await;
         Some((file, is_held || found.of_job.is_some()))
     }
 
     /// The commit that the place means, all that lies in its folder, and the reason if the place names a branch.
     #[dfnode_base::compiled_once]
     pub async fn recall_tree(&self, wanted: Wanted<'_>) -> Option<(String, Tree, Option<Meaning>)> {
-        let closure = self.topic.closure(CLOSED, Reach::Wide).await;
+        let closure = self.closures(Reach::Wide).await;
         let (commit, meaning) = self.commit(wanted, closure, Reach::Wide).await?;
         let (tree, folder) = self.any_listing(&commit, closure, Reach::Wide).await?;
         Some((commit, tree.at(folder), meaning))
@@ -405,9 +430,9 @@ impl Repository {
         let name = format!("page {target}");
         let (note, closure) = tokio::join!(
             self.topic.current(&name, Reach::Wide),
-            self.topic.closure(CLOSED, Reach::Wide)
+            self.closures(Reach::Wide)
         );
-        self.record(note, closure).await
+        self.record(note, closure.names).await
     }
 
     /// The place with the owner that it lacks.

@@ -8,7 +8,7 @@ use dfnode_api::stand_in::{Answer, Attempt, Filters, Meaning, StandIn, Witness};
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, Lack, Place, Question};
+use dfnode_source::hubs::{Extension, File, Grant, Place, Question};
 use dfnode_source::{Page, ReadRequest, Redacted, secrets};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
@@ -17,7 +17,6 @@ use tracing::warn;
 
 use super::folder;
 use super::meaning::page_of;
-use super::noting::{guarded_file, note_access, note_file, note_listing};
 use super::repository::{AFRESH, Recalled, Repository, Wanted, anonymous};
 use super::state::Notes;
 use super::topic::key_of;
@@ -173,18 +172,51 @@ impl Notes {
         .await
     }
 
-    /// Returns `None` unless the caller gets the file at `place`, and otherwise whether that shows its right to all files.
-    /// During an outage, the notes answer a caller whose access a pin has kept.
+    /// Whether the caller gets the file at `place`. During an outage, the notes answer.
     #[dfnode_base::compiled_once]
-    pub async fn check_reader(self: &Arc<Self>, request: &Fetch, place: &Place) -> Option<bool> {
+    pub async fn may_read(self: &Arc<Self>, request: &Fetch, place: &Place) -> bool {
         match self.describe(request, place, AFRESH).await {
-            Ok(described) => described.ok()?,
-            Err(recalled) => return recalled.file.map(|_| true),
+            Ok(described) => described.is_ok(),
+            Err(recalled) => recalled.file.is_some(),
+        }
+    }
+
+    /// The folder around `place` that `same-readers` names.
+    fn same_readers(&self, place: &Place) -> Option<String> {
+        let declared = self.node.settings().same_readers();
+        let mut folders = declared.iter().filter_map(|url| Place::of(url)?.ok());
+        let around = folders.find(|it| {
+            it.at(&place.revision, &place.path) == *place && place.path.starts_with(&it.path)
+        });
+        around.map(|it| it.path)
+    }
+
+    /// Has the hub authorize a caller, unless an earlier grant extends to the file at `place`.
+    #[dfnode_base::compiled_once]
+    async fn authorize(
+        self: &Arc<Self>,
+        request: &Fetch,
+        place: &Place,
+        question: Question,
+    ) -> Result<Grant, SourceFailure> {
+        // A job takes no old version, which is no reason to ask for each file of a commit.
+        let mut may_extend = question.extension() != Extension::Never || request.is_background();
+        if may_extend
+            && !request.has_credentials()
+            && let Some(repository) = self.repository(request, place)
+        {
+            may_extend = !repository.may_have_been_refused().await;
+        }
+        let folder = self.same_readers(place);
+        let extension = match &folder {
+            _ if !may_extend => Extension::Never,
+            Some(folder) => Extension::InFolder(folder),
+            None => Extension::IfUngated,
         };
-        let stranger = anonymous(request, place)?;
-        let is_open = self.may_be_gated(request, place, Lack::Lately).await
-            && self.node.describe(&stranger, place, AFRESH).await.is_ok();
-        Some(!is_open)
+        let source = self.node.sources().source();
+        source
+            .authorize(&probe(request), place, question, extension)
+            .await
     }
 
     async fn ask_file(
@@ -195,9 +227,9 @@ impl Notes {
         allowed: Allowed,
         wait: Wait,
     ) -> Result<Result<File, SourceFailure>, Recalled> {
-        let asking = self.node.describe(request, place, question);
+        let (asked, asking) = (Instant::now(), self.authorize(request, place, question));
         let Some(repository) = self.repository(request, place) else {
-            return Ok(asking.await);
+            return Ok(asking.await.map(|it| it.file));
         };
         let recall = |allowed: Allowed, lapse: Option<Lapse>| {
             Box::pin(recall_file(&repository, request, allowed, lapse))
@@ -212,7 +244,7 @@ impl Notes {
             )
             .await?;
         // Clients look for many absent files, so members are not asked about each.
-        if answer == Err(SourceFailure::NotFound)
+        if matches!(answer, Err(SourceFailure::NotFound))
             && !request.is_background()
             && Box::pin(repository.knows_file(request)).await
             && self.is_hub_replaced(request, place).await
@@ -220,14 +252,24 @@ impl Notes {
         {
             return Err(recalled);
         }
-        if is_ordinary(request) {
-            self.spawn(Box::pin(note_file(
-                repository,
-                request.clone(),
-                answer.clone(),
-            )));
+        let caller = request.clone();
+        match answer.clone() {
+            Ok(grant) if is_ordinary(request) => self.spawn(Box::pin(async move {
+                let noting = repository.saw_file(&caller, grant.clone());
+                tokio::join!(repository.renew_access(&caller, Some(&grant)), noting);
+            })),
+            Err(failure) if self.is_denial(request, place, &failure, asked) => {
+                if is_bare(request) {
+                    repository.close().await;
+                } else {
+                    self.spawn(Box::pin(
+                        async move { repository.saw_denial(&caller).await },
+                    ));
+                }
+            }
+            Ok(_) | Err(_) => {}
         }
-        Ok(answer)
+        Ok(answer.map(|it| it.file))
     }
 
     async fn list_hub(
@@ -252,7 +294,7 @@ impl Notes {
             })
         };
         let asking = self.node.sources().source().list(&read, None);
-        let allowed = self.allowed(attempt, place);
+        let (allowed, asked) = (self.allowed(attempt, place), Instant::now());
         let answer = match self
             .ask_or_recall(
                 &place.endpoint,
@@ -266,15 +308,10 @@ impl Notes {
             Ok(answer) => answer,
             Err(page) => return Ok(page),
         };
-        if let Ok(page) = &answer
-            && request.has_credentials()
-            && is_ordinary(request)
-            && let Some(file) = guarded_file(place, page)
-        {
-            let noting = note_access(repository.clone(), request.clone(), file);
-            self.spawn(Box::pin(noting));
-        }
         match &answer {
+            Err(failure) if is_bare(request) && self.is_denial(request, place, failure, asked) => {
+                repository.close().await;
+            }
             Err(SourceFailure::NotFound) => {
                 if let Some(page) = recall(Allowed::All, None).await
                     && self.is_hub_replaced(request, place).await
@@ -282,14 +319,17 @@ impl Notes {
                     return Ok(page);
                 }
             }
-            Err(SourceFailure::Refused { .. }) if is_bare(request) && place.path.is_empty() => {
-                repository.close().await;
-            }
             Ok(page) if is_ordinary(request) && repository.takes_notes() => {
                 let commit = page.commit.as_ref().unwrap_or(&place.revision).clone();
                 if let Some(tree) = Tree::of_page(page) {
-                    let noting = note_listing(repository, request.clone(), commit, tree);
-                    self.spawn(Box::pin(noting));
+                    let has_login = request.has_credentials();
+                    self.spawn(Box::pin(async move {
+                        if has_login {
+                            repository.saw_listing_with_login(&commit, &tree).await;
+                        } else {
+                            repository.write_tree(&commit, &tree).await;
+                        }
+                    }));
                 }
             }
             Ok(_) | Err(_) => {}
@@ -510,6 +550,30 @@ impl StandIn for Notes {
             let (page, meaning) = recalled.ok_or(SourceFailure::NotFound)?;
             warn!("{meaning}");
             Ok((page, meaning))
+        })
+    }
+
+    fn renew_access<'a>(self: Arc<Self>, request: &'a Fetch, place: &'a Place) -> Answer<'a, bool> {
+        Box::pin(async move {
+            let Some(repository) = self
+                .repository(request, place)
+                .filter(|_| is_ordinary(request))
+            else {
+                return Ok(false);
+            };
+            if !repository.keeps_access().await {
+                return Ok(false);
+            }
+            let (permit, caller) = (
+                Arc::clone(&self.renewals).acquire_owned().await,
+                request.clone(),
+            );
+            self.spawn(Box::pin(async move {
+                let renewing = repository.renew_access(&caller, None);
+                let _ = timeout(Wait::PATIENT.silence, renewing).await;
+                drop(permit);
+            }));
+            Ok(true)
         })
     }
 

@@ -1,6 +1,6 @@
 //! What a writer and reader of notes keeps in memory.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,14 @@ use dfnode_node::Handle;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
-use dfnode_source::hubs::{Class, Lack, Place};
-use dfnode_tracker::Extent;
+use dfnode_source::hubs::{Extension, Grant, Place, Question};
+use dfnode_tracker::{Extent, SourceFailure};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::select;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -32,16 +33,41 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LATELY: Duration = Duration::from_mins(1);
 /// The limit on responses that wait to be noted. Further ones are not.
 const MAX_WAITING: usize = 8192;
+/// The limit on all tasks. It is higher, so that waiting responses keep no refusal from the keepers.
+const MAX_TASKS: usize = 4 * MAX_WAITING;
 /// How long the notes of the last downloads may hold up a stop.
 const TIME_AFTER_STOP: Duration = Duration::from_millis(1500);
 /// How many listings are kept in parsed form.
 const MAX_TREES: usize = 4;
+/// How many files a hub is asked for at once, if no caller waits for them.
+pub(super) const PARALLEL_QUESTIONS: usize = 16;
+/// The limit on the tokens that are followed through large pins, and for how long.
+const MAX_TALLIES: usize = 32;
+const TALLY_TIME: Duration = Duration::from_hours(24);
+
+/// What a hub has lately done with a revision's files for a caller without a login.
+#[derive(Clone, Copy)]
+pub(super) enum Publicity {
+    /// It has refused one, or failed. It is not asked for further ones.
+    Withheld,
+    /// It has given one, which says nothing about the others.
+    ByFile,
+    /// It has given one that was asked for at this time, and calls the repository ungated.
+    All(Instant),
+}
+
+/// The way of one token through a pin that is too large for a note of each file.
+pub(super) struct Tally {
+    /// The time of the oldest grant.
+    pub(super) since: Instant,
+    /// The positions of the files that it has not been given.
+    pub(super) lacking: BTreeSet<usize>,
+}
 
 /// Reads and writes the notes for a daemon's own callers, or for one listener of its proxy.
 pub struct Notes {
     pub(super) node: Handle,
-    /// Up to which class each revision gives its files to anybody. `None` if it has not given one.
-    pub(super) public: Recent<Key, Option<Class>>,
+    pub(super) public: Recent<Key, Publicity>,
     pub(super) turns: KeyedLocks<Key>,
     /// What each note was last written for.
     pub(super) written: Recent<Key, Key>,
@@ -49,8 +75,13 @@ pub struct Notes {
     pub(super) full_names: Recent<Key, Option<String>>,
     /// The repositories at which a caller has used up its retries.
     pub(super) down: Recent<Key>,
-    /// The tokens whose acceptance this host has lately noted.
-    pub(super) renewed: Recent<Key>,
+    /// The tokens to which a hub has lately not called a repository ungated.
+    pub(super) gated: Recent<Key>,
+    pub(super) tallies: Mutex<Recent<Key, Arc<Mutex<Tally>>>>,
+    /// Limits the questions that renew kept access.
+    pub(super) renewals: Arc<Semaphore>,
+    /// The keys of the [coalesced](Self::spawn_coalesced) work that has not begun.
+    queued: Mutex<BTreeSet<Key>>,
     /// The last listings, by the text of their first note.
     trees: Mutex<VecDeque<(String, Arc<Tree>)>>,
     waiting: Arc<Semaphore>,
@@ -68,7 +99,10 @@ impl Notes {
             written: Recent::new(RENEWAL),
             full_names: Recent::new(LATELY),
             down: Recent::new(LATELY),
-            renewed: Recent::new(LATELY),
+            gated: Recent::new(LATELY),
+            tallies: Mutex::new(Recent::with_limit(TALLY_TIME, MAX_TALLIES)),
+            renewals: Arc::new(Semaphore::new(PARALLEL_QUESTIONS)),
+            queued: Mutex::default(),
             trees: Mutex::default(),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
             tasks,
@@ -77,16 +111,32 @@ impl Notes {
     }
 
     /// Notes something without making the caller wait.
-    pub fn spawn(&self, mut work: BoxFuture<'static, ()>) {
-        let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() else {
+    pub fn spawn(&self, work: BoxFuture<'static, ()>) {
+        if let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() {
+            self.run(Box::pin(work.map(|()| drop(permit))));
+        }
+    }
+
+    /// Like [`Self::spawn`], for work that does all that is due under its `key`. One such task runs, and one waits.
+    pub(super) fn spawn_coalesced(self: &Arc<Self>, key: Key, work: BoxFuture<'static, ()>) {
+        let mut queued = self.queued.lock();
+        if self.tasks.len() >= MAX_TASKS || !queued.insert(key) {
             return;
-        };
+        }
+        let own = Arc::clone(self);
+        self.run(Box::pin(async move {
+            let _turn = own.turns.enter(key_of(("coalesced", key))).await;
+            own.queued.lock().remove(&key);
+            work.await;
+        }));
+    }
+
+    fn run(&self, mut work: BoxFuture<'static, ()>) {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             if stop.run_until_cancelled(&mut work).await.is_none() {
                 let _ = timeout(TIME_AFTER_STOP, work).await;
             }
-            drop(permit);
         });
     }
 
@@ -143,11 +193,57 @@ impl Notes {
         }
     }
 
-    /// Whether `caller` must assume that the repository is gated, so that no file of it stands for another.
-    pub(super) async fn may_be_gated(&self, caller: &Fetch, place: &Place, lack: Lack) -> bool {
-        let read = caller.for_source(Extent::Probe, Vec::new());
+    /// Asks a hub for the `file` itself, with the login of `caller`.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn ask_hub(
+        &self,
+        caller: &Fetch,
+        file: &Place,
+        wants_details: bool,
+    ) -> Result<Grant, SourceFailure> {
+        let mut request = caller.clone();
+        request.url = file.url().map_err(|what| SourceFailure::Final { what })?;
+        let read = request.for_source(Extent::Probe, Vec::new());
+        let max_age = if wants_details {
+            Duration::ZERO
+        } else {
+            LATELY
+        };
+        let question = Question {
+            max_age,
+            wants_details,
+        };
         let source = self.node.sources().source();
-        source.may_be_gated(&read, place, lack).await
+        source
+            .authorize(&read, file, question, Extension::Never)
+            .await
+    }
+
+    /// Whether the hub tells `caller` now that the repository of `place` has no gate.
+    #[dfnode_base::compiled_once]
+    pub async fn is_ungated(&self, caller: &Fetch, place: &Place) -> bool {
+        let read = caller.for_source(Extent::Probe, Vec::new());
+        self.node.sources().source().is_ungated(&read, place).await
+    }
+
+    /// Whether the hub has denied `caller` anything in the repository of `place` since that `time`.
+    pub(super) fn has_denied_since(&self, caller: &Fetch, place: &Place, time: Instant) -> bool {
+        let read = caller.for_source(Extent::Probe, Vec::new());
+        self.node
+            .sources()
+            .source()
+            .has_denied_since(&read, place, time)
+    }
+
+    /// Whether the `failure` of a request from the time `asked` is a denial. A hub also denies with a 404.
+    pub(super) fn is_denial(
+        &self,
+        caller: &Fetch,
+        place: &Place,
+        failure: &SourceFailure,
+        asked: Instant,
+    ) -> bool {
+        dfnode_api::access::is_denial(failure) && self.has_denied_since(caller, place, asked)
     }
 
     /// The listing that begins with the note `first`.

@@ -16,7 +16,7 @@ use super::long::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
 /// The name of the note that says that a repository or folder wants a login.
 pub(super) const CLOSED: &str = "closed";
 /// The text of that note once the source has stopped requiring a login. Release 2059bc71 reads any text as a refusal.
-const REOPENED: &str = "reopened";
+pub(super) const REOPENED: &str = "reopened";
 
 /// How often an unchanged note is written again.
 pub(super) const RENEWAL: Duration = Duration::from_mins(10);
@@ -42,9 +42,18 @@ pub(crate) struct Topic {
 pub(crate) struct Closure(Option<Duration>);
 
 impl Closure {
+    pub(super) const fn of(refusal: &Note) -> Self {
+        Self(Some(refusal.age))
+    }
+
     /// Whether `note` was written after the refusal.
     pub(crate) fn spares(self, note: &Note) -> bool {
-        self.0.is_none_or(|closed| note.age < closed)
+        self.is_older_than(note.age)
+    }
+
+    /// Whether there has been no refusal within this `time`.
+    pub(super) fn is_older_than(self, time: Duration) -> bool {
+        self.0.is_none_or(|closed| time < closed)
     }
 }
 
@@ -177,6 +186,17 @@ impl Topic {
         if !notes.is_empty() {
             Box::pin(self.node.write_notes(&self.url, notes)).await;
         }
+    }
+
+    /// Writes short texts that members find only if they ask this host, so that the caller waits for none of them.
+    pub(super) async fn write_unsent(&self, texts: Vec<(String, String)>) {
+        let notes = texts.into_iter().filter_map(|text| notes_of(text, 0));
+        let mut notes: Vec<_> = notes.flatten().collect();
+        // The keepers are not sent a note that has an age.
+        for (_, note) in &mut notes {
+            note.age = Duration::from_nanos(1);
+        }
+        Box::pin(self.node.write_notes(&self.url, notes)).await;
     }
 
     /// Writes a short text for this host alone.

@@ -17,12 +17,12 @@ use dfnode_source::hubs::{Hub, is_hash};
 use dfnode_tracker::Extent;
 use futures::future::join_all;
 
+use super::closures::Closures;
 use super::stock::Search;
 use super::{Record, Repository, text};
 use crate::Selection;
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::{Claims, HAS_CLAIM, Known, words};
-use crate::catalogue::notes::topic::{CLOSED, Closure};
 use crate::catalogue::notes::tree::{Tree, folders_of};
 use crate::catalogue::rule::{self, Choice, Claim};
 use crate::target::key_of_place;
@@ -94,22 +94,34 @@ impl Repository {
         }
     }
 
-    pub(super) async fn known(&self, closure: Closure, reach: Reach) -> Known {
+    pub(super) async fn known(&self, closure: Closures, reach: Reach) -> Known {
         let claims = self.claims();
         let mut names = claims.parts.clone();
         names.push(self.earlier_name());
         let (mut known, found) = tokio::join!(
-            claims.read(closure, reach),
+            claims.read(closure.names, reach),
             self.topic.find_all(&names, reach)
         );
         for (word, note) in found.iter().flat_map(words) {
-            if closure.spares(note) {
+            if closure.names.spares(note) {
                 for (commit, note) in plain_commits(note) {
                     known.add_plain(word, &note, commit);
                 }
             }
         }
         known
+    }
+
+    /// The commits that current jobs have for the place's branch, or for the usual one.
+    pub(super) async fn commits_of_jobs(&self) -> BTreeSet<String> {
+        let mut usual = self.clone();
+        usual.place.revision = self.place.hub.default_revision().to_owned();
+        let names = [self.claims().parts, usual.claims().parts].concat();
+        let found = self.topic.find_all(&names, Reach::Here).await;
+        let notes = found
+            .iter()
+            .flat_map(|it| it.of_pins.iter().chain(&it.of_preheats));
+        notes.flat_map(plain_commits).map(|it| it.0).collect()
     }
 
     /// What the branch means to a caller.
@@ -126,7 +138,7 @@ impl Repository {
     /// Whether any host has seen the branch at a later commit, even one whose word does not move the branch.
     #[dfnode_base::compiled_once]
     pub async fn has_moved_past(&self, commit: &str) -> bool {
-        let known = self.known(Closure::default(), Reach::Keepers).await;
+        let known = self.known(Closures::default(), Reach::Keepers).await;
         let claims = rule::in_order(&known.counting(true));
         claims.first().is_some_and(|it| it.version != commit)
     }
@@ -214,7 +226,7 @@ impl Repository {
                     .await,
             );
         }
-        let is_folder = self.place.path.is_empty() || self.place.path.ends_with('/');
+        let is_folder = self.is_folder();
         if !is_folder {
             known.insert(self.place.path.clone());
         }
@@ -237,7 +249,7 @@ impl Repository {
     /// Records that the hub has named `commit` for the branch.
     pub(super) async fn saw(&self, commit: &str) {
         let top = self.with_path("");
-        let closure = self.topic.closure(CLOSED, Reach::Here).await;
+        let closure = self.closures(Reach::Here).await;
         let search = Search {
             closure,
             reach: Reach::Keepers,
@@ -290,11 +302,12 @@ impl Repository {
     }
 
     /// Lists a commit that nobody has listed, because only that tells whether the cluster has all of it.
-    async fn list_once(&self, commit: &str, search: Search) -> Option<()> {
-        if self
-            .listing(commit, search.closure, search.reach)
-            .await
-            .is_some()
+    pub(super) async fn list_once(&self, commit: &str, search: Search) -> Option<()> {
+        if is_hash(commit)
+            && self
+                .listing(commit, search.closure, search.reach)
+                .await
+                .is_some()
         {
             return None;
         }
@@ -319,7 +332,7 @@ impl Repository {
         let name = self.branch_name(&self.place.path);
         let mut texts = vec![plain(name, &Record::Commit(commit.to_owned()))];
         if self.is_branch() {
-            let known = self.known(Closure::default(), Reach::Keepers).await;
+            let known = self.known(Closures::default(), Reach::Keepers).await;
             texts.extend(self.claims().for_job(&known, commit));
         }
         texts
@@ -333,14 +346,14 @@ impl Repository {
             let usual = self.place.hub.default_revision();
             usual.clone_into(&mut branch.place.revision);
         }
-        let closure = self.topic.closure(CLOSED, Reach::Here).await;
+        let closure = self.closures(Reach::Here).await;
         let mut known = rule::in_order(&counting(&branch.known(closure, Reach::Here).await));
         known.retain(|it| it.version != commit);
         let name = format!("unchanged {commit} {}", self.place.path);
         if known.is_empty() || !self.is_news(&name, "") {
             return texts;
         }
-        let closure = self.topic.closure(CLOSED, Reach::Keepers).await;
+        let closure = self.closures(Reach::Keepers).await;
         for item in &tree.items {
             let at = self.with_path(&format!("{}{}", self.place.path, item.path));
             for other in &known {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::is_hash;
 
+use super::closures::Closures;
 use super::{Record, Repository, text};
-use crate::catalogue::notes::topic::Closure;
 use crate::catalogue::notes::tree::{Item, Tree};
 
 /// The kind of tree that has only paths.
@@ -38,7 +38,7 @@ impl Repository {
     pub(super) async fn any_listing(
         &self,
         commit: &str,
-        closure: Closure,
+        closure: Closures,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         let listing = self.listing(commit, closure, reach).await;
@@ -57,7 +57,7 @@ impl Repository {
     async fn described(
         &self,
         commit: &str,
-        closure: Closure,
+        closure: Closures,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         let found = self.tree((PATHS, commit), closure, reach).await;
@@ -68,7 +68,7 @@ impl Repository {
         let notes = self.topic.find_all(&names, reach).await;
         let mut tree = Tree::clone(&paths);
         for (item, found) in tree.items.iter_mut().zip(notes) {
-            let Record::File(file) = self.record(found.youngest, closure).await? else {
+            let Record::File(file) = self.record(found.youngest, closure.files).await? else {
                 return None;
             };
             (item.length, item.tag) = (Some(file.length?), Some(file.digest?));

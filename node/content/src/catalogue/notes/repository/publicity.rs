@@ -1,117 +1,199 @@
-//! Finds out whether a hub gives a repository to anybody, and notes when it no longer does.
+//! Notes what a hub has told a caller, as far as it tells that to anybody.
+//!
+//! If the caller had a login, the node asks for the same file without it. That answer extends to the commit's other
+//! files only if the hub calls the repository ungated.
 
 use dfnode_node::get::Fetch;
-use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{Class, Lack, Place, may_be_on_display};
+use dfnode_node::notes::Reach;
+use dfnode_source::hubs::{Grant, Place};
 use dfnode_tracker::SourceFailure;
+use tokio::time::Instant;
 
-use super::{AFRESH, Repository, anonymous};
-use crate::catalogue::notes::topic::{CLOSED, Key, key_of};
+use super::closures::Closures;
+use super::stock::Search;
+use super::{Record, Repository, text};
+use crate::catalogue::notes::state::Publicity;
+use crate::catalogue::notes::topic::{Key, RENEWAL, key_of};
+use crate::catalogue::notes::tree::Tree;
 
 impl Repository {
     fn revision_key(&self, revision: &str) -> Key {
         key_of((self.topic.url.as_str(), revision))
     }
 
-    /// The place in the branch that clients read unless they name another.
-    fn in_usual_branch(&self) -> Self {
-        let mut usual = self.clone();
-        let branch = self.place.hub.default_revision();
-        branch.clone_into(&mut usual.place.revision);
-        usual
-    }
-
-    /// A job's claim on the place's branch, or on the usual one.
-    async fn claim_of_job(&self) -> Option<Note> {
-        let names = [self.claims().parts, self.in_usual_branch().claims().parts].concat();
-        let branches = self.topic.find_all(&names, Reach::Here).await;
-        branches.into_iter().find_map(|it| it.of_job)
-    }
-
-    /// Notes that the hub has refused a caller without a login. No earlier note counts.
-    #[dfnode_base::compiled_once]
-    pub async fn close(&self) {
-        let claim = self.claim_of_job().await;
-        let before = self.topic.closure(CLOSED, Reach::Here).await;
-        self.topic.close().await;
-        // A job's notes would outlast a crash.
-        if claim.is_some_and(|it| before.spares(&it)) {
-            self.notes.node.hooks().notes().save().await;
-        }
-    }
-
-    /// Whether the hub has lately given a file of `commit` to a caller without a login.
+    /// Whether the hub has lately shown that it gives all files of `commit` to a caller without a login.
     pub fn was_public(&self, commit: &str) -> bool {
-        matches!(
-            self.notes.public.get(&self.revision_key(commit)),
-            Some(Some(_))
-        )
+        let known = self.notes.public.get(&self.revision_key(commit));
+        matches!(known, Some(Publicity::All(_)))
     }
 
-    /// Whether the hub gives `file` to a caller without a login. The answer is reused for the whole revision, but a
-    /// success only up to the file's `class`, and not at all if the file may be on display before a gate.
-    pub(in crate::catalogue::notes) async fn is_public(
-        &self,
-        caller: &Fetch,
-        file: &Place,
-        class: Class,
-    ) -> bool {
-        let (notes, key) = (&self.notes, self.revision_key(&file.revision));
-        let _turn = notes.turns.enter(key).await;
-        match notes.public.get(&key) {
-            Some(None) => return false,
-            Some(Some(shown)) if shown >= class => return true,
-            Some(Some(_)) | None => {}
-        }
-        let Some(fetch) = anonymous(caller, file) else {
-            return false;
-        };
-        if let Err(failure) = notes.node.describe(&fetch, file, AFRESH).await {
-            notes.public.insert(key, None);
-            if matches!(failure, SourceFailure::Refused { .. }) {
-                self.close().await;
-            }
-            return false;
-        }
-        if !may_be_on_display(&file.path) && !notes.may_be_gated(caller, file, Lack::Lately).await {
-            notes.public.insert(key, Some(class));
-        }
-        true
+    /// Whether this host knows that the hub may have refused the file at the place to a caller without a login.
+    pub(crate) async fn may_have_been_refused(&self) -> bool {
+        self.closures(Reach::Here)
+            .await
+            .may_have_refused(&self.place.path)
     }
 
-    /// Closes the repository if the hub also refuses the file to a caller without a login.
-    pub(in crate::catalogue::notes) async fn check_refusal(&self, caller: &Fetch) {
-        // An earlier success must not outweigh the refusal.
-        if self.was_public(&self.place.revision) {
+    /// Whether a member has lately been refused without a login, so that a download with one need not try that again.
+    #[dfnode_base::compiled_once]
+    pub async fn is_lately_closed(&self) -> bool {
+        !self
+            .closures(Reach::Keepers)
+            .await
+            .files
+            .is_older_than(RENEWAL)
+    }
+
+    async fn is_noted(&self, commit: &str, closures: Closures) -> bool {
+        let found = self.file_at(commit, closures, Reach::Keepers).await;
+        matches!(found, Some((Some(_), _)))
+    }
+
+    /// Whether the notes lack that the hub refuses the place to a caller without a login.
+    pub(super) async fn is_new_refusal(&self, commit: &str, closures: Closures) -> bool {
+        self.is_folder()
+            || !closures.may_have_refused(&self.place.path)
+            || self.is_noted(commit, closures).await
+    }
+
+    /// Asks for `file` without a login, and notes a denial.
+    async fn ask_anonymously(&self, file: &Place) -> Result<Grant, SourceFailure> {
+        let request = self.request(file).ok_or(SourceFailure::NotFound)?;
+        let asked = Instant::now();
+        let answer = self.notes.ask_hub(&request, file, false).await;
+        if let Err(failure) = &answer {
             self.notes
                 .public
-                .remove(&self.revision_key(&self.place.revision));
+                .insert(self.revision_key(&file.revision), Publicity::Withheld);
+            if self.notes.is_denial(&request, file, failure, asked) {
+                self.close().await;
+            }
         }
-        self.is_public(caller, &self.place, Class::default()).await;
+        answer
     }
 
-    /// Takes back a refusal that has ended a job's notes, if the hub gives the repository to anybody again.
-    pub(in crate::catalogue::notes) async fn check_reopening(&self, caller: &Fetch) {
-        let (notes, key) = (&self.notes, key_of((self.topic.url.as_str(), CLOSED, ())));
-        if may_be_on_display(&self.place.path) || notes.public.has(&key) {
+    /// When the hub was asked, if it gives the file at the place in `commit` to anybody. It is not asked if the notes
+    /// say so already, except for one file a minute.
+    async fn find_public(&self, commit: &str, closures: Closures) -> Option<Instant> {
+        let (notes, key) = (&self.notes, self.revision_key(commit));
+        let file = self.place.at(commit, &self.place.path);
+        let _turn = notes.turns.enter(key).await;
+        let known = notes.public.get(&key);
+        match known {
+            _ if !closures.files.is_older_than(RENEWAL) => return None,
+            Some(Publicity::Withheld) => return None,
+            Some(Publicity::All(asked)) if !closures.may_have_refused(&file.path) => {
+                return Some(asked);
+            }
+            Some(_) if self.is_noted(commit, closures).await => return None,
+            Some(_) | None => {}
+        }
+        let asked = self.ask_anonymously(&file).await.ok()?.asked;
+        if known.is_none() {
+            let is_ungated = notes.is_ungated(&self.request(&file)?, &file).await;
+            notes.public.insert(
+                key,
+                if is_ungated {
+                    Publicity::All(asked)
+                } else {
+                    Publicity::ByFile
+                },
+            );
+        }
+        Some(asked)
+    }
+
+    /// Notes that the hub has given the file at the place to `caller`, if it gives that file to anybody.
+    #[dfnode_base::compiled_once]
+    pub(crate) async fn saw_file(&self, caller: &Fetch, grant: Grant) {
+        let (commit, path) = (grant.file.revision.clone(), &self.place.path);
+        let listings = self.listings_of_jobs().await;
+        if listings.is_empty() && !self.takes_notes() {
             return;
         }
-        // The hub is always asked about a branch, but not about a commit.
-        let file = self.in_usual_branch().place;
-        let (Some(claim), Some(fetch)) = (self.claim_of_job().await, anonymous(caller, &file))
-        else {
+        let mut closures = self.closures(Reach::Keepers).await;
+        let mut is_worth_noting = self.takes_notes();
+        let mut withheld = Vec::new();
+        for noted in listings {
+            if let Some(at) = noted.listing.position(path)
+                && !self.is_checked(&noted, at, closures, Reach::Here).await
+            {
+                is_worth_noting |= noted.listing.is_short();
+                withheld.extend(noted.listing.file_at(at).map(|_| (noted.clone(), at)));
+            }
+            self.start_check(noted, None);
+        }
+        if !is_worth_noting && withheld.is_empty() {
+            return;
+        }
+        let mut asked =
+            Some(grant.asked).filter(|_| !grant.is_extended || !closures.may_have_refused(path));
+        if caller.has_credentials() {
+            asked = Box::pin(self.find_public(&commit, closures)).await;
+            closures = self.closures(Reach::Keepers).await;
+        }
+        if !asked.is_some_and(|it| closures.files.is_older_than(it.elapsed())) {
+            return self.confirm(&commit).await;
+        }
+        for (noted, at) in withheld {
+            self.start_check(noted, Some(at));
+        }
+        let (name, json) = text(self.file_name(&commit), &Record::File(grant.file));
+        // After a refusal, the same text is news again.
+        let is_news =
+            is_worth_noting && self.is_news(&name, &format!("{json} {:?}", closures.id()));
+        let texts = Vec::from_iter(is_news.then_some((name, json)));
+        let commit = self.takes_notes().then_some(commit.as_str());
+        tokio::join!(self.topic.write(texts), self.write_commit(commit));
+    }
+
+    /// Notes the `tree` that the hub has listed to a caller with a login, or the one that it lists to anybody.
+    #[dfnode_base::compiled_once]
+    pub(crate) async fn saw_listing_with_login(&self, commit: &str, tree: &Tree) {
+        // Any file would do. If the hub refuses the first that it is asked for, no further question follows.
+        let files = tree.items.iter().filter(|it| !it.path.ends_with('/'));
+        let Some(largest) = files.max_by_key(|it| it.length) else {
             return;
         };
-        let closure = self.topic.closure(CLOSED, Reach::Keepers).await;
-        if closure.spares(&claim) {
+        let at = self.with_path(&format!("{}{}", self.place.path, largest.path));
+        let closure = self.closures(Reach::Keepers).await;
+        let is_public = Box::pin(at.find_public(commit, closure)).await.is_some();
+        if is_public && self.was_public(commit) {
+            return self.write_tree(commit, tree).await;
+        }
+        if is_public
+            || at
+                .is_noted(commit, self.closures(Reach::Keepers).await)
+                .await
+        {
+            let search = Search {
+                closure,
+                reach: Reach::Keepers,
+                asks_members: false,
+            };
+            let top = self.with_path("");
+            tokio::join!(
+                Box::pin(top.list_once(commit, search)),
+                self.write_commit(Some(commit))
+            );
+        }
+    }
+
+    /// Handles the hub's denial of the file at the place to a `caller` with a login or headers, which may be its cause.
+    #[dfnode_base::compiled_once]
+    pub(crate) async fn saw_denial(&self, caller: &Fetch) {
+        if !caller.has_credentials() {
+            let answer = self.ask_anonymously(&self.place).await;
+            // Only a later grant outweighs the denial.
+            if answer.is_err_and(|it| !matches!(it, SourceFailure::Refused { .. })) {
+                self.close().await;
+            }
             return;
         }
-        match notes.node.describe(&fetch, &file, AFRESH).await {
-            Ok(_) if !notes.may_be_gated(&fetch, &file, Lack::Afresh).await => {
-                self.topic.reopen().await;
-            }
-            Ok(_) | Err(SourceFailure::Refused { .. }) => notes.public.insert(key, None),
-            Err(_) => {}
+        let key = self.revision_key(&self.place.revision);
+        let _turn = self.notes.turns.enter(key).await;
+        if !matches!(self.notes.public.get(&key), Some(Publicity::Withheld)) {
+            let _ = self.ask_anonymously(&self.place).await;
         }
     }
 }

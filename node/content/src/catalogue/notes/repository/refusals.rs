@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::access::kept::Token;
-use dfnode_http::{LoginAttempt, RefusalListener};
+use dfnode_http::{LoginAttempt, RefusalListener, ResponseClass, classify};
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Hub, Place, is_plain_404, server_of};
+use dfnode_source::hubs::{Hub, Place, is_plain_404, names_of_server, server_of};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{AUTHORIZATION, HeaderMap};
@@ -61,10 +61,10 @@ enum Sign {
 impl Sign {
     fn of(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
         let code = headers.get("x-error-code").and_then(|it| it.to_str().ok());
-        match (status.as_u16(), code) {
-            (401..=403 | 410 | 451, _) | (404, Some("RepoNotFound")) => Some(Self::Refusal),
-            (404, Some("EntryNotFound" | "RevisionNotFound")) => None,
-            (404, _) => Some(Self::Absence {
+        match (classify(status, headers), code) {
+            (ResponseClass::Denied, _) => Some(Self::Refusal),
+            (ResponseClass::Missing, Some("EntryNotFound" | "RevisionNotFound")) => None,
+            (ResponseClass::Missing, _) => Some(Self::Absence {
                 is_plain: is_plain_404(status, headers),
             }),
             _ => None,
@@ -83,10 +83,13 @@ impl Repository {
         for Self { place, topic, .. } in all {
             let top = place.at(place.hub.default_revision(), "").url().ok()?;
             let server = server_of(&place.endpoint.parse().ok()?);
-            by_server.entry(server).or_default().insert(Entry {
-                top: top.into(),
-                topic: topic.url.to_string(),
-            });
+            // Release 0.5.0 writes and reads the list under one name only.
+            for name in names_of_server(&server) {
+                by_server.entry(name).or_default().insert(Entry {
+                    top: top.to_string(),
+                    topic: topic.url.to_string(),
+                });
+            }
         }
         let texts = by_server.into_iter().map(|(name, list)| text(name, &list));
         let texts: Vec<_> = texts.collect();
@@ -102,7 +105,11 @@ impl Repository {
             return Vec::new();
         };
         let mut entries = BTreeSet::new();
-        for note in lists.find(&server_of(url), Reach::Here).await.of_pins {
+        let found = lists
+            .find_all(&names_of_server(&server_of(url)), Reach::Here)
+            .await;
+        let found: Vec<_> = found.into_iter().flat_map(|it| it.of_pins).collect();
+        for note in found {
             let json = lists.whole(&note, MAX_LIST_BYTES).await.unwrap_or_default();
             entries.extend(serde_json::from_str::<Vec<Entry>>(&json).unwrap_or_default());
         }
@@ -154,8 +161,9 @@ async fn consequences(
         }
         let is_outage =
             sign == Sign::Absence { is_plain: true } && repository.place.hub == Hub::HuggingFace;
+        let path = url.path().to_owned();
         (may_ask && !is_outage)
-            .then(|| async move { repository.ask_again(&caller, &token).await }.boxed())
+            .then(|| async move { repository.ask_again(&caller, &path).await }.boxed())
     };
     kept.into_iter().filter_map(consequence).collect()
 }

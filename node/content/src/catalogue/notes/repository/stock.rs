@@ -7,17 +7,17 @@ use dfnode_node::notes::Reach;
 use dfnode_node::ops::Sought;
 use dfnode_source::hubs::{File, Place};
 
+use super::closures::Closures;
 use super::{FILES, Record, Repository, Wanted};
 use crate::Selection;
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::topic::{CLOSED, Closure};
 use crate::catalogue::notes::tree::folders_of;
 use crate::catalogue::rule::{Claim, Stock};
 
 /// How far a search goes.
 #[derive(Clone, Copy)]
 pub(super) struct Search {
-    pub(super) closure: Closure,
+    pub(super) closure: Closures,
     /// Who is asked for notes.
     pub(super) reach: Reach,
     /// Whether members are asked which files they have.
@@ -89,7 +89,7 @@ impl Repository {
         };
         let notes = self.topic.find_all(&names, reach).await;
         for (path, found) in unknown.into_iter().zip(notes) {
-            match self.record(found.youngest, search.closure).await {
+            match self.record(found.youngest, search.closure.files).await {
                 Some(Record::File(file)) => _ = files.insert(path, (file, takes_on_trust)),
                 Some(Record::Absent) => {}
                 Some(_) | None => _ = stock.lacking.insert(path),
@@ -145,7 +145,7 @@ impl Repository {
     pub(crate) async fn is_here(&self) -> Option<bool> {
         let all = Selection::default();
         let search = Search {
-            closure: self.topic.closure(CLOSED, Reach::Keepers).await,
+            closure: self.closures(Reach::Keepers).await,
             reach: Reach::Keepers,
             asks_members: false,
         };

@@ -1,0 +1,192 @@
+//! Keeps track of which files of a job are public.
+//!
+//! A job's notes are never written again, so a *check* says which of them still count. It is the result of a
+//! [survey](super::survey). A job carries its first check, and a refusal makes a further one necessary. The jobs of
+//! releases up to 0.5.0 have none, and all their files count until they are checked or the hub refuses one.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dfnode_node::hooks::JobNote;
+use dfnode_node::notes::Reach;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::closures::{AnswerTime, Closures, LISTED};
+use super::job_listing::{JobListing, NotedListing};
+use super::survey::Survey;
+use super::{Repository, text};
+use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
+use crate::catalogue::notes::topic::key_of;
+
+const MAX_CHECK_BYTES: usize = 2 * 1024 * 1024;
+/// The pause after a check, for each full round of its questions. Hugging Face allows an address ten requests a second.
+const PAUSE_PER_ROUND: Duration = Duration::from_secs(4);
+
+/// The text of a check.
+#[derive(Serialize, Deserialize)]
+struct Check {
+    time: AnswerTime,
+    /// The positions of the public files in the listing.
+    public: Vec<Range<usize>>,
+}
+
+impl Check {
+    fn has(&self, at: usize) -> bool {
+        self.public.iter().any(|it| it.contains(&at))
+    }
+}
+
+enum State {
+    Unchecked,
+    Current(Check),
+    /// A refusal is later.
+    Outdated(Check),
+}
+
+fn check_name(id: &str) -> String {
+    format!("checked {id}")
+}
+
+/// The notes of a `survey` of the listing with this `id`.
+fn texts_of(survey: &Survey, id: &str) -> Vec<(String, String)> {
+    let mut public = Vec::<Range<usize>>::new();
+    for &at in &survey.public {
+        match public.last_mut() {
+            Some(last) if last.end == at => last.end += 1,
+            Some(_) | None => public.push(at..at + 1),
+        }
+    }
+    let time = survey.closures.time_of(survey.began);
+    let mut texts = vec![text(check_name(id), &Check { time, public })];
+    texts.extend(survey.is_listed.then(|| text(LISTED.to_owned(), &time)));
+    texts
+}
+
+impl Repository {
+    #[dfnode_base::compiled_once]
+    async fn state(&self, noted: &NotedListing, closures: Closures, reach: Reach) -> State {
+        let Some(note) = self
+            .topic
+            .find(&check_name(&noted.id), reach)
+            .await
+            .youngest
+        else {
+            return State::Unchecked;
+        };
+        let json = self.topic.whole(&note, MAX_CHECK_BYTES).await;
+        match json.and_then(|it| serde_json::from_str::<Check>(&it).ok()) {
+            Some(check) if closures.precede(&note, check.time) => State::Current(check),
+            Some(check) => State::Outdated(check),
+            None => State::Unchecked,
+        }
+    }
+
+    /// Whether the file at this position of a job's listing may be served.
+    pub(super) async fn is_checked(
+        &self,
+        noted: &NotedListing,
+        at: usize,
+        closures: Closures,
+        reach: Reach,
+    ) -> bool {
+        match self.state(noted, closures, reach).await {
+            State::Unchecked => closures.files.spares(&noted.note),
+            State::Current(check) => check.has(at),
+            State::Outdated(_) => false,
+        }
+    }
+
+    /// The notes of a new job's public files. The others lose their digests, because older releases read no check.
+    pub(crate) async fn for_public_job(
+        &self,
+        listing: &JobListing,
+        survey: &Survey,
+    ) -> Option<Vec<JobNote>> {
+        let Some(example) = survey.example.clone() else {
+            return Some(Vec::new());
+        };
+        let mut listing = listing.clone().described(example);
+        for (at, item) in Arc::make_mut(&mut listing.tree)
+            .items
+            .iter_mut()
+            .enumerate()
+        {
+            if !survey.public.contains(&at) {
+                (item.tag, item.held) = (None, false);
+            }
+        }
+        let mut all = self.for_job(&listing).await?;
+        all.extend(self.topic.for_job(texts_of(survey, &listing.id()?)).await?);
+        Some(all)
+    }
+
+    /// The listings around the place, at its revision and at the commits that jobs have for it or for the usual branch.
+    pub(super) async fn listings_of_jobs(&self) -> Vec<NotedListing> {
+        let mut commits = self.commits_of_jobs().await;
+        commits.insert(self.place.revision.clone());
+        let mut all = Vec::new();
+        for commit in commits {
+            all.extend(self.job_listings(&commit, Reach::Here).await);
+        }
+        all
+    }
+
+    /// Starts a check of each job around the place that has none, or whose public files a refusal has ended.
+    #[dfnode_base::compiled_once]
+    pub async fn check_jobs(&self) {
+        for noted in self.listings_of_jobs().await {
+            self.start_check(noted, None);
+        }
+    }
+
+    /// Checks a listing in the background, unless that is needless. The hub has just `given` a file of it to anybody.
+    pub(super) fn start_check(&self, noted: NotedListing, given: Option<usize>) {
+        let key = key_of((self.topic.url.as_str(), &noted.id));
+        let own = self.clone();
+        let checking = async move {
+            let _turn = own.notes.turns.enter(key).await;
+            let closures = own.closures(Reach::Keepers).await;
+            let is_needed = match own.state(&noted, closures, Reach::Keepers).await {
+                State::Unchecked => true,
+                State::Current(check) => given.is_some_and(|at| !check.has(at)),
+                State::Outdated(check) => given.is_some() || !check.public.is_empty(),
+            };
+            if is_needed {
+                own.check(&noted).await;
+            }
+        };
+        self.notes
+            .spawn_coalesced(key_of((key, given.is_some())), Box::pin(checking));
+    }
+
+    async fn check(&self, NotedListing { listing, id, .. }: &NotedListing) {
+        let items = &listing.tree.items;
+        let files: Vec<_> = (0..items.len())
+            .filter(|at| items[*at].tag.is_some())
+            .collect();
+        let top = listing.place.at(&listing.place.revision, "");
+        if let Ok(survey) = self.survey(listing, Some(&top), files).await {
+            self.topic.write(texts_of(&survey, id)).await;
+            let rounds = u32::try_from(survey.questions / PARALLEL_QUESTIONS).unwrap_or(u32::MAX);
+            sleep(PAUSE_PER_ROUND * rounds).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_keep_their_bytes() {
+        let stored = r#"{"time":{"after":7,"lag_ms":2},"public":[{"start":1,"end":3}]}"#;
+        let check: Check = serde_json::from_str(stored).unwrap();
+        assert_eq!(
+            [0, 1, 2, 3].map(|at| check.has(at)),
+            [false, true, true, false]
+        );
+        assert_eq!(text(String::new(), &check).1, stored);
+    }
+}

@@ -1,0 +1,14 @@
+//! The notes of pins that keep access alive. [`dfnode_api::access::kept`] has the rule.
+//!
+//! Such a pin carries a term, and has its other notes under [names of their own](super::Topic::of_pins), which only an
+//! admitted caller's search reads. While a repository has a term, hosts note which files its hub gives to each token.
+//!
+//! - `term` has what a pin says, and `token` the notes about one token.
+//! - `granting` writes those notes, and `admission` reads them during an outage.
+
+mod admission;
+mod granting;
+mod term;
+mod token;
+
+pub(crate) use self::granting::KeptPin;

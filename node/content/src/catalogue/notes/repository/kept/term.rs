@@ -1,0 +1,112 @@
+//! What a pin says about access to one repository.
+
+use dfnode_api::access::kept::Token;
+use dfnode_node::get::Fetch;
+use dfnode_node::notes::Reach;
+use dfnode_source::hubs::Place;
+use serde::{Deserialize, Serialize};
+
+use super::token::Scope;
+use crate::catalogue::notes::repository::Repository;
+use crate::catalogue::notes::repository::job_listing::NotedListing;
+
+pub(super) const TERM: &str = "keeps access";
+const MAX_TERM_BYTES: usize = 16 * 1024;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Term {
+    pub(super) seconds: u64,
+    /// Pins that overlap in time have the same. A grant counts only in its series, because nobody notes refusals
+    /// between two series.
+    pub(super) series: u64,
+    /// The revision and path of a pinned file. It leads to the pin's listing, and shows whether the hub is down.
+    pub(super) sample: (String, String),
+    /// Whether the hub has called the repository ungated. The pins of release 0.5.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) is_ungated: Option<bool>,
+}
+
+impl Term {
+    /// Whether its pin is of release 0.5.0, whose acceptances count for all its files.
+    pub(super) const fn is_old(&self) -> bool {
+        self.is_ungated.is_none()
+    }
+
+    pub(super) fn sample_in(&self, repository: &Place) -> Place {
+        repository.at(&self.sample.0, &self.sample.1)
+    }
+
+    /// The scope of a grant for all files of its pin, whose listing has this `id`.
+    pub(super) fn whole(&self, id: &str) -> Scope {
+        if self.is_ungated == Some(true) {
+            Scope::Ungated
+        } else {
+            Scope::Pin(id.to_owned())
+        }
+    }
+}
+
+/// A pin that keeps access.
+pub(super) struct Pin {
+    pub(super) term: Term,
+    pub(super) files: NotedListing,
+}
+
+impl Pin {
+    pub(super) fn each_file(&self) -> Scope {
+        Scope::Pin(self.files.id.clone())
+    }
+
+    pub(super) fn whole(&self) -> Scope {
+        self.term.whole(&self.files.id)
+    }
+}
+
+impl Repository {
+    /// The terms of the current pins.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn terms(&self) -> Vec<Term> {
+        let mut terms = Vec::new();
+        for note in self.topic.find(TERM, Reach::Here).await.of_pins {
+            let json = self.topic.whole(&note, MAX_TERM_BYTES).await;
+            terms.extend(json.and_then(|it| serde_json::from_str::<Term>(&it).ok()));
+        }
+        terms.sort_by_key(|it| it.series);
+        terms
+    }
+
+    /// The caller's token, and the current pins, of which there is at least one.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn pins_for(&self, caller: &Fetch) -> Option<(Token, Vec<Pin>)> {
+        let (token, mut pins) = (Token::of(caller)?, Vec::new());
+        for term in self.terms().await {
+            let mut at = self.with_path(&term.sample.1);
+            at.topic = self.topic.of_pins(vec![term.seconds]);
+            for files in at.job_listings(&term.sample.0, Reach::Here).await {
+                let term = term.clone();
+                pins.push(Pin { term, files });
+            }
+        }
+        (!pins.is_empty()).then_some((token, pins))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn terms_keep_their_bytes() {
+        for (stored, is_old) in [
+            (r#"{"seconds":60,"series":7,"sample":["c","f"]}"#, true),
+            (
+                r#"{"seconds":60,"series":7,"sample":["c","f"],"is_ungated":false}"#,
+                false,
+            ),
+        ] {
+            let term: Term = serde_json::from_str(stored).unwrap();
+            assert_eq!(serde_json::to_string(&term).unwrap(), stored);
+            assert_eq!(term.is_old(), is_old);
+        }
+    }
+}

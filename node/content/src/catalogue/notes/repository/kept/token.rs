@@ -1,0 +1,231 @@
+//! The notes about one token at one repository. Their names have the token's hash under the cluster key.
+//!
+//! `given TOKEN SCOPE` is a grant. It counts only beside `accepted TOKEN`, which a refusal erases, and only if it is
+//! later than `refused TOKEN`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dfnode_api::access::kept::{History, Token};
+use dfnode_node::notes::{Note, Reach};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::catalogue::notes::repository::{Repository, lag_ms, text};
+
+const ACCEPTED: &str = "accepted";
+const REFUSED: &str = "refused";
+/// No note has this name, so a search that includes it does not end at the keepers.
+const NOWHERE: &str = "nowhere";
+
+/// What a hub has given to a token.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    /// The file with this path.
+    File(String),
+    /// Each file of the pin whose listing has this id.
+    Pin(String),
+    /// A file, while it called the repository ungated.
+    Ungated,
+    /// A pinned file that lets the token list the pins.
+    Names,
+}
+
+impl Scope {
+    fn name(&self, token: &str) -> String {
+        match self {
+            Self::File(path) => format!("given {token} file {path}"),
+            Self::Pin(id) => format!("given {token} pin {id}"),
+            Self::Ungated => format!("given {token} ungated"),
+            Self::Names => format!("given {token} names"),
+        }
+    }
+}
+
+/// The text of a grant or an acceptance.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Acceptance {
+    series: u64,
+    /// How long before the note the hub was asked.
+    lag_ms: u64,
+    /// Whether grants say which files it is for. Release 0.5.0 writes none.
+    #[serde(default)]
+    has_grants: bool,
+}
+
+/// The youngest notes about one token.
+pub(super) struct Verdicts {
+    accepted: Option<Note>,
+    refused: Option<Duration>,
+    given: BTreeMap<Scope, Note>,
+    /// The ages were read at different moments, which lie up to this far apart.
+    spread: Duration,
+}
+
+fn read(note: &Note) -> Option<Acceptance> {
+    serde_json::from_str(&note.text).ok()
+}
+
+impl Verdicts {
+    fn is_accepted(&self) -> bool {
+        self.accepted.as_ref().and_then(read).is_some()
+    }
+
+    /// Whether the hub has refused the token since it was `asked` something else.
+    pub(super) fn has_refusal_since(&self, asked: Instant) -> bool {
+        self.refused.is_some_and(|age| age <= asked.elapsed())
+    }
+
+    pub(super) fn history(&self, scope: &Scope, series: u64) -> History {
+        self.history_of(self.given.get(scope).filter(|_| self.is_accepted()), series)
+    }
+
+    /// The history of an acceptance by release 0.5.0.
+    pub(super) fn old_history(&self, series: u64) -> History {
+        let is_old = |note: &&Note| read(note).is_some_and(|it| !it.has_grants);
+        self.history_of(self.accepted.as_ref().filter(is_old), series)
+    }
+
+    fn history_of(&self, note: Option<&Note>, series: u64) -> History {
+        // A note from the future has no age.
+        let accepted = note.filter(|it| !it.age.is_zero()).and_then(|note| {
+            let lag = Duration::from_millis(read(note).filter(|it| it.series == series)?.lag_ms);
+            Some(note.age.saturating_add(lag).saturating_add(self.spread))
+        });
+        History {
+            accepted,
+            refused: self.refused,
+        }
+    }
+}
+
+/// Grants that are to be noted.
+pub(super) struct Grants {
+    pub(super) series: u64,
+    /// With the times at which the hub was asked.
+    pub(super) scopes: BTreeMap<Scope, Instant>,
+    /// How long ago the token was given the term's sample, if it was. Only then do hosts with release 0.5.0 admit it.
+    pub(super) sample_age: Option<Duration>,
+}
+
+impl Repository {
+    /// The token's hash under each cluster key, the current one first.
+    pub(super) fn hashes_of(&self, token: &Token) -> Vec<String> {
+        let digest = token.digest(self.topic.url.as_str());
+        self.notes
+            .node
+            .hooks()
+            .notes()
+            .ids(&digest)
+            .map(hex::encode)
+            .collect()
+    }
+
+    #[dfnode_base::compiled_once]
+    pub(super) async fn verdicts(&self, token: &Token, scopes: &[Scope], reach: Reach) -> Verdicts {
+        let mut names = vec![NOWHERE.to_owned()];
+        for hash in self.hashes_of(token) {
+            names.extend([ACCEPTED, REFUSED].map(|it| format!("{it} {hash}")));
+            names.extend(scopes.iter().map(|it| it.name(&hash)));
+        }
+        let began = Instant::now();
+        let found = self.topic.find_all(&names, reach).await;
+        let youngest = |at: usize| {
+            let notes = found[1..].iter().skip(at).step_by(2 + scopes.len());
+            notes
+                .filter_map(|it| it.youngest.clone())
+                .min_by_key(|it| it.age)
+        };
+        let given = scopes.iter().zip(2..);
+        Verdicts {
+            accepted: youngest(0),
+            refused: youngest(1).map(|it| it.age),
+            given: given
+                .filter_map(|(scope, at)| Some((scope.clone(), youngest(at)?)))
+                .collect(),
+            spread: began.elapsed(),
+        }
+    }
+
+    /// Whether the last that a reachable host has noted of the token is an acceptance.
+    pub(super) async fn is_accepted(&self, token: &Token) -> bool {
+        // This host may note one during the search.
+        for reach in [Reach::Here, Reach::Wide, Reach::Here] {
+            if self.verdicts(token, &[], reach).await.is_accepted() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The names and texts of the notes of `grants`.
+    pub(super) fn texts_of(&self, token: &Token, grants: &Grants) -> Vec<(String, String)> {
+        let Some(hash) = self.hashes_of(token).into_iter().next() else {
+            return Vec::new();
+        };
+        let acceptance = |series, lag_ms| Acceptance {
+            series,
+            lag_ms,
+            has_grants: true,
+        };
+        // With another series, release 0.5.0 admits nobody but still notes the token's refusal.
+        let accepted = grants.sample_age.map_or_else(
+            || acceptance(!grants.series, 0),
+            |age| {
+                acceptance(
+                    grants.series,
+                    u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+                )
+            },
+        );
+        let mut texts = vec![text(format!("{ACCEPTED} {hash}"), &accepted)];
+        for (scope, asked) in &grants.scopes {
+            texts.push(text(
+                scope.name(&hash),
+                &acceptance(grants.series, lag_ms(*asked)),
+            ));
+        }
+        texts
+    }
+
+    /// Also erases the acceptance wherever the refusal arrives, so that no clock can reorder the two there.
+    ///
+    /// A token without an acceptance gets no note, because made-up tokens would push all other notes out.
+    pub(crate) async fn write_refusal(&self, token: &Token) {
+        let Some(hash) = self.hashes_of(token).into_iter().next() else {
+            return;
+        };
+        if !self.is_accepted(token).await {
+            return;
+        }
+        let texts =
+            Vec::from([ACCEPTED, REFUSED].map(|it| (format!("{it} {hash}"), String::new())));
+        self.topic.write_unsent(texts.clone()).await;
+        let topic = self.topic.clone();
+        self.notes
+            .spawn(Box::pin(async move { topic.write(texts).await }));
+        self.notes.node.hooks().notes().save().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acceptance_is_as_old_as_it_can_be() {
+        for (series, age_ms, expected) in [(7, 100, Some(123)), (8, 100, None), (7, 0, None)] {
+            let mut note = Note::new(r#"{"series":7,"lag_ms":20}"#.to_owned());
+            note.age = Duration::from_millis(age_ms);
+            let verdicts = Verdicts {
+                accepted: Some(note),
+                refused: None,
+                given: BTreeMap::new(),
+                spread: Duration::from_millis(3),
+            };
+            let history = verdicts.old_history(series);
+            assert_eq!(history.accepted, expected.map(Duration::from_millis));
+            assert_eq!(verdicts.history(&Scope::Names, series).accepted, None);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Asks a hub which files of a job it gives to a caller without a login.
+
+use std::collections::BTreeSet;
+
+use dfnode_api::sources::with_retries;
+use dfnode_node::get::GetError;
+use dfnode_node::notes::Reach;
+use dfnode_source::hubs::{File, Place};
+use dfnode_tracker::{Extent, SourceFailure};
+use futures::future::try_join_all;
+use tokio::time::Instant;
+
+use super::Repository;
+use super::closures::Closures;
+use super::job_listing::JobListing;
+use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
+
+/// After this many refusals, the remaining files count as private without a question, because hubs limit requests.
+const MAX_REFUSALS: usize = 64;
+
+/// What a hub has given to a caller without a login.
+#[derive(Clone)]
+pub(crate) struct Survey {
+    /// The positions of the public files.
+    pub(super) public: BTreeSet<usize>,
+    /// The description of one of them.
+    pub(super) example: Option<File>,
+    /// Whether it has listed the folder too.
+    pub(super) is_listed: bool,
+    pub(super) began: Instant,
+    /// The last refusal that these answers take into account.
+    pub(super) closures: Closures,
+    /// How many files it has asked for.
+    pub(super) questions: usize,
+    refused: Vec<String>,
+}
+
+impl Survey {
+    /// Whether the job holds a file that is not public.
+    pub(crate) fn has_private_file(&self, listing: &JobListing) -> bool {
+        listing.held().any(|at| !self.public.contains(&at))
+    }
+
+    /// The sample for a pin's term, which is public only if all its files are.
+    pub(crate) fn sample(&self, listing: &JobListing) -> Option<Place> {
+        let rank = |at: &usize| (!self.public.contains(at), listing.tree.items[*at].length);
+        Some(listing.place_at(listing.held().max_by_key(rank)?))
+    }
+}
+
+/// The place in its own revision and then in the usual branch, because a hub may drop a commit from its history.
+fn with_fallback(place: &Place) -> Vec<Place> {
+    let mut both = vec![
+        place.clone(),
+        place.at(place.hub.default_revision(), &place.path),
+    ];
+    both.dedup();
+    both
+}
+
+impl Repository {
+    /// Whether the hub lists `folder` to anybody. An ingress's 404 is an error.
+    async fn lists_to_anybody(&self, folder: &Place) -> Result<bool, GetError> {
+        let (source, asked) = (self.notes.node.sources().source(), Instant::now());
+        for folder in with_fallback(folder) {
+            let request = self.request(&folder).ok_or(GetError::NotFound)?;
+            let read = request.for_source(Extent::Probe, Vec::new());
+            match with_retries(|_| source.list(&read, None)).await {
+                Ok(_) => return Ok(true),
+                Err(_) if source.has_denied_since(&read, &folder, asked) => return Ok(false),
+                Err(GetError::NotFound) if self.notes.is_hub_replaced(&request, &folder).await => {
+                    return Err(GetError::NotFound);
+                }
+                Err(GetError::NotFound) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Describes `file` if the hub gives it to anybody.
+    #[dfnode_base::compiled_once]
+    async fn public_file(
+        &self,
+        file: Place,
+        listed: Option<&str>,
+    ) -> Result<Option<File>, SourceFailure> {
+        let Some(request) = self.request(&file) else {
+            return Ok(None);
+        };
+        for place in with_fallback(&file) {
+            match self.notes.ask_hub(&request, &place, listed.is_none()).await {
+                // Another version of the file may have other readers.
+                Ok(grant) if place != file && grant.file.digest.as_deref() != listed => break,
+                Ok(grant) => return Ok(Some(grant.file)),
+                Err(SourceFailure::Refused { .. }) => break,
+                Err(SourceFailure::NotFound) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn ask_for(
+        &self,
+        listing: &JobListing,
+        files: &[usize],
+        survey: &mut Survey,
+    ) -> Result<(), GetError> {
+        let mut asking = Vec::new();
+        for &at in files {
+            let tag = listing.tree.items[at].tag.as_deref();
+            asking.push(with_retries(move |_| {
+                self.public_file(listing.place_at(at), tag)
+            }));
+        }
+        survey.questions += files.len();
+        let answers = try_join_all(asking).await?;
+        for (&at, answer) in files.iter().zip(answers) {
+            if answer.is_some() {
+                survey.public.insert(at);
+                survey.example = answer;
+            } else {
+                survey.refused.push(listing.place_at(at).path);
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for the listing of the `folder`, if any, and for these `files` of `listing`. It notes the refusals.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn survey(
+        &self,
+        listing: &JobListing,
+        folder: Option<&Place>,
+        mut files: Vec<usize>,
+    ) -> Result<Survey, GetError> {
+        let closures = self.closures(Reach::Keepers).await;
+        let mut survey = Survey {
+            public: BTreeSet::new(),
+            example: None,
+            is_listed: false,
+            began: Instant::now(),
+            closures,
+            questions: 0,
+            refused: Vec::new(),
+        };
+        if let Some(folder) = folder {
+            survey.is_listed = Box::pin(self.lists_to_anybody(folder)).await?;
+            if !survey.is_listed {
+                files.clear();
+                survey.refused.push(folder.path.clone());
+            }
+        }
+        // The order only decides which files are asked for before the limit is reached.
+        files.sort_by_key(|at| listing.tree.items[*at].length);
+        let mut rest = files.split_off(files.len().min(1));
+        self.ask_for(listing, &files, &mut survey).await?;
+        if survey.example.is_some()
+            && !rest.is_empty()
+            && let Some(request) = self.request(&listing.place)
+            && self.notes.is_ungated(&request, &listing.place).await
+        {
+            let extends = |at: &mut usize| !closures.may_have_refused(&listing.place_at(*at).path);
+            survey.public.extend(rest.extract_if(.., extends));
+        } else if !listing.is_short() {
+            rest.retain(|at| listing.tree.items[*at].held);
+        }
+        let mut outcome = Ok(());
+        for files in rest.chunks(PARALLEL_QUESTIONS) {
+            if outcome.is_ok() && survey.refused.len() < MAX_REFUSALS {
+                outcome = self.ask_for(listing, files, &mut survey).await;
+            }
+        }
+        self.note_refusals(listing, &mut survey).await;
+        outcome.map(|()| survey)
+    }
+
+    /// A refusal that changes nothing is not noted again, or the surveys of two jobs would end each other for ever.
+    async fn note_refusals(&self, listing: &JobListing, survey: &mut Survey) {
+        let mut last = self.closures(Reach::Keepers).await;
+        let mut is_news = false;
+        for path in &survey.refused {
+            let at = self.with_path(path);
+            is_news = is_news || at.is_new_refusal(&listing.place.revision, last).await;
+        }
+        if !is_news {
+            return;
+        }
+        // If another refusal has come meanwhile, it may be later than an answer, and so the survey does not count.
+        let is_undisturbed = last.id() == survey.closures.id()
+            && (last.id().is_some() || last.files.is_older_than(survey.began.elapsed()));
+        self.write_closure(&mut last, &survey.refused, Reach::Keepers)
+            .await;
+        self.notes.node.hooks().notes().save().await;
+        if is_undisturbed {
+            survey.closures = last;
+        }
+    }
+
+    /// The survey of a new job. The hub has already listed its folder to anybody, unless the job `has_login`.
+    pub(crate) async fn survey_job(
+        &self,
+        listing: &JobListing,
+        has_login: bool,
+    ) -> Result<Survey, GetError> {
+        let items = &listing.tree.items;
+        let files = (0..items.len()).filter(|at| !items[*at].path.ends_with('/'));
+        let files = files.collect();
+        let folder = Some(&listing.place).filter(|_| has_login && !listing.is_single());
+        let mut survey = self.survey(listing, folder, files).await?;
+        survey.is_listed |= !has_login && !listing.is_single();
+        Ok(survey)
+    }
+}

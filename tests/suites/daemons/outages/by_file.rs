@@ -1,0 +1,166 @@
+//! A hub's answer counts for its own file. The hub says nothing about gates, unless a test makes it.
+
+use std::fs;
+
+use dfnode_tests::releases::{FIFTH, Released};
+use dfnode_tests::wait::wait_until;
+
+use super::kept::{SETTINGS, run, with_token};
+use crate::fixture::{Cluster, Node, Permissions, Readers};
+use crate::mixed;
+
+const NAME: &str = "lab/clips";
+const MODEL: &str = "hf://lab/clips";
+const INDEX: &str = "index.csv";
+const CLIPS: [&str; 2] = ["clips/1.mp4", "clips/2.mp4"];
+const PIN: [&str; 4] = ["pin", MODEL, "--hosts=all", "--wait"];
+const KEEP: [&str; 5] = ["pin", MODEL, "--hosts=all", "--wait", "--keep-access=1h"];
+
+fn publish(cluster: &Cluster) {
+    let files = [INDEX, CLIPS[0], CLIPS[1]].map(|it| (it, it.as_bytes()));
+    cluster.source.hub.commit(NAME, &files);
+    restrict(cluster, &CLIPS, None);
+}
+
+/// Lets only root and Ann read these `files`.
+fn restrict(cluster: &Cluster, files: &[&'static str], gated: Option<bool>) {
+    let readers = Readers::Tokens(vec!["root", "ann"]);
+    let permissions = Permissions {
+        gated,
+        files: files.iter().map(|it| (*it, readers.clone())).collect(),
+        ..Permissions::default()
+    };
+    cluster.source.hub.set_permissions(NAME, permissions);
+}
+
+fn gets(node: &Node, token: &str, file: &str) -> bool {
+    let path = format!("/hf/{NAME}/resolve/main/{file}");
+    with_token(token, |login| node.fetch(&path, login)).is_ok_and(|it| it == file.as_bytes())
+}
+
+/// Waits until an outage gives the token exactly these files on the last host. The hub answers between the tries.
+fn expect_in_outage(cluster: &Cluster, token: &str, expected: &[&str]) {
+    let (node, hub) = (cluster.nodes.last().unwrap(), &cluster.source.hub);
+    wait_until(&format!("only {expected:?} for {token:?}"), || {
+        node.ok(&["status"]);
+        hub.fail_with(503);
+        let mut got = vec![INDEX, CLIPS[0], CLIPS[1]];
+        got.retain(|file| gets(node, token, file));
+        hub.switch_on();
+        got == expected
+    });
+}
+
+#[test]
+fn a_pin_is_public_file_by_file() {
+    let cluster = Cluster::start(&[SETTINGS; 2]);
+    let [node, _] = cluster.each();
+    publish(&cluster);
+    run(node, "root", &PIN).expect_success("pin");
+    expect_in_outage(&cluster, "", &[INDEX]);
+    assert!(!gets(node, "", CLIPS[0]));
+    expect_in_outage(&cluster, "", &[INDEX]);
+}
+
+#[test]
+fn only_its_own_grant_undoes_a_files_refusal() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let [node] = cluster.each();
+    publish(&cluster);
+    restrict(&cluster, &[], Some(false));
+    run(node, "", &PIN).expect_success("pin");
+    restrict(&cluster, &CLIPS[1..], Some(false));
+    let refused = run(node, "", &["get", MODEL, "--max-age=0", "-o", "first"]);
+    assert_eq!(refused.code, Some(3));
+    expect_in_outage(&cluster, "", &[INDEX, CLIPS[0]]);
+    node.stop();
+    cluster.start_first(1);
+    assert_eq!(run(node, "", &["get", MODEL, "-o", "second"]).code, Some(3));
+    restrict(&cluster, &[], Some(false));
+    assert!(gets(node, "", CLIPS[1]));
+    expect_in_outage(&cluster, "", &[INDEX, CLIPS[0], CLIPS[1]]);
+}
+
+#[test]
+fn a_refusal_counts_in_any_spelling() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let [node] = cluster.each();
+    publish(&cluster);
+    restrict(&cluster, &[], None);
+    run(node, "", &PIN).expect_success("pin");
+    restrict(&cluster, &CLIPS, None);
+    let other = format!("hf://{}/{}", NAME.to_uppercase(), CLIPS[0]);
+    assert_eq!(run(node, "", &["get", &other]).code, Some(3));
+    cluster.source.hub.fail_with(503);
+    assert!(!gets(node, "", CLIPS[0]));
+}
+
+#[test]
+fn a_file_that_is_already_there_earns_its_access() {
+    let cluster = Cluster::start(&[SETTINGS; 2]);
+    let [node, _] = cluster.each();
+    publish(&cluster);
+    run(node, "root", &KEEP).expect_success("pin");
+    fs::create_dir_all(node.path("out/clips")).unwrap();
+    fs::write(node.path(&format!("out/{}", CLIPS[0])), CLIPS[0]).unwrap();
+    run(
+        node,
+        "ann",
+        &["get", MODEL, "--include", CLIPS[0], "-o", "out"],
+    )
+    .expect_success("get");
+    wait_until("the question for her file", || {
+        let answers = cluster.source.hub.answers(NAME);
+        answers
+            .iter()
+            .any(|it| it.token == "ann" && it.file.is_some())
+    });
+    expect_in_outage(&cluster, "ann", &[INDEX, CLIPS[0]]);
+}
+
+#[test]
+fn same_readers_extends_a_grant_within_its_folder() {
+    let setting = format!("same-readers = ['{MODEL}/clips/?endpoint=http://hub.test']");
+    let cluster = Cluster::start(&[&setting]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    publish(&cluster);
+    run(node, "root", &["get", MODEL, "-o", "root"]).expect_success("get");
+    run(node, "ann", &["get", MODEL, "-o", "ann"]).expect_success("get");
+    let answers = hub.answers(NAME).into_iter();
+    assert_eq!(
+        answers
+            .filter(|it| it.token == "ann" && it.file.is_some())
+            .count(),
+        2
+    );
+    run(
+        node,
+        "eve",
+        &["get", MODEL, "--include", INDEX, "-o", "eve"],
+    )
+    .expect_success("get");
+    assert_eq!(run(node, "eve", &["get", MODEL, "-o", "eve"]).code, Some(3));
+    assert!(
+        CLIPS
+            .iter()
+            .all(|it| !fs::exists(node.path(&format!("eve/{it}"))).unwrap())
+    );
+}
+
+#[test]
+fn a_released_pin_is_checked_once_its_hub_answers() {
+    let Some(released) = Released::find(FIFTH) else {
+        return;
+    };
+    let cluster = mixed::start(&released, SETTINGS);
+    let [new, old] = cluster.each();
+    publish(&cluster);
+    run(old, "root", &PIN).expect_success("pin");
+    // That release takes the index for the whole pin.
+    expect_in_outage(&cluster, "", &[INDEX, CLIPS[0], CLIPS[1]]);
+    old.upgrade();
+    expect_in_outage(&cluster, "", &[INDEX]);
+    new.wait_for_hosts(2);
+    cluster.source.hub.fail_with(503);
+    assert!(!gets(new, "", CLIPS[0]));
+}
