@@ -21,6 +21,8 @@ pub const THIRD: &str = "2059bc71";
 pub const FOURTH: &str = "b56eb0df";
 /// The commit of the fifth release.
 pub const FIFTH: &str = "31c72291";
+/// The commit of the sixth release.
+pub const SIXTH: &str = "7c31f878";
 
 /// The environment variable with the folder of `COMMIT/dfnode` or `COMMIT/dfnode.xz`.
 const FOLDER: &str = "DFNODE_RELEASES";
@@ -38,7 +40,7 @@ pub struct Released {
 impl Released {
     /// Finds the program of each release in turn, and reports the missing ones as skipped.
     pub fn each() -> impl Iterator<Item = Self> {
-        [FIRST, SECOND, THIRD, FOURTH, FIFTH]
+        [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH]
             .into_iter()
             .filter_map(Self::find)
     }

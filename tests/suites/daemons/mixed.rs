@@ -1,6 +1,6 @@
 //! Blocks, pins and removals in a cluster with a released node.
 
-use dfnode_tests::releases::{FIFTH, FOURTH, Released, THIRD};
+use dfnode_tests::releases::{FIFTH, FOURTH, Released, SIXTH, THIRD};
 use dfnode_tests::wait::wait_until;
 use serde_json::json;
 
@@ -22,7 +22,7 @@ pub(crate) fn start(released: &Released, settings: &str) -> Cluster {
 
 #[test]
 fn releases_obey_removals_and_every_owners_block() {
-    for released in [THIRD, FOURTH, FIFTH]
+    for released in [THIRD, FOURTH, FIFTH, SIXTH]
         .into_iter()
         .filter_map(Released::find)
     {

@@ -1,4 +1,4 @@
-//! The commands, flags, routes and chart values of 0.4.0 still exist. They include those of the earlier releases.
+//! The commands, flags, routes and chart values of 0.5.0 still exist. They include those of the earlier releases.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use dfnode_testkit::skip::skip;
-use dfnode_tests::releases::{FIFTH, Released};
+use dfnode_tests::releases::{Released, SIXTH};
 use serde_json::Value;
 
 use super::SETTINGS;
@@ -18,7 +18,7 @@ const CHART_SCHEMA: &str = "charts/dfnode/values.schema.json";
 
 #[test]
 fn released_flags_and_routes_still_exist() {
-    let Some(released) = Released::find(FIFTH) else {
+    let Some(released) = Released::find(SIXTH) else {
         return;
     };
     let cluster = mixed::start(&released, SETTINGS);
@@ -31,9 +31,9 @@ fn released_flags_and_routes_still_exist() {
 #[test]
 fn released_chart_values_still_exist() {
     let mut git = Command::new("git");
-    git.args(["-C", REPOSITORY, "show", &format!("{FIFTH}:{CHART_SCHEMA}")]);
+    git.args(["-C", REPOSITORY, "show", &format!("{SIXTH}:{CHART_SCHEMA}")]);
     let Some(old) = git.output().ok().filter(|it| it.status.success()) else {
-        skip(&format!("needs the commit {FIFTH} in git"));
+        skip(&format!("needs the commit {SIXTH} in git"));
         return;
     };
     let new = fs::read(Path::new(REPOSITORY).join(CHART_SCHEMA)).unwrap();

@@ -1,12 +1,13 @@
 //! What the releases since 0.2.0 serve during an outage is also served in a mixed cluster, and after a rolling upgrade.
 
+mod access;
 mod interface;
 mod shares;
 
 use std::collections::BTreeMap;
 use std::{fs, thread};
 
-use dfnode_tests::releases::{FIFTH, FOURTH, Released, THIRD};
+use dfnode_tests::releases::{FIFTH, FOURTH, Released, SIXTH, THIRD};
 use dfnode_tests::wait::wait_until;
 
 use crate::fixture::{Cluster, Node};
@@ -191,6 +192,11 @@ fn the_fifth_releases_content_outlasts_an_upgrade() {
     upgrade_during_outages(FIFTH);
 }
 
+#[test]
+fn the_sixth_releases_content_outlasts_an_upgrade() {
+    upgrade_during_outages(SIXTH);
+}
+
 /// Each stage reads content of its own, because a read leaves files and notes on the reader.
 fn upgrade_during_outages(release: &str) {
     let Some(released) = Released::find(release) else {
@@ -230,6 +236,11 @@ fn pins_move_beside_the_fifth_release() {
     move_each_others_pin(FIFTH);
 }
 
+#[test]
+fn pins_move_beside_the_sixth_release() {
+    move_each_others_pin(SIXTH);
+}
+
 fn move_each_others_pin(release: &str) {
     let Some(released) = Released::find(release) else {
         return;
@@ -262,6 +273,11 @@ fn the_fourth_releases_notes_keep_their_order() {
 #[test]
 fn the_fifth_releases_claims_keep_their_order() {
     expect_order_after_upgrade(FIFTH);
+}
+
+#[test]
+fn the_sixth_releases_claims_keep_their_order() {
+    expect_order_after_upgrade(SIXTH);
 }
 
 fn expect_order_after_upgrade(release: &str) {

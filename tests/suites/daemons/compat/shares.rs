@@ -1,9 +1,9 @@
-//! What 0.4.0 records about a share's name: labels, the owner key and `acknowledged.json`.
+//! What the releases since 0.4.0 record about a share's name: labels, the owner key and `acknowledged.json`.
 
 use std::fs;
 
 use dfnode_tests::files::noise;
-use dfnode_tests::releases::{FIFTH, Released};
+use dfnode_tests::releases::{FIFTH, Released, SIXTH};
 
 use super::{SETTINGS, wait_for_each_other};
 use crate::fixture::{Cluster, Node};
@@ -14,7 +14,16 @@ fn weights(step: u64) -> Vec<u8> {
 
 #[test]
 fn the_fifth_releases_checkpoints_outlast_an_upgrade() {
-    let Some(released) = Released::find(FIFTH) else {
+    expect_checkpoints(FIFTH);
+}
+
+#[test]
+fn the_sixth_releases_checkpoints_outlast_an_upgrade() {
+    expect_checkpoints(SIXTH);
+}
+
+fn expect_checkpoints(release: &str) {
+    let Some(released) = Released::find(release) else {
         return;
     };
     // The trainer has room for two versions.

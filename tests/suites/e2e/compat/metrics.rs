@@ -1,4 +1,4 @@
-//! The metrics of 31c72291, on which dashboards and alerts rest. They include those of the earlier releases.
+//! The metrics of 7c31f878, on which dashboards and alerts rest. They include those of the earlier releases.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use dfnode_tests::checks::output;
 use dfnode_tests::cluster::{Node, Options, started};
 use dfnode_tests::curl::curl;
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
-use dfnode_tests::releases::{FIFTH, Released};
+use dfnode_tests::releases::{Released, SIXTH};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 
@@ -19,7 +19,7 @@ const COUNTERS: &str = "
     proxy_intercepted proxy_leaf_rejected proxy_requests proxy_upstream_failures proxy_shared proxy_shared_bytes
     proxy_fallbacks proxy_fallback_bytes proxy_authorisations proxy_refusals proxy_tokens_shared
     background_read_waits delta_saved_received_bytes delta_saved_sent_bytes proxy_connection_logins
-    proxy_outage_responses unconfirmed_downloads unshared_downloads streamed_downloads";
+    proxy_outage_responses unconfirmed_downloads unshared_downloads streamed_downloads links_opened";
 const GAUGES: &str = "
     peers links tasks downloads_active uploads_active ready cache_bytes cache_limit_bytes join_failed pinned_bytes
     pins_missing";
@@ -71,7 +71,7 @@ fn series(node: &Node<'_>) -> BTreeSet<String> {
 
 #[test]
 fn equal_work_gives_the_released_series() {
-    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(FIFTH)) else {
+    let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(SIXTH)) else {
         return;
     };
     let lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);

@@ -1,5 +1,5 @@
 //! What 2059bc71 keeps beside its cache: the record with shares, names, pins, blocks and settings; references; notes.
-//! b56eb0df adds holds and the catalogue. The suite `daemons` covers what 31c72291 adds.
+//! b56eb0df adds holds and the catalogue. The suite `daemons` covers what the later releases add.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use dfnode_tests::checks::{expect_right, output};
 use dfnode_tests::cluster::{Cluster, Node, Options, summary};
 use dfnode_tests::files::{noise, sha256, tree};
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
-use dfnode_tests::releases::{FIFTH, FOURTH, Released, THIRD};
+use dfnode_tests::releases::{FIFTH, FOURTH, Released, SIXTH, THIRD};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::wait::wait_until;
 use rustix::process::Signal;
@@ -191,6 +191,11 @@ fn the_fifth_releases_folder_opens_whole() {
     expect_folder_to_open_whole(FIFTH);
 }
 
+#[test]
+fn the_sixth_releases_folder_opens_whole() {
+    expect_folder_to_open_whole(SIXTH);
+}
+
 fn expect_folder_to_open_whole(commit: &str) {
     let Some((_turn, released)) = share_turn(&["nginx", "curl"]).zip(Released::find(commit)) else {
         return;
@@ -205,6 +210,10 @@ fn expect_folder_to_open_whole(commit: &str) {
     node.start_and_wait();
     hub::read(&node, NOTED, &[]);
     let entries = Entries::write(&node, &origin, 3);
+    if commit == SIXTH {
+        // It copies shared files into its cache when it stops, so only a restart shows what its folder has.
+        replace(&mut node, released.program());
+    }
     wait_for_layer(&node);
     origin.stop();
     let kept = |node: &Node<'_>| {
@@ -241,6 +250,11 @@ fn the_fourth_releases_holds_and_catalogue_are_read() {
 #[test]
 fn the_fifth_releases_holds_and_catalogue_are_read() {
     expect_holds_and_catalogue(FIFTH);
+}
+
+#[test]
+fn the_sixth_releases_holds_and_catalogue_are_read() {
+    expect_holds_and_catalogue(SIXTH);
 }
 
 fn expect_holds_and_catalogue(commit: &str) {
@@ -305,6 +319,11 @@ fn the_fourth_release_steers_and_is_steered() {
 #[test]
 fn the_fifth_release_steers_and_is_steered() {
     steer_each_other(FIFTH, expect_a_preheat);
+}
+
+#[test]
+fn the_sixth_release_steers_and_is_steered() {
+    steer_each_other(SIXTH, expect_a_preheat);
 }
 
 fn expect_a_preheat(old: &Node<'_>, new: &Node<'_>, origin: &Origin) {

@@ -1,5 +1,6 @@
 //! Every public item of the four library crates at ef1c14e, used as a program of that time may use it. `third_release`
-//! adds the documented ones of 2059bc71, `fourth_release` those of b56eb0df, and `fifth_release` those of 31c72291.
+//! adds the documented ones of 2059bc71, `fourth_release` those of b56eb0df, `fifth_release` those of 31c72291, and
+//! `sixth_release` those of 7c31f878.
 //!
 //! The compiler is the judge: a missing name, another signature, a new field or a new variant fails the build. Mend the
 //! library then, never these lists. Type parameters are checked with one type each.
@@ -131,6 +132,7 @@ mod keys;
 mod node;
 mod outbound;
 mod proxy;
+mod sixth_release;
 mod source;
 mod store;
 mod third_release;
