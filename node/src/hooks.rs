@@ -9,6 +9,7 @@ use bytes::Bytes;
 use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
 use dfnode_api::policy::{Blocked, Policy};
+use dfnode_api::sources::SourceSettings;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
 pub use dfnode_http::{Incident, Incidents, Occurrences};
@@ -242,15 +243,9 @@ impl<'a> Hooks<'a> {
         full.unwrap_or_else(|| url.clone())
     }
 
-    /// `request` at this node's upstream hub and without its credentials, if it names no hub and needs none of them.
-    pub async fn at_upstream(self, mut request: Fetch) -> Fetch {
-        let settings = self.0.ops.settings.borrow().of_sources();
-        self.0
-            .ops
-            .sources
-            .move_to_upstream(&settings, &mut request)
-            .await;
-        request
+    /// The settings that the node's sources need.
+    pub fn source_settings(self) -> SourceSettings {
+        self.0.ops.settings.borrow().of_sources()
     }
 
     /// The request of the user `uid` with the URL and the credential that its source would get.

@@ -98,6 +98,10 @@ settings! { |config|
     join, set_join: Vec<JoinTarget> = config.join.clone();
     /// A file of members to join.
     join_file, set_join_file: Option<PathBuf> = config.join_file.clone();
+    /// Whether every name at the upstream for `hf://` means Hugging Face's model. Default: no.
+    hub_upstream_is_mirror, set_hub_upstream_is_mirror: bool = false;
+    /// Whether every name at the upstream for `modelscope://` means ModelScope's model. Default: no.
+    modelscope_upstream_is_mirror, set_modelscope_upstream_is_mirror: bool = false;
     /// The node's own keys for stores and hubs, by name. Default: none.
     source_keys, set_source_keys: BTreeMap<String, NodeKey> = BTreeMap::new();
     /// The mounts that are the same on every host, so that their files are shared. Default: none.
@@ -112,6 +116,8 @@ impl Settings {
             keys: self.source_keys(),
             shared_mounts: self.shared_mounts(),
             max_age: self.max_age,
+            hub_upstream_is_mirror: self.hub_upstream_is_mirror,
+            modelscope_upstream_is_mirror: self.modelscope_upstream_is_mirror,
         }
     }
 }

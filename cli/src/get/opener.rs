@@ -312,17 +312,22 @@ pub(crate) fn quoted(reason: &str) -> String {
 /// The node's upstream hub, if it has one.
 type HubReply = Option<String>;
 
-/// Says how a token gets to the node's upstream `hub`. Only the user knows for which hub a token is.
+/// Says how a token gets to the node's upstream `hub`, or past it. Only the user knows for which hub a token is.
 fn hub_advice(url: &Url, has_token: bool, hub: Option<HubReply>) -> String {
     let is_hf = url.scheme() == "hf";
-    let variable = if is_hf {
-        "HF_ENDPOINT"
+    let (variable, setting) = if is_hf {
+        ("HF_ENDPOINT", "hub-upstream-is-mirror")
     } else {
-        "MODELSCOPE_ENDPOINT"
+        ("MODELSCOPE_ENDPOINT", "modelscope-upstream-is-mirror")
     };
     match hub {
         Some(Some(hub)) => {
-            format!("; a token for this node's upstream hub also needs {variable}={hub}")
+            let vendor = Place::of(url).and_then(Result::ok);
+            let vendor = vendor.map(|it| it.endpoint).unwrap_or_default();
+            format!(
+                "; a token for this node's upstream hub also needs {variable}={hub}; \
+                 if that hub is a mirror, use {variable}={vendor}, or the node's setting {setting}"
+            )
         }
         // Daemons up to 0.4.0 do not answer the question.
         None if has_token && is_hf && Place::lacks_endpoint(url) => {

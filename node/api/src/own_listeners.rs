@@ -1,8 +1,7 @@
 //! Recognizes URLs that lead to this node's own proxy. A node that read from there would wait for itself.
 //!
-//! A node therefore replaces its own hub endpoint with the hub behind it. A request that names no hub goes there too,
-//! and loses the caller's credentials unless that hub is the vendor's. If that hub lacks the model, or both hubs refuse
-//! it without credentials, the request takes them to the vendor's hub (`sources/upstream.rs`).
+//! A node therefore replaces its own hub endpoint with the hub behind it. `sources/hub_choice.rs` decides for a request
+//! that names no hub.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -3,8 +3,10 @@
 //! Every request for a store, hub, file or helper passes here. That is what allows the later steps to trust the name of
 //! its content, the version that it has seen, and its URL's one spelling.
 
+mod hub_choice;
+mod pinned_hubs;
+mod probe;
 mod retries;
-mod upstream;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +15,7 @@ use std::time::Duration;
 
 pub use dfnode_credentials::without_key_reason;
 use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
-use dfnode_source::hubs::{File, Place, Question};
+use dfnode_source::hubs::{File, Hub, Place, Question};
 use dfnode_source::share::{Target, is_share};
 use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
 use dfnode_source::{Auth, Inspection, Page, Source, check_scheme, is_web, normalize};
@@ -22,9 +24,12 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use url::Url;
 
+pub use self::hub_choice::HubChoice;
+use self::hub_choice::{HubMemory, hidden_file};
+pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
+pub use self::probe::{Withheld, files_of};
 pub use self::retries::{RETRY_PAUSES, with_retries};
 use self::retries::{Waiter, ask_or_recall};
-use self::upstream::Refusals;
 use crate::confinement::Confinement;
 use crate::get::{Caller, DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
@@ -46,6 +51,20 @@ pub struct SourceSettings {
     pub shared_mounts: Vec<PathBuf>,
     /// The default of [`GetRequest::max_age`](crate::get::GetRequest::max_age).
     pub max_age: Duration,
+    /// Whether the upstream for `hf://` is declared a mirror.
+    pub hub_upstream_is_mirror: bool,
+    /// Whether the upstream for `modelscope://` is declared a mirror.
+    pub modelscope_upstream_is_mirror: bool,
+}
+
+impl SourceSettings {
+    /// Whether every name at the upstream for `hub` means the vendor's model.
+    pub const fn is_mirror(&self, hub: Hub) -> bool {
+        match hub {
+            Hub::HuggingFace => self.hub_upstream_is_mirror,
+            Hub::ModelScope => self.modelscope_upstream_is_mirror,
+        }
+    }
 }
 
 /// A node's ways to its sources.
@@ -56,7 +75,7 @@ pub struct Sources {
     listings: Semaphore,
     confinement: Confinement,
     own: OwnListeners,
-    refusals: Refusals,
+    hubs: HubMemory,
     stand_in: OnceLock<Weak<dyn StandIn>>,
 }
 
@@ -73,7 +92,7 @@ impl Sources {
             listings: Semaphore::new(MAX_LISTINGS),
             confinement: Confinement::default(),
             own: OwnListeners::default(),
-            refusals: Refusals::new(),
+            hubs: HubMemory::new(),
             stand_in: OnceLock::new(),
         }
     }
@@ -108,7 +127,7 @@ impl Sources {
         &self,
         settings: SourceSettings,
         uid: u32,
-        mut request: Fetch,
+        request: Fetch,
         sender: &DownloadSender,
     ) -> Result<Fetch, GetError> {
         if request.descriptor().is_some() {
@@ -126,8 +145,20 @@ impl Sources {
             // or `seen`.
             return Ok(request);
         }
+        let ask = |request| self.prepare_at_server(&settings, uid, request, sender);
+        self.at_either_hub(&settings, request, ask, |_| Vec::new())
+            .await
+    }
+
+    async fn prepare_at_server(
+        &self,
+        settings: &SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+        sender: &DownloadSender,
+    ) -> Result<Fetch, GetError> {
         let waiter = Waiter::Download(sender.wait_reason(), request.url.clone());
-        self.direct(&settings, uid, &mut request, &waiter).await?;
+        self.direct(settings, uid, &mut request, &waiter).await?;
         let Some(place) = Place::of(&request.url).transpose().map_err(usage)? else {
             return Ok(request);
         };
@@ -227,8 +258,20 @@ impl Sources {
             let path = format!("{}/", request.url.path());
             request.url.set_path(&path);
         }
+        let ask = |request| self.list_at_server(&settings, uid, request, cursor);
+        self.at_either_hub(&settings, request, ask, hidden_file)
+            .await
+    }
+
+    async fn list_at_server(
+        &self,
+        settings: &SourceSettings,
+        uid: u32,
+        mut request: Fetch,
+        cursor: Option<&str>,
+    ) -> Result<Page, GetError> {
         let waiter = Waiter::Within(request.timeout.unwrap_or(Duration::MAX));
-        let named = self.direct(&settings, uid, &mut request, &waiter).await?;
+        let named = self.direct(settings, uid, &mut request, &waiter).await?;
         let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
         let page = waiter
             .retry(|failures| async move {
@@ -253,12 +296,17 @@ impl Sources {
         &self,
         settings: SourceSettings,
         uid: u32,
-        mut request: Fetch,
+        request: Fetch,
     ) -> Result<Inspection, GetError> {
-        let waiter = Waiter::Within(Duration::ZERO);
-        self.direct(&settings, uid, &mut request, &waiter).await?;
-        let read = request.for_source(Extent::Probe, Vec::new());
-        Ok(self.source.inspect(&read).await?)
+        let settings = &settings;
+        let ask = |mut request: Fetch| async move {
+            let waiter = Waiter::Within(Duration::ZERO);
+            self.direct(settings, uid, &mut request, &waiter).await?;
+            let read = request.for_source(Extent::Probe, Vec::new());
+            Ok(self.source.inspect(&read).await?)
+        };
+        self.at_either_hub(settings, request, ask, |_| Vec::new())
+            .await
     }
 
     /// See [`StandIn::renew_access`]. The request has been [directed](Self::directed).
@@ -381,47 +429,6 @@ impl Sources {
         }
     }
 
-    /// `url` at this node's upstream hub, unless it names a server or one of the node's keys does.
-    fn upstream(&self, settings: &SourceSettings, url: &Url) -> Option<Url> {
-        let upstream = self.own.upstream(url)?;
-        let normal = normalize(&upstream).ok()?;
-        (!settings.keys.values().any(|key| key.covers(&normal))).then_some(upstream)
-    }
-
-    /// The hub to which a request for `url` would [move](Self::move_to_upstream).
-    pub fn upstream_hub(&self, settings: &SourceSettings, url: &Url) -> Option<String> {
-        Some(Place::of(&self.upstream(settings, url)?)?.ok()?.endpoint)
-    }
-
-    /// Moves a request that names no hub to this node's upstream, and returns the URL that it had. It loses its
-    /// credentials, which are meant for the vendor's hub. If only that hub can serve it, it names that hub instead.
-    #[dfnode_base::compiled_once]
-    pub async fn move_to_upstream(
-        &self,
-        settings: &SourceSettings,
-        request: &mut Fetch,
-    ) -> Option<Url> {
-        // An allowlist was checked against the URL as the caller wrote it.
-        let upstream = self
-            .upstream(settings, &request.url)
-            .filter(|_| request.allowlist().is_none())?;
-        let mut moved = request.clone();
-        moved.drop_credentials();
-        moved.url = upstream;
-        if request.has_credentials()
-            && self
-                .refusals
-                .lead_to_vendor(&self.source, &moved, &request.url)
-                .await
-        {
-            Place::name_endpoint(&mut request.url);
-            return None;
-        }
-        let bare = request.url.clone();
-        *request = moved;
-        Some(bare)
-    }
-
     /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint
     /// or none, it goes to the hub behind that, and the URL that it had is returned.
     #[dfnode_base::compiled_once]
@@ -432,7 +439,7 @@ impl Sources {
         request: &mut Fetch,
         waiter: &Waiter,
     ) -> Result<Option<Url>, GetError> {
-        let bare = self.move_to_upstream(settings, request).await;
+        let bare = self.choose_hub(settings, request).await;
         self.log_in(settings, uid, request).await?;
         let behind = self.own.behind(&request.url).await;
         // An allowlist was checked against the URL as the caller wrote it.
@@ -570,6 +577,8 @@ mod tests {
             keys: BTreeMap::new(),
             shared_mounts: vec!["/nas".into()],
             max_age: Duration::ZERO,
+            hub_upstream_is_mirror: false,
+            modelscope_upstream_is_mirror: false,
         };
         let mut request = Fetch::new("file:///nas/secret".parse().unwrap());
         request.headers = vec![(":user".to_owned(), "1000".to_owned())];

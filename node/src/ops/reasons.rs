@@ -45,5 +45,5 @@ pub(super) async fn upstream_hub(
     ShowUpstreamHub { request }: ShowUpstreamHub,
 ) -> Result<Option<String>, OpError> {
     let settings = node.settings.borrow().of_sources();
-    Ok(node.sources.upstream_hub(&settings, &request.url))
+    Ok(node.sources.upstream_hub(&settings, &request.url).await)
 }

@@ -38,6 +38,7 @@ mod shares;
 mod stores;
 mod streams;
 mod table;
+mod upstream_hub;
 mod view;
 mod watching;
 mod without_daemon;

@@ -157,57 +157,6 @@ fn a_dry_run_shows_sizes_and_refusals() {
 }
 
 #[test]
-fn an_unnamed_upstream_hub_gets_no_token() {
-    let cluster = Cluster::start(&[""]);
-    let ([node], hub) = (cluster.each(), &cluster.source.hub);
-    hub.commit("team/open", &[("config.json", b"{}")]);
-    // With the token, the upstream would give its own content.
-    for model in ["team/secret", "team/listed-but-gated"] {
-        for (server, content) in [(hub, b"[]"), (&cluster.source.vendor, b"{}")] {
-            server.commit(model, &[("config.json", content.as_slice())]);
-            server.make_private(model, "right");
-        }
-    }
-    let run = |line: &str| {
-        let mut command = node.command(&line.split(' ').collect::<Vec<_>>());
-        command.env("HF_TOKEN", "right").env_remove("HF_ENDPOINT");
-        Job::new(command).run()
-    };
-    for name in ["open", "secret", "listed-but-gated"] {
-        let output = node.path(name);
-        for line in [
-            format!("get hf://team/{name} -o {output}"),
-            format!("has hf://team/{name}"),
-            format!("get hf://team/{name} --hub-cache -o hub"),
-            format!("pin hf://team/{name}/config.json --hosts=1 --wait"),
-        ] {
-            run(&line).expect_success(&line);
-        }
-        assert_eq!(fs::read(format!("{output}/config.json")).unwrap(), b"{}");
-    }
-}
-
-#[test]
-fn no_open_namesake_replaces_a_refused_model() {
-    let cluster = Cluster::start(&[""]);
-    let ([node], source) = (cluster.each(), &cluster.source);
-    for model in ["team/secret", "team/listed-but-gated"] {
-        source.hub.commit(model, &[("config.json", b"{}")]);
-        source.hub.make_private(model, "right");
-        source.vendor.commit(model, &[("config.json", b"[]")]);
-        let output = node.path("model");
-        let mut command = node.command(&["get", &format!("hf://{model}"), "-o", &output]);
-        command.env("HF_TOKEN", "right").env_remove("HF_ENDPOINT");
-        let done = Job::new(command).run();
-        assert!(
-            done.stderr.contains("HF_ENDPOINT=http://hub.test"),
-            "{done:#?}"
-        );
-        assert!(fs::read(format!("{output}/config.json")).is_err());
-    }
-}
-
-#[test]
 fn an_edit_in_a_snapshot_is_set_aside() {
     let cluster = Cluster::start(&[""]);
     let ([node], hub) = (cluster.each(), &cluster.source.hub);

@@ -46,6 +46,10 @@ const ROWS: &[(&str, Proof)] = &[
     ),
     ("parent parent-token-file", Tried(trials::parent)),
     ("hub-upstream modelscope-upstream", Tried(trials::hubs)),
+    (
+        "hub-upstream-is-mirror modelscope-upstream-is-mirror",
+        Configured("true"),
+    ),
     ("source", Tried(trials::source)),
     (
         "proxy-rule packages store mirror-upstream",

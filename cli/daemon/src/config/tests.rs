@@ -122,7 +122,9 @@ fn released_keys_are_read_and_written() {
         proxy-rule = ['^https?://mirror[.]example/']
         prefetch = true
         hub-upstream = 'https://hub.example'
+        hub-upstream-is-mirror = true
         modelscope-upstream = 'https://hub.example'
+        modelscope-upstream-is-mirror = true
         store = ['https://store.example']
         packages = true
         outage-pulls = 'all'

@@ -224,9 +224,18 @@ settings! {
     #[arg(long, value_name = "URL", env = "DFNODE_HUB_UPSTREAM", help_heading = "Proxy")]
     hub_upstream: Option<HubUrl>, LiveOnHost;
 
+    /// Declare that --hub-upstream only mirrors Hugging Face, which then gets users' tokens for the models that the
+    /// mirror lacks or refuses
+    #[arg(long, env = "DFNODE_HUB_UPSTREAM_IS_MIRROR", bool_flag(), help_heading = "Proxy")]
+    hub_upstream_is_mirror: Option<bool> = false, LiveOnHost;
+
     /// The hub behind `MODELSCOPE_ENDPOINT=http://127.0.0.1:65001/modelscope` [default: <https://modelscope.cn>]
     #[arg(long, value_name = "URL", env = "DFNODE_MODELSCOPE_UPSTREAM", help_heading = "Proxy")]
     modelscope_upstream: Option<HubUrl>, LiveOnHost;
+
+    /// Declare that --modelscope-upstream only mirrors ModelScope
+    #[arg(long, env = "DFNODE_MODELSCOPE_UPSTREAM_IS_MIRROR", bool_flag(), help_heading = "Proxy")]
+    modelscope_upstream_is_mirror: Option<bool> = false, LiveOnHost;
 
     /// Share what S3 clients read from the store with this endpoint; most need the node to have a key for the bucket
     #[arg(long, value_name = "URL", env = "DFNODE_STORE", value_delimiter = ',', help_heading = "Proxy")]
@@ -337,6 +346,9 @@ impl NodeArgs {
         settings.set_shrinks_to_floor(self.keep_free.is_some());
         settings.set_idle_floor(self.keep_free.unwrap_or(Portion::Percent(0)));
         settings.set_share_space(self.share_space.unwrap_or(DEFAULT_SHARE_SPACE));
+        settings.set_hub_upstream_is_mirror(self.hub_upstream_is_mirror == Some(true));
+        settings
+            .set_modelscope_upstream_is_mirror(self.modelscope_upstream_is_mirror == Some(true));
         settings.set_outage_pulls(self.outage_pulls.unwrap_or_default());
         settings.set_source_keys(self.source.clone());
         settings.set_same_readers(self.same_readers.iter().map(|it| it.0.clone()).collect());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use dfnode_api::sources::RepositoryId;
 use dfnode_node::store::Against;
 use dfnode_record::Entry;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,9 @@ pub(crate) struct Spec {
     /// What else selects the content of each name. The last one stands for all further names. Release 2059bc71 writes none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) variants: Vec<Variant>,
+    /// The upstream hub's repositories instead of which it has taken the vendor's. Releases up to 0.5.0 write none.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) bypassed: BTreeSet<RepositoryId>,
     /// The flags that select files and platforms, in one spelling. Releases up to b56eb0df write none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) filters: String,

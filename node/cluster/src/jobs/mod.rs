@@ -6,7 +6,7 @@
 //! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
 //! - `request` checks a new job, `resolve` finds its files and versions, `source` reads them, and
 //!   `listing` writes their list. `reading` has the state of one file, and `retries` says when it is read again.
-//!   `restart` goes on with the jobs that an earlier process has left.
+//!   `restart` goes on with the jobs that an earlier process has left. `hubs` settles the hub of a model.
 //! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
 //! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
 //!   `versions` says which version of a file a job keeps, and `holders` gets that from the hosts that hold it.
@@ -23,6 +23,7 @@ mod follow;
 mod forecast;
 mod here;
 mod holders;
+mod hubs;
 pub(crate) mod keeping;
 pub(crate) mod listing;
 mod manage;

@@ -57,7 +57,9 @@ pub(crate) async fn try_login(
         return Ok(());
     }
     // A login is never for a hub that only the node names.
-    if request.auth().is_some() {
+    let lacks_hub = request.auth().is_some() && Place::lacks_endpoint(&request.url);
+    let typed = lacks_hub.then(|| request.clone());
+    if lacks_hub {
         Place::name_endpoint(&mut request.url);
     }
     let Some(sent) = Box::pin(node.hooks().as_sent(uid, request))
@@ -87,7 +89,18 @@ pub(crate) async fn try_login(
             && !(group.audience.includes(who)
                 && node.hooks().may_see(who, group.tasks().collect()).await)
         {
-            asks.push(timeout(limit, Box::pin(ask(&jobs, uid, &sent, group))));
+            let (jobs, sent, typed) = (&jobs, &sent, typed.clone());
+            let asking = async move {
+                if let Some(mut typed) = typed {
+                    typed.url = group.target.place()?.url_like(&typed.url).ok()?;
+                    let settings = node.hooks().source_settings();
+                    if !node.sources().may_bypass_upstream(&settings, &typed).await {
+                        return None;
+                    }
+                }
+                ask(jobs, uid, sent, group).await
+            };
+            asks.push(timeout(limit, Box::pin(asking)));
         }
     }
     join_all(asks).await;

@@ -288,6 +288,7 @@ pub(crate) async fn start_job(
     let Found {
         names,
         variants,
+        bypassed,
         files,
         skipped,
         resolved,
@@ -300,6 +301,7 @@ pub(crate) async fn start_job(
     spec.typed
         .retain(|it| !spec.names.contains(it) && !spec.names.contains(&format!("{it}/")));
     spec.set_variants(variants);
+    spec.bypassed.extend(bypassed);
     spec.is_public = spec.is_pin && !has_credentials;
     check_length(&spec).map_err(Error::Invalid)?;
     let mut repeated = Vec::new();

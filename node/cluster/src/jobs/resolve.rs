@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::plain;
-use dfnode_api::sources::with_retries;
+use dfnode_api::sources::{RepositoryId, with_retries};
 use dfnode_content::catalogue::notes::job::Subject;
 use dfnode_content::catalogue::{Catalogue, Resolved};
 use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::request::{Prepared, StartJob};
-use super::{Jobs, region, variant};
+use super::{Jobs, hubs, region, variant};
 use crate::actor::Actor;
 use crate::entries::job::Variant;
 use crate::error::{Error, printable};
@@ -40,6 +40,8 @@ pub(super) struct Found {
     /// Each name in its one spelling.
     pub(super) names: Vec<String>,
     pub(super) variants: Vec<Variant>,
+    /// The upstream hub's repositories instead of which the vendor's were taken.
+    pub(super) bypassed: Vec<RepositoryId>,
     pub(super) files: Vec<File>,
     /// The listed files that `get` could not write either, each with the reason.
     pub(super) skipped: Vec<String>,
@@ -53,7 +55,7 @@ pub(super) struct Found {
     pub(super) needs_login: bool,
 }
 
-/// If a store names another region, `request` is corrected.
+/// If a store names another region, or a model comes from the vendor's hub, `request` is corrected.
 pub(super) async fn resolve(
     jobs: &Arc<Jobs>,
     actor: &Actor,
@@ -247,7 +249,7 @@ impl Found {
 async fn add(
     jobs: &Arc<Jobs>,
     actor: &Actor,
-    request: &StartJob,
+    request: &mut StartJob,
     name: &str,
     found: &mut Found,
 ) -> Result<(), Error> {
@@ -256,11 +258,17 @@ async fn add(
         return Err(Error::Invalid(what.to_owned()));
     }
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
-    let fetch = match target.url() {
-        Some(url) => Some(Box::pin(at_hub(jobs, actor, fetch(request, name, url))).await),
-        None => None,
-    };
-    if let Some(fetch) = &fetch {
+    let mut fetch = target.url().map(|url| fetch(request, name, url));
+    let (sources, settings) = (
+        jobs.cx.node.sources(),
+        jobs.cx.node.hooks().source_settings(),
+    );
+    let choice = fetch
+        .as_ref()
+        .and_then(|it| sources.hub_choice(&settings, it));
+    let mut is_at_upstream = false;
+    if let Some(fetch) = &mut fetch {
+        is_at_upstream = Box::pin(choose_hub(jobs, actor, fetch)).await;
         target = Target::of_url(&fetch.url, request.recursive);
     }
     let mut access = JobAccess {
@@ -271,28 +279,25 @@ async fn add(
         earlier: found.files.len() + found.skipped.len(),
         is_lookup: false,
     };
-    let is_listed = match target {
-        Target::Folder(_) | Target::Model(_) => true,
-        Target::File(_) | Target::Image(_) | Target::Share(_) => false,
-    };
-    let mut selection = Selection {
-        platforms: request.platforms.clone(),
-        ..Selection::default()
-    };
-    if is_listed {
-        selection.include = patterns(&request.include)?;
-        selection.exclude = patterns(&request.exclude)?;
-    } else if matches!(target, Target::Share(_))
-        && !(request.include.is_empty() && request.exclude.is_empty())
+    let selection = selection_of(request, &target)?;
+    let mut outcome = dfnode_content::resolve(&target, &selection, &mut access).await;
+    if let Some(choice) = &choice
+        && is_at_upstream
+        && hubs::needs_vendor(choice, &outcome).await?
     {
-        return Err(Error::Invalid(
-            "a share can only be pinned or preheated as a whole; leave out --include and --exclude"
-                .to_owned(),
-        ));
+        is_at_upstream = false;
+        let fetch = access.fetch.insert(choice.at_vendor());
+        target = Target::of_url(&fetch.url, request.recursive);
+        outcome = dfnode_content::resolve(&target, &selection, &mut access).await;
     }
-    let mut contents = dfnode_content::resolve(&target, &selection, &mut access).await?;
+    let mut contents = outcome?;
     access.check_count(contents.files.len())?;
     let key = Box::pin(found.add_version(&access, request, &target, &mut contents)).await?;
+    if let Some(choice) = choice.filter(|_| !is_at_upstream) {
+        found.bypassed.extend(hubs::bypassed(&choice, &key));
+        let prepared = Prepared::Url(choice.at_vendor().into());
+        request.prepared.insert(name.to_owned(), prepared);
+    }
     let Contents {
         files, unusable, ..
     } = contents;
@@ -300,7 +305,7 @@ async fn add(
     let mut skipped = unusable
         .iter()
         .map(|(path, why)| format!("{folder}/{}: {why}", printable(path)));
-    if is_listed {
+    if is_listed(&target) {
         if files.is_empty() {
             let but = skipped
                 .next()
@@ -333,18 +338,45 @@ async fn add(
     Ok(())
 }
 
-/// Chooses the hub of a request that names none. The files' URLs name their hub, so the credential must be settled
-/// before it is copied to them.
-async fn at_hub(jobs: &Jobs, actor: &Actor, mut fetch: Fetch) -> Fetch {
-    if !Place::lacks_endpoint(&fetch.url) {
-        return fetch;
+/// Chooses the hub of a request that names none, and returns whether that is the upstream. The files' URLs name their
+/// hub, so the credential must be settled before it is copied to them.
+async fn choose_hub(jobs: &Jobs, actor: &Actor, fetch: &mut Fetch) -> bool {
+    let node = &jobs.cx.node;
+    let settings = node.hooks().source_settings();
+    if matches!(Place::of(&fetch.url), Some(Ok(place)) if settings.is_mirror(place.hub)) {
+        let usual = node.hooks().normalized(&fetch.url).await;
+        // An allowlist may admit only the vendor's hub.
+        if matches!(check_source(jobs, actor, &usual), Err(Error::Forbidden(_))) {
+            Place::name_endpoint(&mut fetch.url);
+        }
     }
-    let usual = jobs.cx.node.hooks().normalized(&fetch.url).await;
-    // An allowlist may admit only the vendor's hub.
-    if matches!(check_source(jobs, actor, &usual), Err(Error::Forbidden(_))) {
-        Place::name_endpoint(&mut fetch.url);
+    node.sources().choose_hub(&settings, fetch).await.is_some()
+}
+
+const fn is_listed(target: &Target) -> bool {
+    match target {
+        Target::Folder(_) | Target::Model(_) => true,
+        Target::File(_) | Target::Image(_) | Target::Share(_) => false,
     }
-    jobs.cx.node.hooks().at_upstream(fetch).await
+}
+
+fn selection_of(request: &StartJob, target: &Target) -> Result<Selection, Error> {
+    let mut selection = Selection {
+        platforms: request.platforms.clone(),
+        ..Selection::default()
+    };
+    if is_listed(target) {
+        selection.include = patterns(&request.include)?;
+        selection.exclude = patterns(&request.exclude)?;
+    } else if matches!(target, Target::Share(_))
+        && !(request.include.is_empty() && request.exclude.is_empty())
+    {
+        return Err(Error::Invalid(
+            "a share can only be pinned or preheated as a whole; leave out --include and --exclude"
+                .to_owned(),
+        ));
+    }
+    Ok(selection)
 }
 
 pub(crate) fn patterns(texts: &[String]) -> Result<Vec<glob::Pattern>, Error> {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
+use super::hubs;
 use super::progress::{Local, Survey};
 use super::stalls::Stalls;
 use crate::context::Context;
@@ -97,6 +98,7 @@ impl Jobs {
         let all = job::read(&record, &self.record.lists.all(), &before, unix_millis());
         let mut pairs = all.values().zip(before.values());
         if all.len() != before.len() || pairs.any(|(new, old)| !Arc::ptr_eq(new, old)) {
+            self.cx.node.sources().set_pinned_hubs(hubs::of_pins(&all));
             self.carry_notes(&before, &all, are_news);
             self.all.send_replace(Arc::new(all));
         }
