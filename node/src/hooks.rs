@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dfnode_api::access::task_of;
 use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
 use dfnode_api::policy::{Blocked, Policy};
@@ -22,6 +23,7 @@ pub use dfnode_store::notes::book::JobNote;
 use dfnode_tracker::{Detour, Digest, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
+use tokio::time::Instant;
 use url::Url;
 
 use crate::driver::Command;
@@ -225,6 +227,21 @@ impl<'a> Hooks<'a> {
     pub async fn is_sparse(&self, mut request: Fetch, asked: AskedRange) -> bool {
         self.0.ops.host_local.localise(&mut request).await;
         self.0.ops.is_sparse(&request, asked).await
+    }
+
+    /// Notes that a client of the proxy gets `url` past its cached copy. Any other version then needs a new confirmation.
+    pub fn note_uncached(self, url: &Url, version: Option<VersionId>) {
+        self.0.ops.news.uncached.add(url, version);
+    }
+
+    /// Notes that the proxy relays this version of `request`, so that an outage brings no older one back.
+    #[dfnode_base::compiled_once]
+    pub async fn note_relayed(&self, mut request: Fetch, version: VersionId) {
+        let named = Instant::now();
+        self.0.ops.host_local.localise(&mut request).await;
+        let command = Command::Relayed(task_of(&request, None), version, named);
+        // The proxy must go on relaying while the event loop hangs.
+        drop(self.0.ops.commands.try_send(command));
     }
 
     /// The task of a URL, as a download would name it.

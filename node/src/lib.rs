@@ -36,6 +36,7 @@ mod sparse;
 mod start_error;
 #[doc(hidden)]
 pub mod traces;
+mod uncached;
 mod unpacker;
 mod web;
 

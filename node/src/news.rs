@@ -13,6 +13,7 @@ use crate::holders::Holders;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
 use crate::names::Names;
+use crate::uncached::Uncached;
 use crate::unpacker::Unpacker;
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
@@ -28,6 +29,7 @@ pub(crate) struct News {
     pub(crate) unpacker: OnceLock<Box<dyn Unpacker>>,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
+    pub(crate) uncached: Uncached,
     /// The bytes of the blocks that a parent cluster has supplied.
     pub(crate) from_parent: Counter,
     pub(crate) incidents: Arc<Incidents>,
@@ -47,6 +49,7 @@ impl News {
             unpacker: OnceLock::new(),
             names: Names::default(),
             journal: Journal::default(),
+            uncached: Uncached::new(),
             from_parent: Counter::default(),
             incidents,
             bursts: Bursts::default(),

@@ -14,6 +14,7 @@ use dfnode_store::version_id;
 use dfnode_tracker::{Detour, TaskId, VersionId};
 use dfnode_transport::Transport;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::views::Views;
 use super::{DownloadJob, Driver, compat};
@@ -32,6 +33,8 @@ pub(crate) enum Command {
     Claim(Box<ClaimRequest>),
     /// Say what is known of a file's copies, once the node has found its cluster.
     Supply(TaskId, oneshot::Sender<Option<Supply>>),
+    /// Note that the proxy has relayed this version, which the source named at that time.
+    Relayed(TaskId, VersionId, Instant),
     /// Say whether a slow download may read the source.
     Detour(Detour, oneshot::Sender<bool>),
     /// Report the node's status.
@@ -110,6 +113,7 @@ impl Driver {
             }
             Command::Claim(claim) => self.callers.handle_claim(now, &mut self.machines, *claim),
             Command::Supply(task, reply) => drop(reply.send(self.supply(now, task))),
+            Command::Relayed(task, version, at) => self.callers.note_relayed(task, version, at),
             Command::Detour(_, reply) if reply.is_closed() => {}
             Command::Detour(detour, reply) => {
                 let _ = reply.send(self.machines.tracker.allow_detour(now, detour));

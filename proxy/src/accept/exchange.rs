@@ -19,7 +19,9 @@ use crate::accept::{blocks, package};
 use crate::bypass::Bypass;
 use crate::incidents::{reads_image, record_pull};
 use crate::origin::Origin;
-use crate::serve::{blob, checked_blob, file, lookup, manifest, relay, test_image, token};
+use crate::serve::{
+    blob, checked_blob, file, lookup, manifest, relay, test_image, token, uncached,
+};
 use crate::shared::ProxyContext;
 use crate::tools::packages;
 use crate::usage::Account;
@@ -65,7 +67,13 @@ async fn serve_allowed(
     let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
     let account = marks.get::<Account>().cloned().unwrap_or_default();
     let parent = trace_parent::of(request.headers());
+    let is_download = request.method() == Method::GET && is_for(origin, &request);
+    let download = is_download.then(|| Box::new(for_sharing(&request)));
     let answer = trace_parent::within(parent, route(shared, origin, request)).await;
+    if let Some(request) = download.filter(|_| answer.extensions().get::<Bypass>().is_some()) {
+        let (status, about) = (answer.status(), answer.headers());
+        Box::pin(uncached::note_file(shared, origin, &request, status, about)).await;
+    }
     if is_last || !answer.status().is_server_error() {
         shared.pulls.record(
             shared.node.hooks().incidents(),

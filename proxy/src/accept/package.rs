@@ -29,6 +29,10 @@ pub(super) async fn serve(
         return Ok(answer);
     }
     let followed = follow(shared, origin, head(request), answer).await;
+    // A download of the first URL has a copy of its own.
+    if let Some(url) = url_of(origin, request) {
+        shared.node.hooks().note_uncached(&url, None);
+    }
     followed.filter(is_package).ok_or(Bypass::Redirect)
 }
 

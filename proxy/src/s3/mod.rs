@@ -19,7 +19,7 @@ use dfnode_content::upstream::{head, strip, url_of};
 use dfnode_http::Body;
 use dfnode_node::get::Fetch;
 use hyper::header::{HeaderMap, RANGE};
-use hyper::{Request, Response};
+use hyper::{Method, Request, Response};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -33,7 +33,7 @@ use crate::bypass::Bypass;
 use crate::origin::Origin;
 use crate::serve::download::{Whole, open_within, part};
 use crate::serve::failover::Validator;
-use crate::serve::{relay, sparse};
+use crate::serve::{relay, sparse, uncached};
 use crate::shared::ProxyContext;
 use crate::usage::Account;
 
@@ -42,6 +42,30 @@ const HEAD_DELAY: Duration = Duration::from_secs(1);
 
 /// Serves a request for an object.
 pub(crate) async fn serve(
+    shared: &Arc<ProxyContext>,
+    origin: &Origin,
+    object: &Object,
+    request: Request<Body>,
+) -> Response<Body> {
+    let url = object.url(None).filter(|_| request.method() == Method::GET);
+    let is_latest = Read::of(&request).is_ok_and(|read| read.version.is_none());
+    let answer = share_or_relay(shared, origin, object, request).await;
+    // Even a shared response may come from another copy than that of the object's `s3://` URL.
+    if let Some(url) = url.and_then(|url| dfnode_source::normalize(&url).ok()) {
+        let version = uncached::note(shared, &url, answer.status(), answer.headers());
+        let is_relayed = answer.extensions().get::<Bypass>().is_some();
+        if let Some(version) = version.filter(|_| is_latest && is_relayed) {
+            shared
+                .node
+                .hooks()
+                .note_relayed(Fetch::new(url), version)
+                .await;
+        }
+    }
+    answer
+}
+
+async fn share_or_relay(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     object: &Object,

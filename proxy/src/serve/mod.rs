@@ -17,3 +17,4 @@ pub(crate) mod sparse;
 pub(crate) mod test_image;
 pub(crate) mod token;
 pub(crate) mod tunnel;
+pub(crate) mod uncached;

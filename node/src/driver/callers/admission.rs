@@ -21,14 +21,14 @@ const MIN_TOLD_AGE: Duration = Duration::from_secs(1);
 impl Callers {
     /// Admits the callers that the rule lets have the task's version.
     pub(in crate::driver) fn admit(
-        &self,
+        &mut self,
         now: Now,
         machines: &mut Machines,
         tasks: &Tasks,
         task: TaskId,
     ) {
         let Machines { tracker, access } = machines;
-        let mut has_admitted = false;
+        let (mut has_admitted, mut in_doubt) = (false, Vec::new());
         for (caller, waiting) in self.callers_of(task) {
             let before = *waiting.admission.borrow();
             let (ruling, version) = self.ruling(tracker, task, waiting);
@@ -41,10 +41,7 @@ impl Callers {
             let is_dismissed = matches!(*waiting.decision.borrow(), Decision::Dismissed(_));
             let is_confirmed = ruling == Ruling::Confirmed && waiting.earlier.is_none();
             let only = waiting.earlier.or_else(|| waiting.request.version());
-            let goes_back = || {
-                let last = self.bypassed.last(waiting.asked_for);
-                last.is_some_and(|(other, age)| tracker.may_precede(now, &task, other, age))
-            };
+            let goes_back = || self.goes_back(now, tracker, task, waiting);
             match (ruling, meta) {
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta))
                     if only.is_some_and(|only| only != meta.version) =>
@@ -89,6 +86,13 @@ impl Callers {
                     let compare = || earlier::compare(&self.context, at, caller, meta.version, age);
                     waiting.comparison.call_once(compare);
                 }
+                (Ruling::Confirmed, Some(meta))
+                    if takes_earlier_confirmation(waiting)
+                        && (goes_back()
+                            || self.is_overtaken(now, tracker, waiting, meta.version)) =>
+                {
+                    in_doubt.push(caller);
+                }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta)) => {
                     let admission = Admission {
                         version: meta.version,
@@ -110,6 +114,31 @@ impl Callers {
         if has_admitted {
             tasks.note_confirmed(now, tracker, task);
         }
+        for caller in in_doubt {
+            self.revalidate(now, machines, caller);
+        }
+    }
+
+    /// Whether the task's version may be older than one that this host has delivered past the cache.
+    fn goes_back(&self, now: Now, tracker: &LocalTracker, task: TaskId, waiting: &Waiting) -> bool {
+        let last = self.bypassed.last(waiting.asked_for);
+        last.is_some_and(|(other, age)| tracker.may_precede(now, &task, other, age))
+    }
+
+    /// Whether another version may have gone past the cache since the source confirmed this one.
+    fn is_overtaken(
+        &self,
+        now: Now,
+        tracker: &LocalTracker,
+        waiting: &Waiting,
+        version: VersionId,
+    ) -> bool {
+        let uncached = &self.context.news.uncached;
+        let other = uncached.last_other_than(&waiting.request.url, version);
+        other.is_some_and(|other| {
+            let age = tracker.confirmation_age(now, &waiting.asked_for);
+            age.is_none_or(|age| age >= now.saturating_since(Clock::at(other)))
+        })
     }
 
     /// Moves a caller that still waits to a `newer` version, or else lets it have the task's.
@@ -218,6 +247,15 @@ impl Callers {
             }
         }
     }
+}
+
+/// Whether a caller wants the current version of a URL, and accepts a confirmation from before it came.
+fn takes_earlier_confirmation(waiting: &Waiting) -> bool {
+    let request = &waiting.request;
+    request.max_age != Some(Duration::ZERO)
+        && request.content.is_none()
+        && request.version().is_none()
+        && waiting.earlier.is_none()
 }
 
 /// A job gets an unconfirmed version only if it asks for one.

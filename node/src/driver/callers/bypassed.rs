@@ -1,7 +1,8 @@
-//! Remembers the versions that callers got past the cache, so that an outage does not bring older ones back.
+//! Remembers the versions that callers got past the cache, so that no outage or restart brings older ones back.
 //!
-//! A direct download is not cached, so the node remembers its version and time, for 4,096 files, and gives out no
-//! unconfirmed version that may be older. A crash loses the entries since its start.
+//! A direct download or a relayed response is not cached, so the node remembers its version and time, for 4,096 files,
+//! and gives out no unconfirmed version that may be older. A crash loses the entries since its start.
+//! Unlike an entry of [`crate::uncached`], one of these can fail a caller, so it needs the exact task and version.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

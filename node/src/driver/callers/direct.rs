@@ -287,6 +287,8 @@ impl Direct<'_> {
             return Err(Stop::NeedsCluster);
         }
         self.named = Instant::now();
+        let uncached = &self.to.context.news.uncached;
+        uncached.add_download(self.to.request, meta.version);
         let sink = self.to.sink().await?;
         let stream = self.to.start(meta.clone(), self.to.request.range, sink)?;
         let is_elsewhere = !stream.wanted().is_empty() && head.offset != stream.wanted().start;

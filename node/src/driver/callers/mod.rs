@@ -37,6 +37,7 @@ use dfnode_api::get::{Fetch, WaitReasonCell};
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, TaskId, VersionId};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::bypassed::Bypassed;
 pub(crate) use self::job::DownloadJob;
@@ -118,6 +119,11 @@ impl Callers {
     /// Saves what the next start must know. Blocking.
     pub(super) fn save(&self) {
         self.bypassed.save();
+    }
+
+    /// Notes the version of a response that the proxy has relayed.
+    pub(super) fn note_relayed(&mut self, task: TaskId, version: VersionId, named: Instant) {
+        self.bypassed.add(task, version, named);
     }
 
     /// The number of callers that are in a task.

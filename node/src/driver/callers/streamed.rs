@@ -87,6 +87,9 @@ impl Session {
             .admission
             .borrow()
             .is_some_and(|admission| admission.is_confirmed);
+        if is_confirmed && !self.follows_draft {
+            context.news.uncached.add_download(&request, meta.version);
+        }
         let history = History {
             was_started: self.reported.started.is_some(),
             had: self.reported.had.clone(),
