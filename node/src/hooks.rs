@@ -33,7 +33,7 @@ pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
-pub use crate::packs::{IsMeant, Singled};
+pub use crate::packs::{IfFull, IsMeant, Obstacle, Singled};
 pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
 pub use crate::sparse::AskedRange;
 pub use crate::web::pages::RefreshMetrics;
@@ -391,8 +391,9 @@ impl<'a> Hooks<'a> {
         self,
         (who, until_ms): (Principal, u64),
         is_meant: IsMeant,
+        if_full: IfFull,
     ) -> Result<Vec<Singled>, OpError> {
-        crate::packs::single_out(&self.0.ops, (who, until_ms), is_meant).await
+        crate::packs::single_out(&self.0.ops, (who, until_ms), is_meant, if_full).await
     }
 
     /// Dissolves the packs that have a file with one of these blocked `digests`. Returns the tasks that still have such

@@ -17,7 +17,7 @@ use super::local::find_tasks;
 use super::operation::OpError;
 use super::removal::{check_is_open, remove_task};
 use crate::driver::Command;
-use crate::packs::single_out;
+use crate::packs::{IfFull, single_out};
 use crate::removals::hash;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
@@ -194,8 +194,14 @@ pub(crate) async fn remove_here(
             keys.iter()
                 .any(|key| hashes.contains(&hash(key, url.as_str())))
         };
-        let left = single_out(node, (Principal::Program, until_ms), Arc::new(is_meant)).await?;
-        packs.extend(left.into_iter().map(|it| it.pack));
+        let (who, is_meant) = (Principal::Program, Arc::new(is_meant));
+        for left in single_out(node, (who, until_ms), is_meant, IfFull::KeepPack).await? {
+            match left.obstacle.map(RemoveError::from) {
+                None => packs.extend([left.pack]),
+                Some(RemoveError::InUse) => removed.in_use += 1,
+                Some(error) => return Err(OpError::failed(error.to_string())),
+            }
+        }
     }
     let views = find_tasks(node, Principal::Program, None, usize::MAX, |view| {
         packs.contains(&view.task)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::dispatch::Operations;
 use super::operation::OpError;
 use crate::driver::Command;
-use crate::packs;
+use crate::packs::{self, IfFull};
 
 /// Removes a task from this node, if the principal may see it.
 #[derive(Serialize, Deserialize)]
@@ -60,8 +60,8 @@ pub(super) async fn remove_task(
             node.ask_driver(|reply| Command::Name(name, reply)).await?
         }
     };
-    if !packs::single_out_task(node, who, task).await? {
-        return Ok(Err(RemoveError::InUse));
+    if let Some(obstacle) = packs::single_out_task(node, who, task, IfFull::KeepPack).await? {
+        return Ok(Err(obstacle.into()));
     }
     let request = RemoveRequest { what, cluster };
     node.ask_driver(|reply| Command::Remove(who, request, reply))

@@ -13,7 +13,7 @@ use dfnode_store::packs::{DigestStart, Row, start_of};
 use dfnode_store::whole_digest::{Algorithm, Hasher};
 use dfnode_tracker::{Digest, TaskId};
 
-use super::unpack::dissolve;
+use super::unpack::{IfFull, dissolve};
 use crate::ops::Operations;
 
 /// See [`Hooks::blocked_in_packs`](crate::hooks::Hooks::blocked_in_packs).
@@ -35,7 +35,10 @@ pub(crate) async fn find_blocked(node: &Operations, digests: &[Digest]) -> Vec<(
                 blocked.extend(node.policy.check_digest(&digest).err().map(|it| (it, row)));
             }
         }
-        let stays = !blocked.is_empty() && dissolve(node, &store, pack).await.is_ok_and(|it| !it);
+        let stays = !blocked.is_empty()
+            && dissolve(node, &store, pack, IfFull::EvictFiles)
+                .await
+                .is_ok_and(|obstacle| obstacle.is_some());
         for (block, row) in blocked {
             // The file's own task may have another version, which must stay.
             let alone = store.find_version(row.task, row.version());

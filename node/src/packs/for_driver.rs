@@ -9,7 +9,7 @@ use dfnode_tracker::TaskId;
 use futures::future::BoxFuture;
 
 use super::holders::ask_members;
-use super::unpack::single_out_task;
+use super::unpack::{IfFull, single_out_task};
 use crate::driver::Command;
 use crate::ops::{Operations, Remove};
 use crate::unpacker::Unpacker;
@@ -38,7 +38,7 @@ impl Unpacker for Weak<Operations> {
         let node = self.upgrade();
         Box::pin(async move {
             if let Some(node) = node {
-                drop(single_out_task(&node, Principal::Viewer, task).await);
+                drop(single_out_task(&node, Principal::Viewer, task, IfFull::EvictFiles).await);
             }
         })
     }

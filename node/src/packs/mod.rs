@@ -31,7 +31,7 @@ pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
 use self::listed::Listed;
 pub(crate) use self::request::{is_needless, prepare};
 pub(crate) use self::reuse::{ReadFiles, SentFile, read_here};
-pub use self::unpack::{IsMeant, Singled};
+pub use self::unpack::{IfFull, IsMeant, Obstacle, Singled};
 pub(crate) use self::unpack::{remove_alone, single_out, single_out_task};
 
 /// The folder of the packs' tables, in the data folder.

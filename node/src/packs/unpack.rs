@@ -1,7 +1,7 @@
 //! Makes a packed file a task of its own, so that all that concerns one file needs no second implementation.
 //!
 //! Reading a file evicts nothing. Without spare room it stays [loose](dfnode_store::loose), and its pack keeps it. The
-//! files of a pack that must go take spare room first, and then the pack's.
+//! files of a pack that must go take spare room first, and then the pack's. They are on the disk before the pack goes.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -37,13 +37,46 @@ const SAVE_DELAY: Duration = Duration::from_secs(1);
 /// Says of a URL whether a removal means it.
 pub type IsMeant = Arc<dyn Fn(&Url) -> bool + Send + Sync>;
 
-/// A pack that must go with some files: it has no others, or it is in use.
+/// What happens if the disk cannot take the files of a pack beside it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfFull {
+    /// The pack stays, and the removal fails.
+    KeepPack,
+    /// The pack has forbidden bytes, so it goes. The files that do not fit in its place are evicted.
+    EvictFiles,
+}
+
+/// Why a pack was not dissolved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// It is being downloaded.
+    InUse,
+    /// The disk cannot take its files.
+    FullDisk,
+}
+
+impl From<Obstacle> for RemoveError {
+    fn from(obstacle: Obstacle) -> Self {
+        let what = "cannot remove a file that is packed with others, because the cache's disk cannot take those as \
+                    separate files; free a few MiB there and try again, or remove their whole folder";
+        match obstacle {
+            Obstacle::InUse => Self::InUse,
+            Obstacle::FullDisk => Self::Internal {
+                what: what.to_owned(),
+            },
+        }
+    }
+}
+
+/// A pack that still has some files that must go.
 #[derive(Debug, Clone)]
 pub struct Singled {
     /// The pack.
     pub pack: TaskId,
     /// One of those files.
     pub file: Url,
+    /// Why it was not dissolved, if that was tried.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// What a file is [unpacked](unpack) for.
@@ -99,7 +132,7 @@ pub(super) async fn unpack(
     if must_stay && !is_settled {
         let own = store.clone();
         if spawn_blocking(move || own.can_dissolve(pack)).await.ok()? {
-            dissolve(node, &store, pack).await.ok()?;
+            dissolve(node, &store, pack, IfFull::KeepPack).await.ok()?;
         }
         let settling = spawn_blocking(move || store.settle(task, Room::Any));
         settling.await.ok()?;
@@ -162,21 +195,28 @@ const fn removal(task: TaskId) -> RemoveRequest {
     }
 }
 
-/// Unpacks all files of a pack, and removes it. Returns whether it is gone.
+/// Unpacks all files of a pack, and removes it. Returns why it stays, if it does.
 pub(super) async fn dissolve(
     node: &Operations,
     store: &Store,
     pack: TaskId,
-) -> Result<bool, OpError> {
+    if_full: IfFull,
+) -> Result<Option<Obstacle>, OpError> {
     let turn = Arc::clone(&node.packs.dissolving).lock_owned().await;
     let own = store.clone();
     let find = move || {
-        let table = own.pack_table(pack).filter(|_| own.has_all(pack))?;
-        let found = table.rows.iter().filter_map(|it| own.find_in_pack(it.task));
-        Some(found.filter(|it| it.pack == pack).collect::<Vec<_>>())
+        let table = own.pack_table(pack).filter(|_| own.has_all(pack));
+        let rows = table.iter().flat_map(|table| &table.rows);
+        let found = rows.filter_map(|it| own.find_in_pack(it.task));
+        let files: Vec<_> = found.filter(|it| it.pack == pack).collect();
+        (own.leave_pack(pack, &files), files)
     };
-    let files = spawn_blocking(find).await.ok().flatten();
-    let files = files.unwrap_or_default();
+    let (mut leaving, files) = spawn_blocking(find)
+        .await
+        .map_err(|_| OpError::stopping())?;
+    if !leaving.has_room && if_full == IfFull::KeepPack {
+        return Ok(Some(Obstacle::FullDisk));
+    }
     let (mut files, mut running, mut entered) = (files.iter(), FuturesUnordered::new(), Vec::new());
     loop {
         for found in files.by_ref().take(FILES_AT_ONCE - running.len()) {
@@ -191,45 +231,34 @@ pub(super) async fn dissolve(
     }
     let (commands, store) = (node.commands.clone(), store.clone());
     let finishing = async move {
-        let own = store.clone();
-        let left = spawn_blocking(move || {
+        let (own, has_files) = (store.clone(), !entered.is_empty());
+        let copying = spawn_blocking(move || {
             entered.retain(|it| !own.settle(it.0, Room::Spare));
-            entered
+            (leaving.copy(entered), leaving)
         });
-        let left = left.await.ok()?;
-        store.flush().await;
-        let is_gone = remove_pack(&commands, pack).await?;
-        if is_gone {
-            let own = store.clone();
-            let settling = spawn_blocking(move || take_room_of_pack(&own, &left));
-            settling.await.ok()?;
-            store.flush().await;
+        let (are_copied, leaving) = copying.await.ok()?;
+        let is_flushed = store.try_flush().await.is_ok();
+        let loses_files = has_files && !(are_copied && is_flushed);
+        let obstacle = if loses_files && if_full == IfFull::KeepPack {
+            Some(Obstacle::FullDisk)
+        } else {
+            (!remove_pack(&commands, pack).await?).then_some(Obstacle::InUse)
+        };
+        let ending = spawn_blocking(move || obstacle.is_none().then(|| leaving.finish()));
+        if let Some(files @ 1..) = ending.await.ok()? {
+            warn!(
+                files,
+                "the disk cannot take all files of a dissolved pack; evicting the rest"
+            );
         }
+        store.flush().await;
         store.save_unpacked().await;
         drop(turn);
-        Some(is_gone)
+        Some(obstacle)
     };
-    // The files would be lost if this ended with its caller.
-    let is_gone = tokio::spawn(finishing.boxed()).await.ok().flatten();
-    is_gone.ok_or_else(OpError::stopping)
-}
-
-/// Writes the files of a pack that has just gone to the disk. Blocking.
-fn take_room_of_pack(store: &Store, files: &[(TaskId, Pin)]) {
-    let mut lost = 0_usize;
-    for &(task, _) in files {
-        if !store.settle(task, Room::OfPack) {
-            // Another pack may have an older version.
-            store.note_unpacked(task);
-            lost += 1;
-        }
-    }
-    if lost > 0 {
-        warn!(
-            files = lost,
-            "the disk cannot take all files of a dissolved pack; evicting the rest"
-        );
-    }
+    // The work must end even if the caller leaves.
+    let ended = tokio::spawn(finishing.boxed()).await.ok().flatten();
+    ended.ok_or_else(OpError::stopping)
 }
 
 /// See [`Hooks::remove_alone`](crate::hooks::Hooks::remove_alone).
@@ -246,24 +275,25 @@ async fn may_see(node: &Operations, who: Principal, pack: TaskId) -> Result<bool
         .await
 }
 
-/// Dissolves the packs that have bytes of a file, if `who` may see them. Returns `false` if one stays, because it is in use.
+/// Dissolves the packs that have bytes of a file, if `who` may see them. Returns why one stays, if any does.
 #[dfnode_base::compiled_once]
 pub(crate) async fn single_out_task(
     node: &Operations,
     who: Principal,
     task: TaskId,
-) -> Result<bool, OpError> {
+    if_full: IfFull,
+) -> Result<Option<Obstacle>, OpError> {
     let Some(store) = store_of(node).filter(|store| store.may_be_in_pack(task)) else {
-        return Ok(true);
+        return Ok(None);
     };
-    let (own, mut are_gone) = (store.clone(), true);
+    let (own, mut obstacle) = (store.clone(), None);
     let packs = spawn_blocking(move || own.packs_with(task)).await;
     for pack in packs.map_err(|_| OpError::stopping())? {
         if may_see(node, who, pack).await? {
-            are_gone &= dissolve(node, &store, pack).await?;
+            obstacle = dissolve(node, &store, pack, if_full).await?.or(obstacle);
         }
     }
-    Ok(are_gone)
+    Ok(obstacle)
 }
 
 /// See [`Hooks::single_out`](crate::hooks::Hooks::single_out).
@@ -272,6 +302,7 @@ pub(crate) async fn single_out(
     node: &Operations,
     (who, until_ms): (Principal, u64),
     is_meant: IsMeant,
+    if_full: IfFull,
 ) -> Result<Vec<Singled>, OpError> {
     let store = store_of(node).ok_or_else(OpError::stopping)?;
     let own = store.clone();
@@ -285,9 +316,20 @@ pub(crate) async fn single_out(
     let mut left = Vec::new();
     for (pack, (file, are_all)) in spawn_blocking(search).await.unwrap_or_default() {
         let stays_whole = are_all || node.removals.was_asked_for(pack, until_ms);
-        if may_see(node, who, pack).await? && (stays_whole || !dissolve(node, &store, pack).await?)
-        {
-            left.push(Singled { pack, file });
+        if !may_see(node, who, pack).await? {
+            continue;
+        }
+        let obstacle = if stays_whole {
+            None
+        } else {
+            dissolve(node, &store, pack, if_full).await?
+        };
+        if stays_whole || obstacle.is_some() {
+            left.push(Singled {
+                pack,
+                file,
+                obstacle,
+            });
         }
     }
     Ok(left)

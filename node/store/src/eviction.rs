@@ -28,7 +28,8 @@ impl Inner {
                 let mut catalog = self.catalog();
                 catalog.measure_streams();
                 let config = self.config();
-                let quota = config.cache_bytes;
+                let leaving = self.leaving_bytes.load(Ordering::Relaxed);
+                let quota = config.cache_bytes.saturating_add(leaving);
                 match config.spare_bytes {
                     Some(spare) => catalog.victim_beyond(quota, free < spare),
                     None if catalog.used_bytes() > quota => catalog.victim().map(|one| one.task),
@@ -66,7 +67,9 @@ impl Inner {
             .admission
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let (free, floor) = (self.free_bytes(), self.config().free_floor_bytes);
+        let leaving = self.leaving_bytes.load(Ordering::Relaxed);
+        let free = self.free_bytes().saturating_add(leaving);
+        let floor = self.config().free_floor_bytes;
         let idle_floor = idle_floor.max(floor);
         let left = free.saturating_sub(self.catalog().unwritten_bytes());
         self.is_tight

@@ -53,6 +53,8 @@ pub(super) struct Inner {
     /// The length of the drafts that callers are about to allocate.
     pub(super) awaited_bytes: AtomicU64,
     pub(super) is_tight: AtomicBool,
+    /// The bytes that a pack which is being dissolved will free. Eviction counts them as free already.
+    pub(super) leaving_bytes: AtomicU64,
     catalog: Mutex<Catalog>,
     /// Serializes reservations, so that two cannot claim the same free space.
     pub(super) admission: Mutex<()>,
@@ -85,6 +87,7 @@ impl Inner {
             unchecked_bytes: AtomicU64::new(0),
             awaited_bytes: AtomicU64::new(0),
             is_tight: AtomicBool::new(false),
+            leaving_bytes: AtomicU64::new(0),
             catalog,
             admission: Mutex::new(()),
             events,

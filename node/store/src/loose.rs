@@ -20,7 +20,8 @@ use self::list::Listed;
 pub(crate) use self::list::LooseFiles;
 use crate::entry::Entry;
 use crate::inner::Inner;
-use crate::{About, PutError, Store, StoreEvent};
+use crate::packs::InPack;
+use crate::{About, Pin, PutError, Store, StoreEvent};
 
 /// The limit on the memory of the loose files that are not in use. Each counts [`ENTRY_BYTES`] more.
 const MAX_LOOSE_BYTES: u64 = 32 * 1024 * 1024;
@@ -35,10 +36,74 @@ const LIFETIME: Duration = Duration::from_secs(30);
 pub enum Room {
     /// What is free within all limits.
     Spare,
-    /// What its pack has just left.
+    /// What its pack leaves.
     OfPack,
     /// That of other files too.
     Any,
+}
+
+/// Lets the files of a pack lie on the disk beside it, without evicting anything for them. If the pack is still there when
+/// this is dropped, those copies go.
+#[derive(Debug)]
+pub struct Leaving {
+    store: Store,
+    pack: TaskId,
+    bytes: u64,
+    /// Whether the disk seems to have room for the copies.
+    pub has_room: bool,
+    files: Vec<(TaskId, Pin)>,
+}
+
+impl Leaving {
+    /// Writes loose files to the disk, and returns whether all are there. Blocking.
+    pub fn copy(&mut self, files: Vec<(TaskId, Pin)>) -> bool {
+        self.files = files;
+        let inner = self.store.inner();
+        let oldest = inner.catalog().least_used().map(|it| it.used_at_ms);
+        let copy = |task| {
+            // If a crash leaves the pack too, the copies must be evicted first.
+            if let Some(oldest) = oldest {
+                inner
+                    .catalog()
+                    .set_used_at_ms(task, oldest.saturating_sub(1));
+            }
+            let entry = inner.entry(task);
+            entry.is_some_and(|entry| inner.settle(&entry, Room::OfPack))
+        };
+        self.has_room && self.files.iter().all(|it| copy(it.0))
+    }
+
+    /// Settles the files, because their pack has gone. Returns how many the disk has not taken. Blocking.
+    pub fn finish(mut self) -> usize {
+        let mut lost = 0;
+        for (task, _in_use) in std::mem::take(&mut self.files) {
+            if self.store.settle(task, Room::OfPack) {
+                self.store.touch(task);
+            } else {
+                // Another pack may have an older version.
+                self.store.note_unpacked(task);
+                lost += 1;
+            }
+        }
+        lost
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        let inner = self.store.inner();
+        for (task, in_use) in std::mem::take(&mut self.files) {
+            drop(in_use);
+            if self
+                .store
+                .find_in_pack(task)
+                .is_some_and(|it| it.pack == self.pack)
+            {
+                inner.evict(task);
+            }
+        }
+        inner.leaving_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 #[doc(hidden)]
@@ -142,6 +207,24 @@ impl Store {
         let growth: u64 = table.rows.iter().map(|it| padding(it.length)).sum();
         let wanted = inner.config().free_floor_bytes.saturating_add(growth);
         inner.free_bytes() >= wanted && !inner.catalog().is_pinned(pack)
+    }
+
+    /// Prepares to copy these `files` out of a pack that is about to go. Blocking.
+    pub fn leave_pack(&self, pack: TaskId, files: &[InPack]) -> Leaving {
+        let (inner, lengths) = (self.inner(), files.iter().map(|it| it.row().length));
+        let padded = lengths
+            .clone()
+            .map(|it| it.next_multiple_of(DISK_BLOCK_BYTES));
+        let has_room = inner.free_bytes() >= padded.sum::<u64>();
+        let (store, bytes) = (self.clone(), lengths.sum());
+        inner.leaving_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Leaving {
+            store,
+            pack,
+            bytes,
+            has_room,
+            files: Vec::new(),
+        }
     }
 
     /// Evicts a loose file, because its blocks cannot be replaced. Returns whether `entry` was one.

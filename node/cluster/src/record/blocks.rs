@@ -9,6 +9,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskName};
+use dfnode_node::hooks::IfFull;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::TaskSummary;
 use dfnode_record::Entry;
@@ -167,7 +168,11 @@ async fn find(
     let is_blocked = Arc::new(move |url: &Url| own.hooks().policy().check_url(url).is_err());
     let packs = node
         .hooks()
-        .single_out((Principal::Program, u64::MAX), is_blocked)
+        .single_out(
+            (Principal::Program, u64::MAX),
+            is_blocked,
+            IfFull::EvictFiles,
+        )
         .await;
     let packed = node.hooks().blocked_in_packs(digests).await;
     let listed = spawn_blocking(move || store.map(|store| store.list())).await;

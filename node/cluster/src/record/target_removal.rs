@@ -10,6 +10,7 @@ use dfnode_content::catalogue::Catalogue;
 use dfnode_content::image::ImageName;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskView};
+use dfnode_node::hooks::{IfFull, Obstacle};
 use dfnode_node::ops::{OpError, Principal, Removed};
 use dfnode_source::hubs::Place;
 use dfnode_source::share::{self, is_share};
@@ -70,8 +71,10 @@ impl TargetRemoval {
         };
         let packs = node
             .hooks()
-            .single_out((who, until_ms), Arc::new(is_meant))
+            .single_out((who, until_ms), Arc::new(is_meant), IfFull::KeepPack)
             .await?;
+        let staying = packs.iter().filter_map(|it| Some((it.pack, it.obstacle?)));
+        let staying: BTreeMap<_, _> = staying.collect();
         let packs: BTreeSet<_> = packs.into_iter().map(|it| it.pack).collect();
         let (catalogue, all) = (Catalogue::of(node), node.tasks().await);
         if let Some(place) = default_branch(&self.target)
@@ -109,7 +112,7 @@ impl TargetRemoval {
                 names.extend(name.show_to(who).cloned());
                 continue;
             }
-            if node.hooks().was_asked_for(task.task, until_ms) {
+            if staying.contains_key(&task.task) || node.hooks().was_asked_for(task.task, until_ms) {
                 removed.in_use += 1;
                 continue;
             }
@@ -132,6 +135,10 @@ impl TargetRemoval {
                 Err(RemoveError::NotFound) => {}
                 Err(error) => return Err(OpError::failed(error.to_string())),
             }
+        }
+        // This fails only at the end, because the other files may have freed the room for another try.
+        if let Some(full) = staying.into_values().find(|it| *it == Obstacle::FullDisk) {
+            return Err(OpError::failed(RemoveError::from(full).to_string()));
         }
         if removed.files == 0 {
             // Count the placeholders, so that the command does not report that nothing matched the name.

@@ -1,5 +1,7 @@
 //! Single files of packs, in a cache that has no room for a second copy of them.
 
+use std::fs;
+
 use dfnode_tests::wait::wait_until;
 
 use super::SOURCE_REFUSED;
@@ -50,6 +52,66 @@ fn rm_of_one_file_needs_no_room() {
     let lost = (0..FILES).filter(|it| !a.has(&url_of(*it)));
     assert_eq!(lost.collect::<Vec<_>>(), [105]);
     assert!(!folder.is_on_disk(a, 105));
+}
+
+#[test]
+fn rm_on_a_full_disk_loses_no_neighbour() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    a.fill_disk(true);
+    let file = url_of(105);
+    for name in [&file, &format!("{URL}2/")] {
+        let done = a.run(&["rm", name]);
+        assert!(
+            done.code != Some(0) && done.stderr.contains("free a few MiB"),
+            "{done:#?}"
+        );
+    }
+    let done = b.run(&["rm", "--cluster", &file]);
+    assert!(format!("{done:?}").contains("free a few MiB"), "{done:#?}");
+    a.stop();
+    a.fill_disk(false);
+    a.start();
+    folder.store.take_counts();
+    folder.get(a, None, "again");
+    // The host may have caught up on the cluster's removal.
+    assert!(folder.store.take_counts().files <= 1);
+    a.fill_disk(true);
+    a.ok(&["rm", URL]);
+    assert_eq!(a.tasks(), 0);
+}
+
+#[test]
+fn a_block_needs_no_room() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    a.fill_disk(true);
+    b.run(&["block", &url_of(105)]);
+    wait_until("the removal", || !folder.is_on_disk(a, 105));
+}
+
+#[test]
+fn a_kill_during_rm_loses_no_neighbour() {
+    for is_pack_gone in [false, true] {
+        let cluster = Cluster::start(&[TIGHT]);
+        let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+        folder.get(a, None, "out");
+        a.stop();
+        a.start();
+        let files = || fs::read_dir(a.data().join("cache")).unwrap().count();
+        let (packs, before) = (a.packs(), files());
+        let _removal = a.spawn(&["rm", &url_of(105)]);
+        // A pause between two looks would miss the moment.
+        wait_until("the removal", || {
+            (0..10_000).any(|_| a.packs() < packs || !is_pack_gone && files() > before + 40)
+        });
+        a.kill();
+        a.start();
+        let lost = (0..FILES).step_by(4).filter(|it| !a.has(&url_of(*it)));
+        assert_eq!(lost.collect::<Vec<_>>(), [0_usize; 0]);
+    }
 }
 
 #[test]
