@@ -9,6 +9,9 @@ use crate::layout::Layout;
 
 /// The longest validator kept; a longer one counts as none.
 pub const MAX_VALIDATOR_BYTES: usize = 256;
+/// The limit on the length of a pack of small files, and the length of its `ETag`, which is a hash in quotes.
+const MAX_PACK_BYTES: u64 = 4 * 1024 * 1024;
+const PACK_TAG_BYTES: usize = 66;
 /// The authority in the version id of content that came from none. Every real one has a scheme.
 const NO_AUTHORITY: &str = "";
 
@@ -190,6 +193,22 @@ impl Meta {
         let digest = self.digest.as_ref();
         digest.is_some_and(|digest| TaskId::of_digest(digest) == *task)
             || TaskId::of_authority(self.version) == *task
+    }
+
+    /// Whether this may be a pack, or a file from one. Hosts sign those even if the bytes came from other members.
+    #[doc(hidden)]
+    pub fn may_be_repacked(&self) -> bool {
+        let Validators {
+            etag,
+            last_modified,
+        } = &self.validators;
+        let is_like_pack = |tag: &String| {
+            tag.len() == PACK_TAG_BYTES
+                && last_modified.is_none()
+                && matches!(self.layout.length(), Some(..=MAX_PACK_BYTES))
+        };
+        etag.as_ref()
+            .is_some_and(|tag| self.layout.is_small() || is_like_pack(tag))
     }
 
     /// Whether both describe the same bytes. A version that a digest names keeps its id if the source changes the length.

@@ -316,6 +316,20 @@ mod tests {
     }
 
     #[test]
+    fn the_tracker_recognizes_packs_and_their_files() {
+        let of_pack = blake3::hash(b"files").to_hex();
+        for (length, tag, is_repacked) in [
+            (MAX_FILE_BYTES, "1", true),
+            (MAX_WEIGHT, of_pack.as_str(), true),
+            (MAX_WEIGHT, "1", false),
+            (MAX_WEIGHT + 1, of_pack.as_str(), false),
+        ] {
+            let meta = Meta::of(&head(length, tag, true), [0; 32]).unwrap();
+            assert_eq!(meta.may_be_repacked(), is_repacked, "{length} {tag}");
+        }
+    }
+
+    #[test]
     fn no_object_has_the_url_of_a_pack() {
         let folder = "s3://b/a/?endpoint=e".parse().unwrap();
         let url = url_of(&folder, &[file("/a/b/cd/1"), file("/a/b/ce/2")], "ab");

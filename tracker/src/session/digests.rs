@@ -11,6 +11,7 @@ use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ledger::{BadBatch, BatchIndex};
 use crate::message::{AskDigests, Batches, DeclineReason, Message, SignedBatch};
+use crate::meta::Meta;
 use crate::output::{BlameReason, Output};
 use crate::wire::{MAX_ASKED_RUNS, MAX_BATCHES};
 
@@ -72,9 +73,9 @@ impl Session {
     /// Handles a signer whose digest of a block was contradicted by the source or by the signer itself.
     ///
     /// The source may have sent different bytes at different times. If the task is named by its digest, that digest
-    /// protects the callers, so the signer is not isolated.
+    /// protects the callers, so the signer is not isolated. Nor is one that may have signed the bytes of another member.
     pub(crate) fn handle_false_digest(&mut self, cx: &mut Context<'_>, signer: PeerId) {
-        if self.is_content() {
+        if self.is_content() || self.meta.as_ref().is_some_and(Meta::may_be_repacked) {
             self.ledger
                 .distrust(&signer, |block| self.have.contains(block));
         } else {

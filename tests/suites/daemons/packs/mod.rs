@@ -5,6 +5,7 @@ mod digests;
 mod faults;
 mod folder;
 mod histories;
+mod liars;
 mod public;
 mod room;
 mod users;
