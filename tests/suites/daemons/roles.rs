@@ -5,7 +5,7 @@ use std::process::Command;
 
 use dfnode_testkit::skip::skip_unless_ci;
 use dfnode_tests::binary::dfnode_path;
-use dfnode_tests::lab::Job;
+use dfnode_tests::lab::{Finished, Job};
 use dfnode_tests::wait::wait_until;
 use serde_json::json;
 
@@ -281,6 +281,46 @@ fn a_new_admin_is_told_what_there_is_to_adopt() {
     );
 }
 
+/// Runs a command as a user without a role.
+fn as_nobody(node: &Node, args: &[&str]) -> Finished {
+    // The capability lets that user reach the program and the socket.
+    let mut command = Command::new("setpriv");
+    command.args([
+        "--reuid=65534",
+        "--inh-caps=+dac_override",
+        "--ambient-caps=+dac_override",
+    ]);
+    command.arg(dfnode_path()).args(args);
+    command.arg("--data").arg(node.data());
+    Job::new(command).run()
+}
+
+#[test]
+fn a_name_is_private_until_its_source_answers() {
+    if !rustix::process::geteuid().is_root() {
+        return skip_unless_ci("needs root, to run a command as another user");
+    }
+    let cluster = Cluster::start(&["", ""]);
+    let ([node, other], store) = (cluster.each(), &cluster.source.store);
+    let open = cluster.source.publish("base", b"base");
+    let late = "http://store.test/data/merger";
+    store.put("data/merger", &vec![1; 2_000_000]);
+    store.fail_with(503);
+    let id = node.json(&["pin", &open, late])["id"].to_string();
+    other.wait_for_line(&["jobs", "--json"], &["merger"]);
+    for host in [node, other] {
+        for view in ["jobs", "tasks", "ls", "why", "status", "audit"] {
+            let seen = as_nobody(host, &[view, "--json"]);
+            assert!(!format!("{seen:?}").contains("merger"), "{seen:#?}");
+        }
+        assert_eq!(as_nobody(host, &["jobs", &id]).code, REFUSED);
+    }
+    store.stall_after(1_000_000);
+    wait_until("the pin's publication", || {
+        as_nobody(other, &["jobs", "--json"]).stdout.contains(late)
+    });
+}
+
 #[test]
 fn a_users_refused_look_is_not_logged() {
     if !rustix::process::geteuid().is_root() {
@@ -289,19 +329,7 @@ fn a_users_refused_look_is_not_logged() {
     let cluster = Cluster::start(&[""]);
     let [node] = cluster.each();
     for (args, is_logged) in [(&["audit"][..], false), (&["block", "a.test"], true)] {
-        // The capability lets that user reach the program and the socket.
-        let mut command = Command::new("setpriv");
-        command.args([
-            "--reuid=65534",
-            "--inh-caps=+dac_override",
-            "--ambient-caps=+dac_override",
-        ]);
-        command
-            .arg(dfnode_path())
-            .args(args)
-            .arg("--data")
-            .arg(node.data());
-        assert_eq!(Job::new(command).run().code, REFUSED);
+        assert_eq!(as_nobody(node, args).code, REFUSED);
         assert_eq!(node.log().contains("refused: "), is_logged, "{args:?}");
     }
 }

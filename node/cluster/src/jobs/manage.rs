@@ -57,8 +57,20 @@ const fn is_pin(job: &Job) -> bool {
 }
 
 /// Whether every user may see a job. One that has failed may have lacked the login for a private name.
-const fn is_public(job: &Job) -> bool {
-    is_pin(job) && job.spec.is_public && job.feed.error.is_none()
+fn is_public(job: &Job) -> bool {
+    is_pin(job) && job.spec.is_public && job.feed.error.is_none() && is_answered(job)
+}
+
+/// Whether the source of each name has given content. A job lists a file once that has begun.
+fn is_answered(job: &Job) -> bool {
+    let (feed, begun) = (&job.feed, job.files.len());
+    // The list does not say to which of several names a file belongs.
+    let needed = if job.spec.names.len() == 1 {
+        1
+    } else {
+        feed.files
+    };
+    !feed.is_unconfirmed && (feed.lists.is_some() || feed.files > 0 && begun >= needed)
 }
 
 /// Removes what needs a role: the name of the key, and the texts that may quote a block or another job.
