@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_api::access::task_of;
-use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
+use dfnode_api::get::{Fetch, GetError, GetRequest, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_api::sources::SourceSettings;
@@ -57,6 +57,11 @@ impl<'a> Hooks<'a> {
     /// The running and the last downloads.
     pub fn journal(self) -> &'a Journal {
         &self.0.ops.news.journal
+    }
+
+    /// Remembers that the source has refused the proxy this request, so that no older copy answers it in an outage.
+    pub fn note_refusal(self, request: &GetRequest) {
+        self.0.ops.news.refusals.add(request);
     }
 
     /// Counts bytes that the proxy has read from a source in the node's place.

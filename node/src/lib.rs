@@ -29,6 +29,7 @@ mod observer;
 pub mod ops;
 mod packs;
 mod proofs;
+mod refusals;
 mod removals;
 mod replica;
 mod settings;

@@ -226,6 +226,8 @@ impl Node {
         });
         ops.table.add(ops::rows(&Arc::downgrade(&ops)));
         let _ = context.news.unpacker.set(Box::new(Arc::downgrade(&ops)));
+        let refusals = &context.news.refusals;
+        let _ = refusals.notes.set(Box::new(Arc::downgrade(&ops)));
         let handle = Handle {
             ops,
             me: context.me,

@@ -249,7 +249,7 @@ const MAX_FAILURE_BYTES: usize = 512;
 /// Why a read of the source ended before its extent did.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SourceFailure {
-    /// 401, 402, 403, 407, 410 or 451: this caller may not read. Another caller may.
+    /// 401, 403, 410 or 451: this caller may not read. Another caller may.
     #[error("the source refused this request with status {status}")]
     Refused {
         /// The HTTP status.
@@ -258,7 +258,7 @@ pub enum SourceFailure {
     /// 404: the resource does not exist for any caller.
     #[error("the source has nothing at this URL (status 404)")]
     NotFound,
-    /// 429 or 503: retry later.
+    /// 429 or 503: retry later. With 402, the quota of this caller is used up, and no retry follows.
     #[error("the source is busy (status {status}); retry after {retry_after_ms} ms")]
     Busy {
         /// The HTTP status.
@@ -285,9 +285,15 @@ pub enum SourceFailure {
 }
 
 impl SourceFailure {
+    /// Whether the caller's quota is used up. The cache may stand in as for any busy source, but waiting does not help.
+    #[doc(hidden)]
+    pub const fn is_over_quota(&self) -> bool {
+        matches!(self, Self::Busy { status: 402, .. })
+    }
+
     /// Whether the failure is specific to one reader.
     pub(crate) const fn is_reader_specific(&self) -> bool {
-        matches!(self, Self::Refused { .. } | Self::Final { .. })
+        matches!(self, Self::Refused { .. } | Self::Final { .. }) || self.is_over_quota()
     }
 
     /// Whether the message is one short line. Other nodes print it.

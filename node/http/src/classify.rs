@@ -47,3 +47,7 @@ pub fn classify(status: StatusCode, headers: &HeaderMap) -> ResponseClass {
         _ => ResponseClass::Other,
     }
 }
+
+pub(crate) fn is_throttled(status: StatusCode) -> bool {
+    classify(status, &HeaderMap::new()) == ResponseClass::Throttled
+}

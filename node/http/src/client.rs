@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::select;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use self::questions::{TO_REGISTRY, question_for};
 use super::budgeted::Budgeted;
+use super::classify::is_throttled;
 use super::client_certificate::CertificateRequest;
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
 use super::dial::{CONNECT_LIMIT, DialError, Dialed, Dialer, Forwarding};
@@ -184,7 +185,7 @@ impl HttpClient {
         match sent.as_ref().map(Response::status) {
             Ok(status) if !says_down(status) => {
                 self.health().answered(&origin, status);
-                if status == StatusCode::TOO_MANY_REQUESTS && question == TO_REGISTRY {
+                if is_throttled(status) && question == TO_REGISTRY {
                     self.recheck(&origin, question);
                 }
             }

@@ -5,6 +5,7 @@ use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dfnode_base::ambient;
+use dfnode_http::{ResponseClass, classify};
 use dfnode_tracker::SourceFailure;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
@@ -14,6 +15,9 @@ use crate::pause::{Pause, until_renewal};
 
 /// Retry delay for a busy source that sends no valid `Retry-After`.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// The text of the failure for status 407. That is no refusal of the source, which has not seen the request.
+pub const PROXY_REFUSAL: &str = "a proxy refused the request with status 407";
 
 /// The result of something that a backend asks of its source.
 pub(crate) type SourceFuture<'a, T> = BoxFuture<'a, Result<T, SourceFailure>>;
@@ -31,22 +35,27 @@ pub(super) fn final_(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Final { what: what.into() }
 }
 
-/// Classifies a response without content by its status.
-pub(super) fn of_status(status: StatusCode, headers: &HeaderMap, host: &str) -> SourceFailure {
+/// The failure that a response without content stands for.
+pub fn of_status(status: StatusCode, headers: &HeaderMap, host: &str) -> SourceFailure {
+    use ResponseClass::{Content, Denied, Missing, Other, Throttled, Unavailable};
     let code = status.as_u16();
-    match code {
-        401 | 402 | 403 | 407 | 410 | 451 => SourceFailure::Refused { status: code },
-        404 => SourceFailure::NotFound,
-        429 | 503 => SourceFailure::Busy {
-            status: code,
-            retry_after_ms: retry_after_ms(headers),
-        },
-        412 => SourceFailure::Changed,
-        202 => transient(format!(
+    let busy = |retry_after_ms| SourceFailure::Busy {
+        status: code,
+        retry_after_ms,
+    };
+    match (classify(status, headers), code) {
+        // The caller cannot tell a hidden repository from a missing one.
+        (Missing, _) | (Denied, 404) => SourceFailure::NotFound,
+        (Denied, _) => SourceFailure::Refused { status: code },
+        (Throttled, 402) => busy(0),
+        (Throttled, _) | (Unavailable, 503) => busy(retry_after_ms(headers)),
+        (Unavailable, _) => transient(format!("{host} failed with status {code}")),
+        (Other, 202) => transient(format!(
             "{host} does not have the content ready (status 202)"
         )),
-        408 | 425 | 500..=599 => transient(format!("{host} failed with status {code}")),
-        _ => final_(format!(
+        (Other, 407) => final_(PROXY_REFUSAL),
+        (Other, 412) => SourceFailure::Changed,
+        (Content | Other, _) => final_(format!(
             "{host} answered with status {code}, which gives no content"
         )),
     }

@@ -89,6 +89,7 @@ pub use self::config::SourceConfig;
 pub use self::content::{ContentName, authority};
 use self::events::Redirects;
 pub use self::events::{Confirmed, HeadAt, SourceEvent};
+pub use self::failure::{PROXY_REFUSAL, of_status};
 pub use self::head::{is_for_one_user, named_version, validated_version, varies};
 pub use self::header_role::HeaderRole;
 pub use self::headers::{check_header_count, is_signed};

@@ -186,8 +186,11 @@ impl ResumableRead {
                 return Ok(Some(ReadStep::End(None)));
             }
             SourceFailure::Transient { .. } => Duration::ZERO,
-            SourceFailure::Busy { retry_after_ms, .. } => Duration::from_millis(retry_after_ms),
-            SourceFailure::Changed
+            SourceFailure::Busy { retry_after_ms, .. } if !failure.is_over_quota() => {
+                Duration::from_millis(retry_after_ms)
+            }
+            SourceFailure::Busy { .. }
+            | SourceFailure::Changed
             | SourceFailure::Final { .. }
             | SourceFailure::Refused { .. }
             | SourceFailure::NotFound => return Err(failure),

@@ -15,6 +15,7 @@ mod operation;
 mod outputs;
 mod ranges;
 mod reasons;
+mod refusals;
 mod removal;
 #[doc(hidden)]
 pub mod row;

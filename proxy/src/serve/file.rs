@@ -13,14 +13,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_content::registry::authorize::is_refusal;
+use dfnode_content::registry::authorize::holds_for_any_range;
 use dfnode_content::registry::question;
 use dfnode_content::upstream::credential::{for_source, is_plain};
-use dfnode_content::upstream::{Client, UpstreamError, head, is_unavailable, url_of};
-use dfnode_http::{Body, Wait};
-use dfnode_node::get::{
-    ByteStream, Fetch, GetRequest, NO_VALIDATOR, RemoveRequest, SourcePolicy, TaskName,
-};
+use dfnode_content::upstream::{UpstreamError, head, url_of};
+use dfnode_http::{Body, ResponseClass, Wait, classify};
+use dfnode_node::get::{ByteStream, Fetch, GetRequest, NO_VALIDATOR, SourcePolicy};
 use dfnode_node::source::{held, is_credentialed, named_version, validated_version, varies};
 use dfnode_source::{is_for_one_user, is_from_own_url};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, Signature, VersionId};
@@ -41,6 +39,7 @@ use crate::serve::download::{Whole, open, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::first_request::FirstRequest;
 use crate::serve::range::RequestedRange;
+use crate::serve::withdrawal::withdraw;
 use crate::serve::{relay, sparse};
 use crate::shared::ProxyContext;
 
@@ -123,7 +122,7 @@ pub(crate) async fn serve_or_redirect(
             }
             told
         }
-        Ok(answer) if is_refusal(answer.status()) && gets_the_same(request.headers()) => {
+        Ok(answer) if holds_for_any_range(&answer) && gets_the_same(request.headers()) => {
             shared.bypasses.add(&origin.authority, Bypass::Refused);
             let mut answer = relay::respond(shared, Ok(answer), None);
             answer.extensions_mut().insert(Bypass::Refused);
@@ -205,10 +204,11 @@ async fn ask_or_stand_in(
         first = FirstRequest::send(shared, origin, request, get) => first,
         Some(response) = standing_in, if !is_private => return ControlFlow::Break(response),
     };
-    let status = first.answer.as_ref().map(Response::status);
+    let answer = first.answer.as_ref();
+    let class = answer.map(|it| classify(it.status(), it.headers()));
     if !is_private
         && let Some(response) =
-            without_source(shared, origin, head(request), get, wanted, status).await
+            without_source(shared, origin, head(request), get, wanted, class).await
     {
         return ControlFlow::Break(response);
     }
@@ -265,11 +265,11 @@ pub(crate) async fn relay_sparse(
         let version = named_version(about).or_else(dated);
         note_given(shared, &get.url, version);
     }
-    let is_down = is_unavailable(status) && !error_response::is_left_to_the_client(&answer);
-    let Some(wanted) = placed.filter(|_| is_down) else {
+    let class = classify(status, about);
+    let Some(wanted) = placed.filter(|_| !error_response::is_left_to_the_client(&answer)) else {
         return answer;
     };
-    let stand_in = without_source(shared, origin, head(request), &get, wanted, Ok(status));
+    let stand_in = without_source(shared, origin, head(request), &get, wanted, Ok(class));
     Box::pin(stand_in).await.unwrap_or(answer)
 }
 
@@ -309,36 +309,14 @@ async fn without_source(
     request: Request<()>,
     get: &GetRequest,
     wanted: RequestedRange,
-    answer: Result<StatusCode, &UpstreamError>,
+    answer: Result<ResponseClass, &UpstreamError>,
 ) -> Option<Response<Body>> {
-    match answer.as_ref().map(StatusCode::as_u16) {
-        Ok(401 | 403 | 404 | 410) => {
-            let what = TaskName::Url {
-                url: get.url.clone(),
-                filter: Vec::new(),
-                tag: String::new(),
-            };
-            let hooks = shared.node.hooks();
-            let task = hooks.task_of(what.clone()).await;
-            if task
-                .zip(hooks.store())
-                .is_some_and(|(task, store)| store.ids_of(task).any(|id| store.is_held(id)))
-            {
-                // The node makes a pinned file private if the source refuses it without this client's headers too.
-                let mut plain = get.clone();
-                (plain.headers, plain.max_age) = (Vec::new(), Some(Duration::ZERO));
-                drop(Box::pin(open(shared, plain, wanted)).await);
-                return None;
-            }
-            let request = RemoveRequest {
-                what,
-                cluster: false,
-            };
-            // Most such files were never cached.
-            let _ = shared.node.remove(Client::CALLER, request).await;
+    match answer {
+        Ok(class) if class.is_refusal() => {
+            Box::pin(withdraw(shared, get)).await;
             return None;
         }
-        Ok(429 | 500..) => {}
+        Ok(class) if class.is_outage() => {}
         Err(error) if !error.is_tls() && !error.is_forbidden() => {}
         Ok(_) | Err(_) => return None,
     }
@@ -348,7 +326,10 @@ async fn without_source(
     }
     let mut get = get.clone();
     (get.source, get.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));
-    let started = open(shared, get.clone(), wanted).await.ok()?;
+    let mut started = open(shared, get.clone(), wanted).await.ok()?;
+    let length = started.length?;
+    // A coordinator may know the length of a file that no host has any more.
+    started.stream.wait_for_content().await.ok()?;
     // So may a reader of ranges, unless this is the version that the proxy gave out last.
     let given = shared.last_given.get(&name_of(&get.url));
     let is_last_given = given.is_some() && given == started.stream.version();
@@ -366,7 +347,7 @@ async fn without_source(
     warn!(host = %origin.authority, "the source is down; serving an unconfirmed version of a file from the cluster");
     let stale = HeaderValue::from_static("111 dfnode \"unconfirmed: the source is down\"");
     let whole = Whole {
-        length: started.length?,
+        length,
         validator: Validator::Unknown,
         date: None,
         version: started.stream.version(),

@@ -14,8 +14,8 @@
 
 use std::sync::Arc;
 
-use dfnode_content::upstream::{UpstreamError, has_word, is_unavailable, strip};
-use dfnode_http::Body;
+use dfnode_content::upstream::{UpstreamError, has_word, strip};
+use dfnode_http::{Body, classify};
 use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Version};
@@ -50,7 +50,8 @@ pub(crate) async fn relay(
         .await;
     let mut answer = respond(shared, answered, client);
     // An error has no content that could have been shared.
-    if !is_unavailable(answer.status()) && !matches!(answer.status().as_u16(), 401 | 403 | 404) {
+    let class = classify(answer.status(), answer.headers());
+    if !class.is_outage() && !class.is_refusal() {
         shared
             .bypasses
             .add_loss(&shared.client.hosts.public_name(&origin.authority), why);

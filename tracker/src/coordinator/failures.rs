@@ -77,6 +77,9 @@ impl Table {
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } if validating => {
                 self.begin_survey(cx);
             }
+            SourceFailure::Busy { .. } if failure.is_over_quota() => {
+                self.exclude_reader(cx, from, failure);
+            }
             SourceFailure::Busy { retry_after_ms, .. } => {
                 let wait = Duration::from_millis(*retry_after_ms);
                 let wait = wait.max(self.leases.failing.backoff());

@@ -494,6 +494,7 @@ impl Task {
             SourceFailure::NotFound | SourceFailure::Final { .. } => purpose != Purpose::Leased,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } => {
                 purpose == Purpose::Authorization
+                    || purpose == Purpose::Unleased && failure.is_over_quota()
             }
         };
         if fatal {

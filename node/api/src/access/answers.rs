@@ -132,6 +132,7 @@ impl Access {
         };
         let is_refused = matches!(failure, SourceFailure::Refused { .. });
         applicant.has_failed = true;
+        applicant.is_over_quota = failure.is_over_quota();
         applicant.is_refused |= is_refused;
         if is_refused && !is_web(&applicant.request.url) {
             // This caller can renew its credential, or open its file again, and go on.

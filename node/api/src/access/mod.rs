@@ -139,6 +139,8 @@ pub struct Applicant {
     is_refused: bool,
     /// Whether a read with this caller's request has failed.
     has_failed: bool,
+    /// Whether its quota was used up at its last failure. Reads then prefer other callers.
+    pub is_over_quota: bool,
     /// The version from which the samples of this caller's authority differ.
     disproved: Option<VersionId>,
 }
@@ -154,6 +156,7 @@ impl Applicant {
             asked: None,
             is_refused: false,
             has_failed: false,
+            is_over_quota: false,
             disproved: None,
         }
     }
@@ -390,14 +393,9 @@ impl Access {
                 })
         };
         // The newest caller's credentials are the freshest.
-        let readers = || {
-            self.callers_of(task)
-                .rev()
-                .filter(|(_, applicant)| may(applicant))
-        };
+        let readers = self.callers_of(task).rev().filter(|(_, it)| may(it));
         // Prefer an anonymous caller, because its response can be public.
-        let anonymous = readers().find(|(_, applicant)| !applicant.credential.is_some());
-        anonymous.or_else(|| readers().next())
+        readers.min_by_key(|(_, it)| (it.is_over_quota, it.credential.is_some()))
     }
 
     /// Whether the source has refused a caller that still waits for the task.

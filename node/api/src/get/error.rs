@@ -1,18 +1,20 @@
 //! Why a download or a removal failed, in terms of what the caller can do about it.
 
 use dfnode_http::LOGIN_ADVICE;
-use dfnode_source::Pause;
 use dfnode_source::hubs::Mismatch;
+use dfnode_source::{PROXY_REFUSAL, Pause};
 use dfnode_store::{ReserveError, WriteFailure};
 use dfnode_tracker::SourceFailure;
 use dfnode_tracker::source_retries::MAX_RETRY_AFTER;
 use serde::{Deserialize, Serialize};
 
 fn refusal(status: u16) -> String {
-    if status == 407 {
-        return format!("a proxy refused the request with status 407; {LOGIN_ADVICE}");
+    let refusal = format!("the source refused the request with status {status}");
+    match status {
+        402 => format!("{refusal}: a quota is used up, or a payment is due"),
+        407 => format!("{PROXY_REFUSAL}; {LOGIN_ADVICE}"),
+        _ => refusal,
     }
-    format!("the source refused the request with status {status}")
 }
 
 /// Why a download ended without its content. Verified blocks are kept in every case.
@@ -166,7 +168,13 @@ impl From<SourceFailure> for GetError {
             SourceFailure::Refused { status } => Self::SourceRefused { status },
             SourceFailure::NotFound => Self::NotFound,
             SourceFailure::Changed => Self::Changed,
+            SourceFailure::Busy { status, .. } if failure.is_over_quota() => {
+                Self::SourceRefused { status }
+            }
             SourceFailure::Busy { status, .. } => Self::busy(status),
+            SourceFailure::Final { what } if what == PROXY_REFUSAL => {
+                Self::SourceRefused { status: 407 }
+            }
             SourceFailure::Transient { what } | SourceFailure::Final { what } => {
                 Mismatch::of_failure(&what).map_or(Self::SourceFailed { what }, Self::from)
             }

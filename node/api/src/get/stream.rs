@@ -206,6 +206,22 @@ impl ByteStream {
         Ok(self.file.is_some() && (self.readable > self.at || fetches))
     }
 
+    /// Waits until the download [goes on](Self::goes_on), is done, or stalls.
+    ///
+    /// # Errors
+    /// If it fails first.
+    #[doc(hidden)]
+    pub async fn wait_for_content(&mut self) -> Result<(), StreamError> {
+        let deadline = Instant::now() + self.stall_timeout;
+        while !self.goes_on().await? && !self.is_done && !self.is_piped() {
+            match self.wait(deadline).await {
+                Err(StreamError::Stalled(_)) => break,
+                waited => waited?,
+            }
+        }
+        Ok(())
+    }
+
     /// As [`Download::parent_bytes`], or zero once the stream has left its download.
     #[doc(hidden)]
     pub fn parent_bytes(&self) -> u64 {

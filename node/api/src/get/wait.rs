@@ -151,14 +151,15 @@ impl WaitReasonCell {
             SourceFailure::Busy {
                 status,
                 retry_after_ms,
-            } => format!(
+            } if !failure.is_over_quota() => format!(
                 "{} is busy (status {status}) and gets a pause of {} s",
                 url.host_str()
                     .filter(|_| is_web(url))
                     .unwrap_or("the source"),
                 retry_after_ms.div_ceil(1000)
             ),
-            SourceFailure::Refused { .. }
+            SourceFailure::Busy { .. }
+            | SourceFailure::Refused { .. }
             | SourceFailure::NotFound
             | SourceFailure::Final { .. }
             | SourceFailure::Changed => return,

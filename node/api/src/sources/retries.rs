@@ -44,6 +44,8 @@ impl Waiter {
             let asked = Instant::now();
             let pause = match ask(failures).await {
                 Err(SourceFailure::Transient { .. }) if asked.elapsed() < LONG_ATTEMPT => least,
+                // Only the last attempt lets all notes answer.
+                Err(failure) if failure.is_over_quota() => break,
                 Err(failure @ SourceFailure::Busy { retry_after_ms, .. }) => {
                     self.announce(&failure)?;
                     Duration::from_millis(retry_after_ms).clamp(least, Pause::MAX)
@@ -58,7 +60,9 @@ impl Waiter {
         }
         match ask(RETRY_PAUSES.len()).await {
             // The caller has waited enough.
-            Err(SourceFailure::Busy { status, .. }) => Err(GetError::busy(status)),
+            Err(failure @ SourceFailure::Busy { status, .. }) if !failure.is_over_quota() => {
+                Err(GetError::busy(status))
+            }
             outcome => Ok(outcome?),
         }
     }

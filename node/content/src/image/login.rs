@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use dfnode_http::Body;
 use dfnode_http::origin::{Origin, Scheme};
 use dfnode_node::get::GetError;
+use dfnode_source::of_status;
 use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE,
 };
@@ -137,9 +138,11 @@ pub(super) fn failed(what: impl fmt::Display) -> GetError {
 }
 
 pub(super) fn refusal(status: StatusCode) -> GetError {
-    match status.as_u16() {
-        404 => GetError::NotFound,
-        status @ (401..=403 | 407 | 410 | 451) => GetError::SourceRefused { status },
-        status => failed(format!("the registry responded with status {status}")),
+    match of_status(status, &HeaderMap::new(), "the registry").into() {
+        error @ (GetError::NotFound | GetError::SourceRefused { .. }) => error,
+        _ => failed(format!(
+            "the registry responded with status {}",
+            status.as_u16()
+        )),
     }
 }

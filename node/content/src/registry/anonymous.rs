@@ -1,7 +1,7 @@
 //! Asks a registry as a client without a login does, with an anonymous token if one is needed.
 
-use dfnode_http::Body;
 use dfnode_http::origin::Origin;
+use dfnode_http::{Body, ResponseClass, classify};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT, WWW_AUTHENTICATE};
 use hyper::{Request, Response, StatusCode};
 use serde::Deserialize;
@@ -121,11 +121,11 @@ pub(crate) async fn fetch_token(
     };
     let answer = client.send_in_time(&origin, request).await?;
     let host = origin.authority.to_string();
-    match answer.status() {
-        StatusCode::OK => {}
-        StatusCode::TOO_MANY_REQUESTS => return Err(UpstreamError::Busy(host)),
-        status if status.is_server_error() => return Err(UpstreamError::Down(host)),
-        _ => return Ok(None),
+    match classify(answer.status(), answer.headers()) {
+        ResponseClass::Content => {}
+        ResponseClass::Throttled => return Err(UpstreamError::Busy(host)),
+        ResponseClass::Unavailable => return Err(UpstreamError::Down(host)),
+        ResponseClass::Denied | ResponseClass::Missing | ResponseClass::Other => return Ok(None),
     }
     token_of(&origin, answer).await
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{AUTHORIZATION_TTL, Body, copy, drain};
+use dfnode_http::{AUTHORIZATION_TTL, Body, ResponseClass, classify, copy, drain};
 use dfnode_tracker::TaskId;
 use hyper::header::RANGE;
 use hyper::{Request, Response, StatusCode};
@@ -133,18 +133,20 @@ fn max_age(
     }
 }
 
-/// Whether a status refuses the content, whatever the method and range.
-pub const fn is_refusal(status: StatusCode) -> bool {
-    matches!(
-        status,
-        StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS
-    )
+/// Whether an error answers any request for the content, whatever its method and range.
+pub fn holds_for_any_range(answer: &Response<Body>) -> bool {
+    match classify(answer.status(), answer.headers()) {
+        // Some servers forbid only ranges.
+        ResponseClass::Denied => answer.status() != StatusCode::FORBIDDEN,
+        ResponseClass::Missing | ResponseClass::Throttled => true,
+        ResponseClass::Content | ResponseClass::Unavailable | ResponseClass::Other => false,
+    }
 }
 
 fn refuse(registries: &Registries, key: Key, mut last: FinalResponse) -> Verdict {
     registries.authorizations.remove(key);
     // The client must see redirects itself. Other statuses may apply only to the one-byte range.
-    if last.was_redirected || !is_refusal(last.answer.status()) {
+    if last.was_redirected || !holds_for_any_range(&last.answer) {
         return Verdict::Unclear;
     }
     strip(last.answer.headers_mut());

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_api::policy::Blocked;
-use dfnode_http::copy;
 use dfnode_http::origin::Origin;
+use dfnode_http::{classify, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy, StreamError};
 use dfnode_tracker::{Detour, Digest};
 use hyper::{Request, Response, StatusCode};
@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 
 use super::images::Content;
 use super::outage::{self, Asked, HasAlternative};
-use super::{ContentPath, Registries, authorize, question, witness};
+use super::{ContentPath, Registries, question, witness};
 use crate::catalogue::Catalogue;
 use crate::upstream::credential::for_source;
 use crate::upstream::{Event, UpstreamError, redirect, strip, url_of};
@@ -69,9 +69,8 @@ pub async fn fetch(
                 Err(_) => return Err(ManifestError::Unclear),
             },
         };
-    let status = answer.status();
-    if authorize::is_refusal(status) || status == StatusCode::FORBIDDEN || status.is_server_error()
-    {
+    let class = classify(answer.status(), answer.headers());
+    if class.is_refusal() || class.is_outage() {
         // Only the response to a GET has the registry's words.
         return Err(ManifestError::Refused);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, Lapse, Wait};
+use dfnode_http::{Body, Lapse, Wait, classify};
 use dfnode_node::OutagePulls;
 use dfnode_node::hooks::Incident;
 use dfnode_node::notes::{Found, Reach};
@@ -197,7 +197,7 @@ fn observe(
         return Health::Up;
     }
     let is_content = ContentPath::of(request.uri().path()).is_some();
-    if is_content && matches!(answer.status().as_u16(), 401 | 403 | 404) {
+    if is_content && classify(answer.status(), answer.headers()).is_refusal() {
         witness::saw(registries, origin, request, None);
     }
     let is_last = request.extensions().get::<HasAlternative>().is_none();

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_http::copy;
 use dfnode_http::origin::Origin;
+use dfnode_http::{classify, copy};
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::{OutagePulls, ambient};
 use dfnode_source::hubs::is_plain_404;
@@ -331,7 +331,8 @@ async fn ask(
     }
     match answer.status() {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Access::WantsLogin,
-        StatusCode::NOT_FOUND => Access::Missing,
+        // Any other refusal concerns only this content, and leaves its repository open.
+        status if classify(status, answer.headers()).is_refusal() => Access::Missing,
         _ if question::granted(&answer, path).as_ref() == Some(content) => Access::Given,
         _ => Access::Unknown,
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin, Scheme};
-use dfnode_http::{Body, Http2Link, Lapse, Wait};
+use dfnode_http::{Body, Http2Link, Lapse, Wait, classify};
 use dfnode_node::outbound::{DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
@@ -103,7 +103,7 @@ impl UpstreamError {
 
 /// Whether a status says that the upstream is down or busy.
 pub fn is_unavailable(status: StatusCode) -> bool {
-    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
+    classify(status, &HeaderMap::new()).is_outage()
 }
 
 /// The HTTP client for all upstreams. Clones share their connections.

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{HttpClient, HttpError, copy};
+use crate::classify::is_throttled;
 use crate::dial::CONNECT_LIMIT;
 use crate::health::{Health, Incident, Incidents, Lapse, PERIOD, Stage, Wait, Watch, says_down};
 use crate::origin::Origin;
@@ -84,7 +85,7 @@ impl HttpClient {
     /// Asks the question, and records an answer. A server that says that it is too busy is alive, but gives `false`.
     async fn gets_answer(self, origin: Origin, question: &'static str) -> bool {
         let answer = timeout(CONNECT_LIMIT, self.ask(&origin, question)).await;
-        let is_busy = matches!(answer, Ok(Ok(StatusCode::TOO_MANY_REQUESTS)));
+        let is_busy = matches!(answer, Ok(Ok(status)) if is_throttled(status));
         let is_alive = match answer {
             Ok(Ok(status)) => !says_down(status),
             Ok(Err(HttpError::Dial(_))) | Err(_) => false,

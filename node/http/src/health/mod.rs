@@ -12,12 +12,13 @@ mod watch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hyper::StatusCode;
+use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 
 pub use self::incidents::{Incident, Incidents, Occurrences};
 pub use self::watch::{Lapse, Wait};
 pub(crate) use self::watch::{PERIOD, Stage, Watch};
+use crate::classify::classify;
 use crate::origin::Origin;
 
 /// The limit on upstreams that are watched. A further one replaces the one that was asked longest ago.
@@ -48,7 +49,7 @@ impl Health {
         if let Some(watch) = self.watches.lock().get_mut(origin) {
             watch.answered();
         }
-        let has_failed = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        let has_failed = classify(status, &HeaderMap::new()).is_outage();
         if !has_failed && !self.incidents.is_empty() {
             self.incidents
                 .end(Incident::Down, &origin.authority.to_string());

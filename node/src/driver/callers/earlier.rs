@@ -1,11 +1,14 @@
 //! Finds an earlier version for a caller whose task has none to give, or only a stale one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Destination};
+use dfnode_api::access::{CallerId, Destination, Dismissal};
+use dfnode_api::get::GetError;
 use dfnode_tracker::VersionId;
 use tokio::time::Instant;
 
+use super::Waiting;
 use super::report::{Context, Report};
 use crate::holders::{OfferedVersion, WantedVersion};
 
@@ -41,11 +44,12 @@ pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Des
 }
 
 /// Reports whether a version that lies aside is newer than the task's, which the source confirmed `age` before `now`.
-/// The coordinator does not see such versions.
+/// The coordinator does not see such versions. Otherwise it reports whether the source has refused the file since.
 pub(super) fn compare(
     context: &Context,
     now: Instant,
     caller: CallerId,
+    waiting: &Waiting,
     version: VersionId,
     age: Option<Duration>,
 ) {
@@ -57,8 +61,22 @@ pub(super) fn compare(
         may_be_private: false,
     };
     let own = context.clone();
+    let (task, request) = (waiting.asked_for, Arc::clone(&waiting.request));
     context.spawn(async move {
-        let newer = find(&own, wanted.after(now.elapsed())).await;
-        own.report(Report::Compared(caller, newer)).await;
+        let is_withdrawn = async {
+            let refused = own.news.refusals.age(task, &request).await;
+            let confirmed = age.unwrap_or(Duration::MAX).saturating_add(now.elapsed());
+            refused.is_some_and(|refused| refused < confirmed)
+        };
+        let (newer, is_withdrawn) =
+            tokio::join!(find(&own, wanted.after(now.elapsed())), is_withdrawn);
+        let failure = is_withdrawn.then(|| {
+            let what =
+                "it does not confirm the cached file, and has refused it since it last gave it";
+            let what = what.to_owned();
+            Dismissal::Failed(GetError::SourceFailed { what })
+        });
+        let why = newer.map(Dismissal::Moved).or(failure);
+        own.report(Report::Compared(caller, why)).await;
     });
 }

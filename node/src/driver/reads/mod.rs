@@ -508,6 +508,14 @@ impl Reads {
         {
             self.context.spawn(unpacker.withdraw(task));
         }
+        if is_denial(&failure)
+            && access.may_publish(caller)
+            && matches!(&extent, Extent::Validate { meta } if meta.public)
+            && let Some(applicant) = access.applicant(caller)
+            && let Some(noting) = self.context.news.refusals.publish(task, &applicant.request)
+        {
+            self.context.spawn(noting);
+        }
         access.handle_read_failure(caller, &failure);
         if matches!(&extent, Extent::Validate { meta } if meta.single)
             && failure == SourceFailure::Changed
@@ -517,8 +525,9 @@ impl Reads {
         // A failed validation is not retried; the cached version is used.
         let is_told = !matches!(extent, Extent::Validate { .. });
         let is_refused = matches!(failure, SourceFailure::Refused { .. });
-        if is_refused && access.reader_of(task, tasks.meta(task)).is_some() {
-            // A refusal applies to one caller only, so retry the lease on behalf of the next.
+        let next = access.reader_of(task, tasks.meta(task));
+        if next.is_some_and(|(_, it)| is_refused || failure.is_over_quota() && !it.is_over_quota) {
+            // A refusal or a quota applies to one caller only, so retry the lease on behalf of the next.
             self.start(now, machines, tasks, task, Lease { id: lease, extent });
         } else {
             tracker.handle_source_end(now, &task, lease, end);

@@ -6,6 +6,7 @@ mod folders;
 mod gated;
 mod gates;
 mod kept;
+mod statuses;
 mod versions;
 
 use std::collections::BTreeMap;

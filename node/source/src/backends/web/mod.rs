@@ -82,7 +82,10 @@ async fn by_either(requester: &Requester<'_>) -> Result<Listed, SourceFailure> {
         // again, the server is taken to be one of them.
         let indexed = by_index(requester, 0).await?;
         answer = propfind(requester).await;
-        if !matches!(answer, Ok(_) | Err(SourceFailure::Busy { status: 429, .. })) {
+        if !matches!(
+            answer,
+            Ok(_) | Err(SourceFailure::Busy { status: ..500, .. })
+        ) {
             return Ok(indexed);
         }
     }
