@@ -1,7 +1,7 @@
 //! Manifest GETs.
 //!
-//! For each request for a manifest, the proxy sends the registry a HEAD. The response must name the manifest's digest
-//! and length, and the proxy checks both before it sends a byte. A manifest does not authorize a client for its layers,
+//! For each request for a manifest, the proxy sends the registry a HEAD, and also a GET if the response names no digest.
+//! The proxy checks the digest and the length before it sends a byte. A manifest does not authorize a client for its layers,
 //! because anyone can push a manifest that names other people's layers.
 
 use std::sync::Arc;

@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_api::policy::Blocked;
 use dfnode_http::origin::Origin;
-use dfnode_http::{classify, copy};
+use dfnode_http::{Body, classify, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy, StreamError};
 use dfnode_tracker::{Detour, Digest};
-use hyper::{Request, Response, StatusCode};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -20,8 +21,9 @@ use super::images::Content;
 use super::outage::{self, Asked, HasAlternative};
 use super::{ContentPath, Registries, question, witness};
 use crate::catalogue::Catalogue;
+use crate::image::manifest::Manifest;
 use crate::upstream::credential::for_source;
-use crate::upstream::{Event, UpstreamError, redirect, strip, url_of};
+use crate::upstream::{Event, UpstreamError, body, redirect, set, strip, url_of};
 
 /// The longest wait for a node that is behind. The head needs the whole manifest, and containerd gives up after 30 s.
 const MAX_WAIT: Duration = Duration::from_secs(20);
@@ -74,6 +76,12 @@ pub async fn fetch(
         // Only the response to a GET has the registry's words.
         return Err(ManifestError::Refused);
     }
+    let is_unnamed =
+        answer.status() == StatusCode::OK && !answer.headers().contains_key(question::DIGEST);
+    if is_unnamed {
+        let hashing = Box::pin(head_by_hashing(registries, origin, &question));
+        answer = hashing.await.ok_or(ManifestError::Unclear)?;
+    }
     let content = question::granted(&answer, path).ok_or(ManifestError::Unclear)?;
     let (named, length): (Digest, _) = (
         content.digest.parse().map_err(|_| ManifestError::Unclear)?,
@@ -112,6 +120,27 @@ pub async fn fetch(
     .await;
     strip(answer.headers_mut());
     Ok(answer.map(|_| bytes))
+}
+
+/// Repeats `question` as a GET for a registry that names no digest. Returns the head that another registry would send.
+async fn head_by_hashing(
+    registries: &Registries,
+    origin: &Origin,
+    question: &Request<()>,
+) -> Option<Response<Body>> {
+    let mut get = copy(question);
+    *get.method_mut() = Method::GET;
+    let last = redirect::send(&registries.client, origin, get).await.ok()?;
+    let mut head = Response::new(body::empty());
+    *head.status_mut() = last.answer.status();
+    let (content, bytes) = question::manifest_in(last.answer).await?;
+    // A page for logins has status 200 too.
+    Manifest::parse(&bytes)?.digests().next()?;
+    let headers = head.headers_mut();
+    set(headers, CONTENT_TYPE, content.media_type);
+    set(headers, CONTENT_LENGTH, content.length.to_string());
+    set(headers, question::DIGEST, content.digest);
+    Some(head)
 }
 
 /// Enters the manifest that `request` has got in the catalogue, and notes it for outages if the registry has named it.

@@ -271,6 +271,24 @@ fn a_pin_needs_no_header_with_the_digest() {
 }
 
 #[test]
+fn a_pull_needs_no_header_with_the_digest() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], registry) = (cluster.each(), &cluster.source.registry);
+    registry.hide_digests();
+    registry.push("app:1", &[b"first"]);
+    let second = registry.push("app:2", &[b"second"]).by_digest;
+    for reference in ["1", second.split_once('@').unwrap().1] {
+        let path = format!("/v2/app/manifests/{reference}?ns=registry.test");
+        registry.switch_on();
+        let manifest = node.fetch(&path, &[]).unwrap();
+        registry.fail_with(429);
+        wait_until("the note", || {
+            node.fetch(&path, &[]).as_ref() == Ok(&manifest)
+        });
+    }
+}
+
+#[test]
 fn an_absent_folder_stays_absent() {
     let cluster = Cluster::start(&[""]);
     let ([node], folder) = (
