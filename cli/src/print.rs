@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
+use dfnode_base::redact;
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
@@ -33,9 +34,9 @@ pub(crate) fn json<T: Serialize>(what: &T) -> Result<Exit, Failure> {
     line(serde_json::to_string_pretty(what)?)
 }
 
-/// Writes a line to stderr, ignoring errors.
+/// Writes a line to stderr with its secrets masked, ignoring errors.
 pub(crate) fn note(what: impl Display) {
-    to_stderr(&format!("{what}\n"));
+    to_stderr(&(redact::message(&what.to_string()) + "\n"));
 }
 
 /// Writes a line to stderr for each warning.

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use dfnode_base::redact;
 use dfnode_node::get::GetError;
 
 /// How a command ended.
@@ -112,9 +113,12 @@ impl Failure {
         Err(Self::new(faults[0].exit, anyhow::Error::msg(what)))
     }
 
-    /// Creates a usage error.
+    /// Creates a usage error. It may quote any input, so secrets in it are masked.
     pub fn usage(what: impl Into<String>) -> Self {
-        Self::new(Exit::Usage, anyhow::Error::msg(what.into()))
+        Self::new(
+            Exit::Usage,
+            anyhow::Error::msg(redact::message(&what.into())),
+        )
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
+use dfnode_base::redact;
 use dfnode_cluster::StatusTls;
 use dfnode_gossip::Zone;
 use dfnode_node::cluster_key::{ClusterKeys, Token};
@@ -119,7 +120,8 @@ pub fn parent_config(settings: &Settings) -> Result<Option<ParentConfig>, Failur
             "--parent needs --parent-token-file; `dfnode access grant NAME --role viewer` prints a token in the parent's cluster",
         ));
     };
-    let unusable = |error| Failure::usage(format!("cannot use {}: {error}", file.display()));
+    let unusable =
+        |error| Failure::usage(format!("cannot use {}: {error}", redact::file_name(&file)));
     let config = ParentConfig::new(values.parent.clone(), file.clone());
     config.map(Some).map_err(unusable)
 }

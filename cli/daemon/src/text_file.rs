@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context;
+use dfnode_base::redact;
 use dfnode_node::text;
 
 /// The longest file that is read.
@@ -21,5 +22,5 @@ pub fn read_up_to(path: &Path, limit: u64) -> anyhow::Result<String> {
         return text::read(io::stdin(), limit).context("cannot read stdin");
     }
     let read = File::open(path).and_then(|file| text::read(file, limit));
-    read.with_context(|| format!("cannot read {}", path.display()))
+    read.with_context(|| format!("cannot read {}", redact::file_name(path)))
 }

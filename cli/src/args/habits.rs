@@ -3,8 +3,10 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ErrorKind};
+use dfnode_base::redact;
 
 use crate::exit::Failure;
+use crate::print;
 
 /// Flags, and the advice for them.
 #[rustfmt::skip]
@@ -68,6 +70,13 @@ pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {
         // The parser would suggest passing the flag as the URL.
         error.remove(ContextKind::Suggested);
     }
+    // The parser would quote the value as a further argument.
+    let is_split = |pair: &[&str]| ["-H", "--header"].contains(&pair[0]) && pair[1].ends_with(':');
+    if error.kind() == ErrorKind::ValueValidation && words.windows(2).any(is_split) {
+        return Failure::usage(
+            "an argument is invalid; put each header in quotes, as in -H 'NAME: VALUE'",
+        );
+    }
     if is_get && let Some(word) = word_after_url(&error, &words) {
         return Failure::usage(if word.contains('*') {
             format!("`{word}` is not a URL; each pattern needs its own --include or --exclude")
@@ -81,7 +90,18 @@ pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {
     if error.use_stderr() && first.is_some_and(|word| word.contains("://")) {
         return Failure::usage("to download a file, write `dfnode get URL`");
     }
-    error.exit()
+    // The parser quotes invalid values, and its help shows those of variables.
+    let text = error.render().to_string();
+    let masked = redact::message(&text);
+    if masked == text {
+        error.exit()
+    }
+    if error.use_stderr() {
+        print::to_stderr(&masked);
+    } else {
+        let _ = print::text(&masked);
+    }
+    std::process::exit(error.exit_code())
 }
 
 /// The word that the parser has refused as a URL, if it follows one as the destination of `cp` would.

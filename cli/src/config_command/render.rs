@@ -1,7 +1,9 @@
 //! `dfnode config print`: renders a valid configuration file, annotated with the origin of each value.
 
 use std::fmt::Write as _;
+use std::path::PathBuf;
 
+use dfnode_base::redact;
 use dfnode_daemon::settings::{NodeArgs, keys};
 use toml::{Table, Value};
 
@@ -13,7 +15,7 @@ const VALUE_WIDTH: usize = 44;
 
 /// Renders the resolved settings. The cluster key and the logins in URLs are never shown.
 pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String, Failure> {
-    let mut values = table_of(&settings.values)?;
+    let mut values = table_of(&without_secrets(settings.values.clone()))?;
     for (key, url) in [
         ("upstream-proxy", &settings.values.upstream_proxy),
         ("mirror-upstream", &settings.values.mirror_upstream),
@@ -43,6 +45,24 @@ pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String,
         part(&mut text, get, settings.origin("get"));
     }
     Ok(text)
+}
+
+/// Masks the secrets that stand in the place of their files' names.
+fn without_secrets(mut values: NodeArgs) -> NodeArgs {
+    let files = [
+        &mut values.cluster_key,
+        &mut values.parent_token_file,
+        &mut values.status_cert,
+        &mut values.status_key,
+    ];
+    let of_sources = values.source.values_mut().map(|key| &mut key.credentials);
+    for file in files.into_iter().chain(of_sources).flatten() {
+        *file = PathBuf::from(redact::file_name(file));
+    }
+    for key in values.source.values_mut() {
+        key.endpoint = key.endpoint.as_deref().map(redact::message);
+    }
+    values
 }
 
 /// Adds the routes in effect. They are comments, because no key can hold a proxy for one scheme.

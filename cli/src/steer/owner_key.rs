@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient::random_bytes;
+use dfnode_base::redact;
 use dfnode_base::{private_file, text, trusted_path};
 use dfnode_cluster::SecretKey;
 
@@ -75,6 +76,6 @@ pub(super) fn check_unlinked(
 fn unusable(path: &Path, error: &io::Error) -> Failure {
     Failure::usage(format!(
         "cannot use the owner key {}: {error}",
-        path.display()
+        redact::file_name(path)
     ))
 }

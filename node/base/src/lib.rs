@@ -16,6 +16,7 @@ pub mod lookup;
 pub mod memory;
 pub mod metrics;
 pub mod private_file;
+pub mod redact;
 pub mod service_user;
 pub mod simulated;
 pub mod text;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use std::{env, fmt};
 
 use bytes::Bytes;
+use dfnode_base::redact;
 use dfnode_base::{ambient, text};
 use dfnode_http::{CONNECT_LIMIT, DialConfig, Dialer, HttpClient, Routes, TlsTrust};
 use dfnode_source::{RingCrypto, one_line};
@@ -57,7 +58,7 @@ pub struct Environment {
 pub(crate) fn read_variables(path: &Path) -> Result<Vec<(String, String)>, String> {
     let read = dfnode_base::trusted_path::open(path)
         .and_then(|file| text::read(file, MAX_TEXT_BYTES as u64));
-    let text = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = read.map_err(|error| format!("cannot read {}: {error}", redact::file_name(path)))?;
     let mut variables = Vec::new();
     for (index, line) in text.lines().map(str::trim).enumerate() {
         if !line.is_empty() && !line.starts_with('#') {
@@ -230,7 +231,10 @@ pub(crate) fn read(path: impl AsRef<Path>) -> std::io::Result<String> {
 impl FileRead for Environment {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
         read(path).map(String::into_bytes).map_err(|error| {
-            let what = format!("cannot read {path}: {error}");
+            let what = format!(
+                "cannot read {}: {error}",
+                redact::file_name(Path::new(path))
+            );
             if error.kind() == std::io::ErrorKind::NotFound {
                 Error::unexpected(what).with_source(error)
             } else {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use dfnode_base::text::BOM;
-use dfnode_base::{ambient, private_file, trusted_path};
+use dfnode_base::{ambient, private_file, redact, trusted_path};
 
 /// The name of the key's file in the data folder.
 pub const KEY_FILE: &str = "cluster.key";
@@ -182,7 +182,7 @@ pub enum KeyOrigin {
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The file cannot be read or written.
-    #[error("cannot use the cluster key {path}")]
+    #[error("cannot use the cluster key {}", redact::file_name(path))]
     File {
         /// The file's path.
         path: PathBuf,

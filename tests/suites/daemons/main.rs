@@ -32,6 +32,7 @@ mod removal;
 mod restarts;
 mod roles;
 mod room;
+mod secrets;
 mod settings;
 mod share_names;
 mod shares;

@@ -111,7 +111,16 @@ fn describe_syntax(line: &str, error: &Error) -> String {
     } else {
         error.message()
     };
-    format!("{}: {message}", key.unwrap_or_default())
+    // The line may be a pasted token, or the file one of secrets.
+    let is_name = |key: &&str| {
+        *key != line.trim()
+            && !key
+                .chars()
+                .skip(1)
+                .any(|it| it.is_ascii_digit() || it.is_uppercase())
+    };
+    key.filter(is_name)
+        .map_or_else(|| message.to_owned(), |key| format!("{key}: {message}"))
 }
 
 fn describe(key: &str, error: &Error) -> String {

@@ -3,6 +3,7 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use dfnode_base::redact;
 use dfnode_node::store::Portion;
 
 use crate::settings::{NodeArgs, Rate, variable_of};
@@ -100,7 +101,8 @@ pub fn path(path: &Path) -> Result<(), String> {
     let variable = text
         .split('/')
         .find(|part| part.starts_with('$') || part.contains("${"));
-    is_home.then_some(home).or(variable).map_or(Ok(()), |part| {
+    let part = is_home.then_some(home).or(variable);
+    part.filter(|_| !redact::may_be_secret(path)).map_or(Ok(()), |part| {
         Err(format!("`{text}` is taken literally, because dfnode does not expand `{part}`; write the full path"))
     })
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use dfnode_base::redact;
 use dfnode_base::{text, trusted_path};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -55,7 +56,7 @@ fn times_of(paths: &[PathBuf; 2]) -> Times {
 fn load([certificate, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey>, String> {
     let read = |path: &PathBuf| {
         let text = trusted_path::open(path).and_then(|file| text::read(file, MAX_FILE_BYTES));
-        text.map_err(|error| format!("cannot read {}: {error}", path.display()))
+        text.map_err(|error| format!("cannot read {}: {error}", redact::file_name(path)))
     };
     let chain: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(read(certificate)?.as_bytes()).collect();
