@@ -64,6 +64,10 @@ pub(super) fn compare(
     let (task, request) = (waiting.asked_for, Arc::clone(&waiting.request));
     context.spawn(async move {
         let is_withdrawn = async {
+            // A holder may not know when its pin was confirmed. Its copy becomes private when it is refused itself.
+            if own.store.ids_of(task).any(|id| own.store.is_held(id)) {
+                return false;
+            }
             let refused = own.news.refusals.age(task, &request).await;
             let confirmed = age.unwrap_or(Duration::MAX).saturating_add(now.elapsed());
             refused.is_some_and(|refused| refused < confirmed)
