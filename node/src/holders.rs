@@ -63,6 +63,9 @@ impl OfferedVersion {
 
 /// Knows the hosts that hold each pin.
 pub trait Holders: Debug + Send + Sync {
+    /// Whether a pin or preheat has this file.
+    fn is_listed(&self, task: TaskId) -> bool;
+
     /// Has one of them offer the version that it holds. The wanted age counts from the call, and the offered one from
     /// the return.
     fn ask(

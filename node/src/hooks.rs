@@ -13,17 +13,19 @@ use dfnode_api::policy::{Blocked, Policy};
 use dfnode_api::sources::SourceSettings;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_gossip::{Member, PeerId};
+use dfnode_http::ResponseClass;
 pub use dfnode_http::{Incident, Incidents, Occurrences};
+use dfnode_source::SourceEvent;
 use dfnode_source::share::Key;
 use dfnode_store::Store;
 pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use dfnode_store::notes::Note;
 use dfnode_store::notes::book::Book;
 pub use dfnode_store::notes::book::JobNote;
-use dfnode_tracker::{Detour, Digest, TaskId, VersionId};
+use dfnode_tracker::{Detour, Digest, Extent, SourceFailure, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant, timeout};
 use url::Url;
 
 use crate::driver::Command;
@@ -38,6 +40,9 @@ pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
 pub use crate::sparse::AskedRange;
 pub use crate::web::pages::RefreshMetrics;
 use crate::{Handle, Warning};
+
+/// How long a refused client waits for the source to confirm the refusal.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The internal side of a [`Handle`].
 #[derive(Debug, Clone, Copy)]
@@ -57,11 +62,6 @@ impl<'a> Hooks<'a> {
     /// The running and the last downloads.
     pub fn journal(self) -> &'a Journal {
         &self.0.ops.news.journal
-    }
-
-    /// Remembers that the source has refused the proxy this request, so that no older copy answers it in an outage.
-    pub fn note_refusal(self, request: &GetRequest) {
-        self.0.ops.news.refusals.add(request);
     }
 
     /// Counts bytes that the proxy has read from a source in the node's place.
@@ -256,6 +256,40 @@ impl<'a> Hooks<'a> {
         self.0.ops.host_local.localise_name(&mut name).await;
         let command = |reply| Command::Name(name, reply);
         self.0.ops.ask_driver(command).await.ok()
+    }
+
+    /// Notes that the source has refused a client of the proxy the file of `request`.
+    pub async fn note_refusal(self, mut request: Fetch) {
+        let ops = &self.0.ops;
+        ops.host_local.localise(&mut request).await;
+        if let Some(store) = ops.store.upgrade() {
+            ops.answers
+                .note_failure(&store, &request, &SourceFailure::NotFound, false);
+        }
+    }
+
+    /// Asks without headers for a file that the source has refused to a client, if the cluster may serve it as public.
+    /// Only the refusal of such a request counts for other hosts and for pins.
+    pub async fn confirm_refusal(self, mut request: Fetch, class: ResponseClass) {
+        let ops = &self.0.ops;
+        request.headers.clear();
+        ops.host_local.localise(&mut request).await;
+        let may_be_served = ops.store.upgrade().is_some_and(|store| {
+            ops.answers
+                .may_be_served(&store, &request, class == ResponseClass::Denied)
+        });
+        if !may_be_served || ops.answers.is_withdrawn_everywhere(task_of(&request, None)) {
+            return;
+        }
+        let mut probe = request.for_source(Extent::Probe, Vec::new());
+        probe.limit_exactly(0, 0);
+        let mut read = ops.sources.source().fetch(probe);
+        if let Ok(Some(SourceEvent::End(Err(failure)))) =
+            timeout(CONFIRM_TIMEOUT, read.next()).await
+            && let Some(store) = ops.store.upgrade()
+        {
+            ops.answers.note_failure(&store, &request, &failure, true);
+        }
     }
 
     /// `url` with the full name of its model, if it lacks an owner and the notes or the hub know one. Otherwise `url`.

@@ -1,6 +1,7 @@
 //! The node: runs the gossip and tracker state machines with sockets, disk, clock and keys.
 
 mod adoption;
+mod answers;
 pub mod checkup;
 pub mod config;
 pub mod control;
@@ -29,7 +30,6 @@ mod observer;
 pub mod ops;
 mod packs;
 mod proofs;
-mod refusals;
 mod removals;
 mod replica;
 mod settings;

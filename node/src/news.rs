@@ -13,7 +13,6 @@ use crate::holders::Holders;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
 use crate::names::Names;
-use crate::refusals::Refusals;
 use crate::uncached::Uncached;
 use crate::unpacker::Unpacker;
 
@@ -28,7 +27,6 @@ pub(crate) struct News {
     pub(crate) successors: Notify,
     pub(crate) holders: OnceLock<Box<dyn Holders>>,
     pub(crate) unpacker: OnceLock<Box<dyn Unpacker>>,
-    pub(crate) refusals: Refusals,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
     pub(crate) uncached: Uncached,
@@ -49,7 +47,6 @@ impl News {
             successors: Notify::new(),
             holders: OnceLock::new(),
             unpacker: OnceLock::new(),
-            refusals: Refusals::new(),
             names: Names::default(),
             journal: Journal::default(),
             uncached: Uncached::new(),

@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+use crate::answers::Answers;
 use crate::checkup::Checker;
 use crate::config::{CACHE_FOLDER, Config, FOLDER_MODE};
 use crate::driver::{
@@ -210,6 +211,7 @@ impl Node {
                 context.metrics.clone(),
             )),
             removals: Arc::clone(&context.removals),
+            answers: Arc::clone(&context.answers),
             policy: Arc::clone(&context.policy),
             news: Arc::clone(&context.news),
             stats: Arc::clone(&context.stats),
@@ -226,8 +228,6 @@ impl Node {
         });
         ops.table.add(ops::rows(&Arc::downgrade(&ops)));
         let _ = context.news.unpacker.set(Box::new(Arc::downgrade(&ops)));
-        let refusals = &context.news.refusals;
-        let _ = refusals.notes.set(Box::new(Arc::downgrade(&ops)));
         let handle = Handle {
             ops,
             me: context.me,
@@ -246,6 +246,8 @@ impl Node {
         context.metrics.add_rows(move || lanes.rows());
         let (tasks, stop) = (context.tasks.clone(), context.stop.clone());
         tasks.spawn(Arc::clone(&handle.ops.notes).save_changes(stop.clone()));
+        tasks.spawn(Arc::clone(&context.answers).save_changes(stop.clone()));
+        context.spawn(ops::spread_answers(Arc::downgrade(&handle.ops)));
         let root = options.containerd_root.clone();
         ops::watch_containerd(&handle.ops, &context, root, found);
         if !options.answers_later {
@@ -411,7 +413,12 @@ impl Resources {
         let read = settings.clone();
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         let url_keys = config.keys.accepted().map(|key| key.derive(URL_PURPOSE));
+        let news = Arc::new(News::new(Arc::clone(options.routes.incidents())));
+        let credential_key = config.keys.current().derive(CREDENTIAL_PURPOSE);
+        let clock = self.store.clock();
+        let answers = Answers::load(&config.data, clock, credential_key, Arc::clone(&news));
         DriverContext {
+            answers: Arc::new(answers),
             removals: Arc::new(Removals::new(url_keys.collect())),
             me,
             windows: Arc::default(),
@@ -425,9 +432,9 @@ impl Resources {
             here: Arc::new(HostLocal::new(self.source.clone())),
             limits: Limits::new(&config.limits),
             policy: options.policy.clone().unwrap_or_default(),
-            news: Arc::new(News::new(Arc::clone(options.routes.incidents()))),
+            news,
             traces: Arc::default(),
-            credential_key: config.keys.current().derive(CREDENTIAL_PURPOSE),
+            credential_key,
             settings,
             activity: Arc::new(Activity::new(about.began)),
             about,

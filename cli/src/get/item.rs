@@ -28,7 +28,14 @@ use super::slice::Slice;
 use crate::exit::{Exit, Failure};
 
 /// The `max-age` of a file whose version a listing has just named.
-pub(super) const ANY_AGE: Duration = Duration::from_hours(365 * 24);
+const ANY_AGE: Duration = Duration::from_hours(365 * 24);
+
+/// Lets a listing confirm the version, unless the user wants the source to be asked about each file.
+pub(super) fn trust_listing(request: &mut Fetch) {
+    if request.max_age != Some(Duration::ZERO) {
+        request.max_age = Some(ANY_AGE);
+    }
+}
 
 /// An item, with what follows from its listing.
 struct Listed<'a> {
@@ -121,7 +128,7 @@ impl<'a> Listed<'a> {
             && entry.length != Some(0)
             && request.source == SourcePolicy::Auto;
         if is_validated {
-            request.max_age = Some(ANY_AGE);
+            trust_listing(&mut request);
         }
         // A branch may move after it has been listed.
         let digest = entry

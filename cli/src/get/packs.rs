@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 
-use super::item::ANY_AGE;
+use super::item::trust_listing;
 use super::node::{ActiveDownload, DownloadError};
 use super::piped_pack::PipedPack;
 use super::plan::{Item, Plan, lasting_name};
@@ -214,7 +214,8 @@ async fn download(
     }
     let files = question.files;
     let lengths: Vec<_> = files.iter().map(|it| it.length).collect();
-    (request.pipe, request.max_age) = (true, Some(ANY_AGE));
+    request.pipe = true;
+    trust_listing(&mut request);
     let request = request.for_files(files);
     let begun = Box::pin(shared.finder.lock().await.run(&request)).await;
     let failed = &shared.failed_packs;

@@ -256,6 +256,7 @@ pub(crate) async fn read(
     } = pack.reader.gather(pack, errand).await?;
     let is_chosen = false;
     if is_validation {
+        request.report_public(is_public);
         let confirmed = Confirmed {
             freshness,
             is_chosen,

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dfnode_base::limits::Limiter;
 use dfnode_http::Allowlist;
@@ -72,6 +72,7 @@ pub struct ReadRequest {
     pub(crate) download: [u8; 32],
     pub(crate) can_log_in: bool,
     pub(crate) received: Option<Arc<AtomicU64>>,
+    pub(crate) public: Option<Arc<AtomicBool>>,
     pub(crate) role: Role,
     /// The offset at which a part ends.
     pub(crate) to: u64,
@@ -96,6 +97,7 @@ impl ReadRequest {
             download: [0; 32],
             can_log_in: false,
             received: None,
+            public: None,
             role: Role::Whole,
             to: u64::MAX,
         }
@@ -171,6 +173,20 @@ impl ReadRequest {
     pub fn with_received_count(mut self, count: Arc<AtomicU64>) -> Self {
         self.received = Some(count);
         self
+    }
+
+    /// Has a validation set `flag` before it confirms the version, if its response has content and is public.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_public_flag(mut self, flag: Arc<AtomicBool>) -> Self {
+        self.public = Some(flag);
+        self
+    }
+
+    pub(crate) fn report_public(&self, is_public: bool) {
+        if let Some(flag) = &self.public {
+            flag.store(is_public, Ordering::Relaxed);
+        }
     }
 
     /// Has a long read end its parts at the current value of `limit`, and pause there briefly.

@@ -85,6 +85,8 @@ pub(crate) enum Command {
     Unpack(Box<Unpacked>, oneshot::Sender<Option<()>>),
     /// Tell a task's coordinator again that this node has it.
     RegisterHeld(TaskId),
+    /// Make the copies of a file public, if its latest answer says so.
+    Publish(TaskId),
     /// Apply the live settings.
     SettingsChanged,
     /// Forget a task.
@@ -154,6 +156,7 @@ impl Driver {
             Command::Unpack(file, reply) => {
                 let _ = reply.send(self.tasks.enter_unpacked(now, &mut self.machines, *file));
             }
+            Command::Publish(file) => self.tasks.publish(now, &mut self.machines, file),
             Command::RegisterHeld(task) => self.machines.tracker.register_held(now, &task),
             Command::OfferVersion(task, version, reply) => {
                 let _ =

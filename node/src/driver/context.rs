@@ -28,6 +28,7 @@ use tokio_util::task::TaskTracker;
 use super::activity::Activity;
 use super::stats::{Bypass, Stats};
 use super::windows::Windows;
+use crate::answers::Answers;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
 use crate::here::HostLocal;
@@ -51,6 +52,7 @@ pub(crate) struct DriverContext {
     pub(crate) limits: Limits,
     pub(crate) policy: Arc<Policy>,
     pub(crate) removals: Arc<Removals>,
+    pub(crate) answers: Arc<Answers>,
     pub(crate) news: Arc<News>,
     pub(crate) traces: Arc<Traces>,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.

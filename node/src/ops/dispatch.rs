@@ -17,6 +17,7 @@ use super::operation::{OpError, Operation};
 use super::table::Table;
 use crate::Warning;
 use crate::adoption::OutputOffers;
+use crate::answers::Answers;
 use crate::checkup::Checker;
 use crate::driver::{Command, Stats};
 use crate::here::HostLocal;
@@ -44,6 +45,7 @@ pub(crate) struct Operations {
     pub(crate) parents: Option<Arc<dfnode_source::parent::Parents>>,
     pub(crate) settings: watch::Receiver<Settings>,
     pub(crate) removals: Arc<Removals>,
+    pub(crate) answers: Arc<Answers>,
     pub(crate) notes: Arc<Book>,
     pub(crate) store: std::sync::Weak<dfnode_store::Store>,
     pub(crate) range_readers: RangeReaders,

@@ -4,6 +4,7 @@
 //! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a handler and a row. The
 //! node's own rows are here, and a program adds others with [`Handle::offer`](crate::Handle::offer).
 
+mod answers;
 mod cluster;
 mod dispatch;
 mod everywhere;
@@ -15,7 +16,6 @@ mod operation;
 mod outputs;
 mod ranges;
 mod reasons;
-mod refusals;
 mod removal;
 #[doc(hidden)]
 pub mod row;
@@ -25,6 +25,8 @@ mod table;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use self::answers::KeepAnswers;
+pub(crate) use self::answers::spread_answers;
 pub use self::cluster::{HostReply, Survey};
 pub(crate) use self::cluster::{ask_all, serve_peers, survey};
 pub(crate) use self::dispatch::Operations;
@@ -103,6 +105,7 @@ crate::operations! {
         "find-any-files":    FindAnyFiles     => Vec<usize>,                          Member, notes::any_files_here;
         "read-files":        ReadFiles        => Vec<SentFile>,                       Member, packs::read_here;
         "unpack-file":       UnpackFile       => bool,                                Member, packs::unpack_here;
+        "keep-answers":      KeepAnswers      => (),                                  Member, answers::keep_here;
         "find-ranges":       FindRanges       => Vec<Range<u64>>,                     Member, ranges::find_here;
         "trace-uploads":     TraceUploads     => (),                                  Member, traces::answer;
     }
@@ -205,6 +208,7 @@ mod tests {
                 "find-any-files",
                 "read-files",
                 "unpack-file",
+                "keep-answers",
                 "find-ranges",
                 "trace-uploads"
             ]

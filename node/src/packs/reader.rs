@@ -6,7 +6,7 @@
 //! A download may read its pack several times, above all if the cache turns out to have no room. The reader therefore
 //! keeps the files until the download ends, so that the source sends each only once.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -18,13 +18,15 @@ use dfnode_source::{HeadAt, SourceEvent};
 use dfnode_store::packs::Awaited;
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_tracker::{Digest, Extent, Freshness, SourceFailure, TaskId};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::digests::digest_of;
 use super::reuse;
+use crate::answers::Content;
+use crate::driver::Command;
 use crate::ops::Operations;
 
 /// How many packs are read at once for one user. Each is held in memory.
@@ -88,6 +90,29 @@ fn gives_up(what: &str) -> SourceFailure {
     SourceFailure::Final { what }
 }
 
+/// Asks the store again about `files` that it has refused to the caller of this `request` for their folder.
+pub(super) async fn recheck(
+    node: &Operations,
+    request: &Fetch,
+    files: &[&PackedFile],
+) -> Result<(), SourceFailure> {
+    let store = Store {
+        node,
+        request,
+        limits: &[],
+    };
+    let limit = request.timeout.unwrap_or(TURN_TIMEOUT);
+    for batch in files.chunks(FILES_AT_ONCE) {
+        let mut asks = Vec::new();
+        for file in batch {
+            asks.push(store.ask(file, false).boxed());
+        }
+        let answers = timeout(limit, try_join_all(asks)).await;
+        answers.map_err(|_| gives_up("the store is slow"))??;
+    }
+    Ok(())
+}
+
 impl Reader {
     async fn run(&self, pack: &Pack, errand: Errand) -> Result<Gathered, SourceFailure> {
         let mut kept = self.kept.lock().await;
@@ -142,12 +167,16 @@ impl Reader {
             let witnessed = store.check_private_file(&pack.files).await?;
             (may_read_all, freshness) = (witnessed.is_some(), witnessed.unwrap_or_default());
         }
+        let asks_for_each = errand.is_validation || self.request.max_age == Some(Duration::ZERO);
+        let was_public =
+            |it: &Option<Found>| it.as_ref().map_or(errand.is_public, |it| it.is_public);
+        let mut are_public: Vec<_> = files.iter().map(was_public).collect();
         let mut asks = Vec::new();
         for (index, (file, found)) in pack.files.iter().zip(&*files).enumerate() {
             let is_public = found
                 .as_ref()
                 .map_or(errand.is_public, |it| it.is_public && !it.is_unconfirmed);
-            let is_open = is_anonymous && is_public && !errand.is_validation;
+            let is_open = is_anonymous && is_public && !asks_for_each;
             let wants_bytes = found.is_none() && wanted.binary_search(&index).is_ok();
             let is_recent = |sent: Instant| sent.elapsed() < AUTHORIZATION_LIFETIME;
             let own = found.as_ref().filter(|it| it.sent.is_some_and(is_recent));
@@ -169,13 +198,12 @@ impl Reader {
             };
             let found = answer?;
             freshness = sooner(freshness, found.freshness);
+            are_public[index] = found.is_public;
             if has_bytes {
                 files[index] = Some(found);
             }
         }
-        let is_public =
-            |it: &Option<Found>| it.as_ref().map_or(errand.is_public, |it| it.is_public);
-        let is_public = is_anonymous && files.iter().all(is_public);
+        let is_public = is_anonymous && !are_public.contains(&false);
         let mut bytes = BytesMut::new();
         for found in wanted.iter().filter_map(|index| files[*index].as_ref()) {
             bytes.extend_from_slice(&found.bytes);
@@ -236,7 +264,12 @@ impl Store<'_> {
     async fn ask(self, file: &PackedFile, wants_bytes: bool) -> Result<Found, SourceFailure> {
         let mut pauses = RETRY_PAUSES.into_iter();
         loop {
-            match self.once(file, wants_bytes).await {
+            let asked = Instant::now();
+            let outcome = self.once(file, wants_bytes).await;
+            if let Some(file) = self.note(file, asked, &outcome) {
+                let _ = self.node.commands.send(Command::Publish(file)).await;
+            }
+            match outcome {
                 // No caller can get such a pack, so no other host need try.
                 Err(SourceFailure::Changed) => return Err(SourceFailure::NotFound),
                 Err(failure @ SourceFailure::Transient { .. }) => {
@@ -258,6 +291,27 @@ impl Store<'_> {
         }
     }
 
+    /// Notes the store's answer about a file. Returns its task if the copies of that must become public.
+    fn note(
+        self,
+        file: &PackedFile,
+        asked: Instant,
+        outcome: &Result<Found, SourceFailure>,
+    ) -> Option<TaskId> {
+        let (answers, cache) = (&self.node.answers, self.node.store.upgrade()?);
+        let mut request = self.request.clone();
+        request.url = file.url(&request.url);
+        let refused =
+            |failure: &&SourceFailure| answers.note_failure(&cache, &request, failure, true);
+        let content = Content {
+            version: file.version(),
+            is_public: outcome.as_ref().inspect_err(refused).ok()?.is_public,
+            was_private: false,
+            asked,
+        };
+        answers.note_content(&cache, &request, content)
+    }
+
     /// Fails with `Changed` unless the response is that of the listed file.
     async fn once(self, file: &PackedFile, wants_bytes: bool) -> Result<Found, SourceFailure> {
         let extent = if wants_bytes {
@@ -269,6 +323,8 @@ impl Store<'_> {
         let mut request = self.request.clone();
         request.url = file.url(&request.url);
         let request = request.for_source(extent, self.limits.to_vec());
+        let public = Arc::<AtomicBool>::default();
+        let request = request.with_public_flag(Arc::clone(&public));
         let mut read = self.node.sources.source().fetch(request);
         let (mut found, mut checksum, mut bytes) = (None, None, BytesMut::new());
         loop {
@@ -290,7 +346,7 @@ impl Store<'_> {
                     return Err(gives_up("a response depends on the caller's headers"));
                 }
                 Some(SourceEvent::Unchanged(confirmed)) => {
-                    found = Some((false, confirmed.freshness));
+                    found = Some((public.load(Ordering::Relaxed), confirmed.freshness));
                 }
                 Some(SourceEvent::Bytes(more)) => {
                     self.node.stats.from_source.add(more.len() as u64);

@@ -1,6 +1,7 @@
 //! Turns a caller's request for some files of a folder into the request for their pack.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_api::access::task_of;
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
@@ -11,7 +12,7 @@ use tokio::sync::{Mutex, Semaphore};
 use url::Url;
 
 use super::holders;
-use super::reader::{Reader, TURNS};
+use super::reader::{Reader, TURNS, recheck};
 use crate::ops::Operations;
 
 fn unfit(why: &str) -> GetError {
@@ -73,6 +74,7 @@ pub(crate) async fn prepare(
     };
     let (folder, mut one) = (request.url.clone(), request.clone());
     let mut hasher = blake3::Hasher::new_derive_key("dfnode 1 pack");
+    let credential = node.answers.credential_of(&request);
     let (mut rows, mut has_same_readers) = (Vec::new(), vec![true; prefixes.len()]);
     for file in &files {
         one.url = file.url(&folder);
@@ -94,6 +96,22 @@ pub(crate) async fn prepare(
             length: file.length,
             tag: file.tag.clone(),
         });
+    }
+    let has_same_readers =
+        has_same_readers.contains(&true) && request.max_age != Some(Duration::ZERO);
+    // No listing, neighbour or earlier pack undoes a refusal.
+    let is_refused = |row: &Row| {
+        node.answers.refusals_of(row.task, credential, None).own
+            || has_same_readers && node.answers.may_have_refused(row.task, credential)
+    };
+    let refused: Vec<_> = files
+        .iter()
+        .zip(&rows)
+        .filter_map(|(file, row)| is_refused(row).then_some(file))
+        .collect();
+    Box::pin(recheck(node, &request, &refused)).await?;
+    if rows.iter().any(is_refused) {
+        return Err(unfit("the store has refused one of them"));
     }
     let tag = hasher.finalize().to_hex().to_string();
     let for_files = request.clone();
@@ -119,7 +137,7 @@ pub(crate) async fn prepare(
         node: Arc::downgrade(node),
         request: for_files,
         tasks,
-        has_same_readers: has_same_readers.contains(&true),
+        has_same_readers,
         turns,
         kept: Mutex::default(),
         _awaited: awaited,

@@ -146,6 +146,15 @@ impl Store {
         }
     }
 
+    /// Makes `version` public, if that is the stored one.
+    #[doc(hidden)]
+    pub fn make_public(&self, task: TaskId, version: VersionId) {
+        if let Some(entry) = self.inner().version(task, version) {
+            entry.set_public(true);
+            self.inner().committer.touch(&entry, 0);
+        }
+    }
+
     /// Records when the source last confirmed `version`, if that is the stored one.
     #[doc(hidden)]
     pub fn note_confirmed(&self, task: TaskId, version: Option<VersionId>, time: u64) {

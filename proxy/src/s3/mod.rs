@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::upstream::{head, strip, url_of};
-use dfnode_http::Body;
+use dfnode_http::{Body, classify};
 use dfnode_node::get::Fetch;
-use hyper::header::{HeaderMap, RANGE};
+use hyper::header::{AUTHORIZATION, HeaderMap, RANGE};
 use hyper::{Method, Request, Response};
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -49,9 +49,15 @@ pub(crate) async fn serve(
 ) -> Response<Body> {
     let url = object.url(None).filter(|_| request.method() == Method::GET);
     let is_latest = Read::of(&request).is_ok_and(|read| read.version.is_none());
+    let is_anonymous = !request.headers().contains_key(AUTHORIZATION);
     let answer = share_or_relay(shared, origin, object, request).await;
     // Even a shared response may come from another copy than that of the object's `s3://` URL.
     if let Some(url) = url.and_then(|url| dfnode_source::normalize(&url).ok()) {
+        let class = classify(answer.status(), answer.headers());
+        if class.is_refusal() && is_anonymous && is_latest {
+            let plain = Fetch::new(url.clone()).with_allowlist(shared.client.allowlist.clone());
+            Box::pin(shared.node.hooks().confirm_refusal(plain, class)).await;
+        }
         let version = uncached::note(shared, &url, answer.status(), answer.headers());
         let is_relayed = answer.extensions().get::<Bypass>().is_some();
         if let Some(version) = version.filter(|_| is_latest && is_relayed) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dfnode_content::upstream::Client;
-use dfnode_node::get::{GetRequest, RemoveRequest, TaskName};
+use dfnode_http::ResponseClass;
+use dfnode_node::get::{Fetch, GetRequest, RemoveRequest, TaskName};
 
 use crate::serve::download::open;
 use crate::serve::range::RequestedRange;
@@ -17,7 +18,7 @@ pub(super) async fn withdraw(shared: &ProxyContext, get: &GetRequest) {
         tag: String::new(),
     };
     let hooks = shared.node.hooks();
-    hooks.note_refusal(get);
+    hooks.note_refusal(get.clone().into()).await;
     let Some((task, store)) = hooks.task_of(what.clone()).await.zip(hooks.store()) else {
         return;
     };
@@ -27,6 +28,9 @@ pub(super) async fn withdraw(shared: &ProxyContext, get: &GetRequest) {
         let mut plain = get.clone();
         (plain.headers, plain.max_age) = (Vec::new(), Some(Duration::ZERO));
         drop(open(shared, plain, RequestedRange::From(0, Some(0))).await);
+    } else {
+        let plain = Fetch::from(get.clone()).with_allowlist(shared.client.allowlist.clone());
+        hooks.confirm_refusal(plain, ResponseClass::Denied).await;
     }
     if !is_held {
         let request = RemoveRequest {

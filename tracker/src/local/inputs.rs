@@ -6,7 +6,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::LocalTracker;
 use super::context;
-use crate::ids::{BlockDigest, BlockIndex, TaskId};
+use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::message::SignedBatch;
 use crate::meta::{Freshness, SourceFailure, SourceHead};
 use crate::output::{Output, ReadPlan, Verdict};
@@ -200,6 +200,12 @@ impl LocalTracker {
         if let Some(task) = self.tasks.get_mut(id) {
             task.note_authorized();
         }
+    }
+
+    /// Makes a version public, also if a peer names it only later. A task without callers may forget the latter.
+    #[doc(hidden)]
+    pub fn note_public(&mut self, now: Now, id: TaskId, version: VersionId) {
+        self.tasks.get_or_create(now, id).note_public(version);
     }
 
     /// Has a wanted block requested from peers before all others.

@@ -84,6 +84,8 @@ pub(crate) struct Task {
     to_sign: Vec<Unsigned>,
     /// The version that the source itself gave to this node's callers.
     authorized_version: Option<VersionId>,
+    /// The version that is public, whatever peers say of it.
+    public_version: Option<VersionId>,
     knowledge: Knowledge,
     inquiry: Option<Box<Inquiry>>,
     /// The status with which the source now refuses callers that it authorized for this version earlier.
@@ -121,6 +123,7 @@ impl Task {
             spreading: BTreeMap::new(),
             to_sign: Vec::new(),
             authorized_version: None,
+            public_version: None,
             knowledge: Knowledge::default(),
             inquiry: None,
             refusal: None,

@@ -54,6 +54,13 @@ impl Task {
         self.authorized_version = self.version();
     }
 
+    pub(crate) fn note_public(&mut self, version: VersionId) {
+        self.public_version = Some(version);
+        if let Some(meta) = &mut self.session.meta {
+            meta.public |= meta.version == version;
+        }
+    }
+
     /// Whether blocks of the current version may be taken from peers for the present callers.
     pub(super) fn is_authorized(&self) -> bool {
         let Some(meta) = &self.session.meta else {
@@ -93,7 +100,8 @@ impl Task {
         self.begin_read(cx, &lease, Purpose::Authorization);
     }
 
-    pub(super) fn adopt_meta(&mut self, cx: &mut Context<'_>, meta: Meta) {
+    pub(super) fn adopt_meta(&mut self, cx: &mut Context<'_>, mut meta: Meta) {
+        meta.public |= self.public_version == Some(meta.version);
         if self.version().is_some() && !self.has_version(&meta) {
             // A slow host may lose each version before its first block arrives.
             let begun = self.current || !self.session.have.is_empty();

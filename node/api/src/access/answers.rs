@@ -49,14 +49,17 @@ impl Access {
         let credential = applicant.credential;
         // These callers may read the cached version unless the source varies on their headers. The tracker decides
         // whether it is fresh enough.
-        let is_open = meta.public && !credential.is_secret();
+        let is_barred = applicant.is_barred(asked);
+        let is_open = meta.public && !credential.is_secret() && !is_barred;
         let owner = credential.without_choice().as_owner();
-        let is_theirs = is_open || self.owner(caller.task) == Some(owner);
+        let is_theirs = is_open || !is_barred && self.owner(caller.task) == Some(owner);
         match answer {
             Answer::Same => self.authorize(now, caller, asked),
             Answer::Newer => self.outputs.push_back(Output::Revalidate(caller)),
             Answer::Other if is_theirs => self.authorize(now, caller, asked),
-            Answer::Failed(_) if is_open => self.authorize(now, caller, asked),
+            Answer::Failed(failure) if is_open && !is_denial(&failure) => {
+                self.authorize(now, caller, asked);
+            }
             Answer::Other if credential.is_secret() => self.move_by_secrets(caller, Some(meta)),
             Answer::Other | Answer::Varies => {
                 self.move_to_private_task(caller, credential, Some(meta));
@@ -77,16 +80,13 @@ impl Access {
             && known.is_granted(now, version, applicant.credential, age)
     }
 
-    /// The file's pack loses the grant too, because it would bring it back when the file is unpacked again.
     fn revoke_if_denied(&mut self, caller: CallerId, failure: &SourceFailure) {
-        let Some(applicant) = self.callers.get(&caller).filter(|_| is_denial(failure)) else {
-            return;
-        };
-        let pack = self.tasks.get(&caller.task).and_then(|it| it.pack);
-        for task in [caller.task].into_iter().chain(pack) {
-            if let Some(known) = self.tasks.get_mut(&task) {
-                known.revoke(applicant.credential);
-            }
+        if is_denial(failure)
+            && let Some(applicant) = self.callers.get_mut(&caller)
+            && let Some(known) = self.tasks.get_mut(&caller.task)
+        {
+            applicant.given = None;
+            known.revoke(applicant.credential);
         }
     }
 
@@ -105,16 +105,15 @@ impl Access {
             return;
         };
         applicant.is_refused |= is_denial(&failure);
-        // Public content is no secret, so it is served while the source is down.
         // One file's failure ends the check of a pack, and the source may have refused another.
-        let is_known = meta.public && !is_denial(&failure)
-            || applicant.request.pack().is_none()
-                && known.is_granted(
-                    now,
-                    meta.version,
-                    applicant.credential,
-                    AUTHORIZATION_TTL_SOURCE_DOWN,
-                );
+        let may_stand_in = !is_denial(&failure)
+            && !applicant.is_barred(meta.version)
+            && applicant.request.pack().is_none();
+        // Public content is no secret, so it is served while the source is down.
+        let is_public = meta.public && !applicant.refusals.anonymous;
+        let age = AUTHORIZATION_TTL_SOURCE_DOWN;
+        let is_known = may_stand_in
+            && (is_public || known.is_granted(now, meta.version, applicant.credential, age));
         debug!(task = %caller.task.short(), %failure, is_known, "the source did not confirm a caller");
         if is_known {
             self.decide(caller, Decision::Granted(meta.version));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 use dfnode_http::AUTHORIZATION_TTL;
-use dfnode_tracker::{Meta, TaskId, VersionId};
+use dfnode_tracker::{Meta, VersionId};
 
 use super::Credential;
 use crate::get::ContentName;
@@ -28,8 +28,6 @@ pub(super) struct Authorizations {
     granted: Vec<(VersionId, Credential, Now)>,
     users: Option<BTreeSet<u32>>,
     authorities: BTreeSet<String>,
-    /// The pack whose grants it has taken over.
-    pub(super) pack: Option<TaskId>,
 }
 
 impl Authorizations {
@@ -88,7 +86,6 @@ impl Authorizations {
             granted,
             users,
             authorities,
-            pack: _,
         } = self;
         owner.is_some() || !granted.is_empty() || users.is_some() || !authorities.is_empty()
     }

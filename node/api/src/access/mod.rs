@@ -12,6 +12,8 @@
 //!
 //! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
 //!
+//! None of this counts for a caller whose credential the source has last [refused](Refusals) for that file.
+//!
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
 //! enough only if the bytes were read from the same authority; `guests.rs` has the rule for other bytes.
 //!
@@ -124,6 +126,15 @@ pub enum Output {
     KeepAuthority(TaskId, String),
 }
 
+/// The requests for a file that the source has refused, and has not answered with content since.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Refusals {
+    /// One with the caller's credential.
+    pub own: bool,
+    /// One without credentials. No version of the file is public then.
+    pub anonymous: bool,
+}
+
 /// A caller, with what the source has said about it.
 pub struct Applicant {
     /// What it asks for.
@@ -133,6 +144,9 @@ pub struct Applicant {
     /// Its local user.
     pub uid: u32,
     decision: Decision,
+    refusals: Refusals,
+    /// The version that the source has given to this very caller.
+    given: Option<VersionId>,
     /// The version about which the source was asked for this caller.
     asked: Option<VersionId>,
     /// Whether reads must not use this caller's request, because the source refused it or varies on its headers.
@@ -153,12 +167,22 @@ impl Applicant {
             credential,
             uid,
             decision: Decision::Pending,
+            refusals: Refusals {
+                own: false,
+                anonymous: false,
+            },
+            given: None,
             asked: None,
             is_refused: false,
             has_failed: false,
             is_over_quota: false,
             disproved: None,
         }
+    }
+
+    /// Whether a refusal outranks all earlier answers that would give this caller `version`.
+    fn is_barred(&self, version: VersionId) -> bool {
+        self.refusals.own && self.given != Some(version)
     }
 }
 
@@ -254,7 +278,6 @@ impl Access {
             .collect::<Vec<_>>();
         let known = self.tasks.entry(file.0).or_default();
         known.inherit(file.1, grants, users);
-        known.pack = Some(pack.0);
         self.trim(file.0, None);
     }
 
@@ -279,10 +302,21 @@ impl Access {
 
     /// Records that the source gave `version` to a caller's own request.
     pub fn authorize(&mut self, now: Now, caller: CallerId, version: VersionId) {
-        if let (Some(known), Some(applicant)) =
-            (self.tasks.get_mut(&caller.task), self.callers.get(&caller))
-        {
+        if let (Some(known), Some(applicant)) = (
+            self.tasks.get_mut(&caller.task),
+            self.callers.get_mut(&caller),
+        ) {
+            applicant.given = Some(version);
             known.grant(now, version, (applicant.credential, applicant.uid));
+        }
+    }
+
+    /// Updates the refusals that stand against the callers of a task. Call it before a review or an answer.
+    pub fn set_refusals(&mut self, task: TaskId, of: impl Fn(&Fetch) -> Refusals) {
+        for (_, applicant) in self.callers.range_mut(CallerId::all_of(task)) {
+            if applicant.decision == Decision::Pending {
+                applicant.refusals = of(&applicant.request);
+            }
         }
     }
 
@@ -320,11 +354,14 @@ impl Access {
             }
             let (request, credential) = (&applicant.request, applicant.credential);
             let is_granted = |age| known.is_granted(now, meta.version, credential, age);
+            let is_barred = applicant.is_barred(meta.version);
+            let is_public = meta.public && !applicant.refusals.anonymous;
             let is_authorized = match &request.content {
                 Some(content) => request.is_proved() || known.is_held_by(meta.version, content),
+                None if is_barred => false,
                 // Even at a public URL, a request with credentials may get other content.
                 None => {
-                    (meta.public && !credential.is_some())
+                    (is_public && !credential.is_some())
                         || known.owner == Some(credential)
                         || is_granted(AUTHORIZATION_TTL)
                 }
@@ -346,7 +383,7 @@ impl Access {
                 continue;
             } else if request.source != SourcePolicy::Never {
                 Output::Ask(caller, meta.clone())
-            } else if meta.public || is_granted(AUTHORIZATION_TTL_SOURCE_DOWN) {
+            } else if !is_barred && (is_public || is_granted(AUTHORIZATION_TTL_SOURCE_DOWN)) {
                 Output::Decided(caller, Decision::Granted(meta.version))
             } else {
                 Output::Decided(

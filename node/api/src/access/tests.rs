@@ -162,7 +162,7 @@ fn the_sources_answer_decides() {
     assert_eq!(Scene::new(PUBLIC).come(request(ANONYMOUS)), Granted);
     // The answers: same, other, varies, refused, down.
     for (public, headers, expected) in [
-        (PUBLIC, BROWSER, [Granted, Granted, Moved, Granted, Granted]),
+        (PUBLIC, BROWSER, [Granted, Granted, Moved, Failed, Granted]),
         (PUBLIC, ALICE, [Granted, Moved, Moved, Failed, Granted]),
         (PRIVATE, ANONYMOUS, [Granted, Moved, Moved, Failed, Failed]),
         (PRIVATE, BROWSER, [Granted, Moved, Moved, Failed, Failed]),
@@ -258,6 +258,25 @@ fn a_denial_revokes_at_once() {
     assert_eq!(scene.answer(REFUSED), Is::Failed);
     scene.come(request(ALICE));
     assert_eq!(scene.answer(DOWN), Is::Failed);
+}
+
+#[test]
+fn only_content_gets_past_an_earlier_refusal() {
+    for (headers, own, anonymous) in [
+        (BROWSER, true, true),
+        (ALICE, true, false),
+        (ALICE, false, true),
+    ] {
+        let found = [Answer::Same, Answer::Other, DOWN].map(|answer| {
+            let mut scene = Scene::new(PUBLIC);
+            scene.come(request(headers));
+            scene
+                .access
+                .set_refusals(scene.last.task, |_| Refusals { own, anonymous });
+            scene.answer(answer)
+        });
+        assert_eq!(found, [Is::Granted, Is::Moved, Is::Failed], "{headers:?}");
+    }
 }
 
 #[test]

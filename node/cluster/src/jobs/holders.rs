@@ -202,6 +202,15 @@ fn newest(found: &[(OfferedVersion, Instant)], now: Instant) -> Option<OfferedVe
 struct OfPins(Weak<Jobs>);
 
 impl Holders for OfPins {
+    fn is_listed(&self, task: TaskId) -> bool {
+        let Some(jobs) = self.0.upgrade() else {
+            return false;
+        };
+        let all = jobs.all();
+        all.values()
+            .any(|job| job.is_active() && job.files.iter().any(|it| it.task == task))
+    }
+
     fn ask(&self, wanted: WantedVersion) -> BoxFuture<'_, Option<OfferedVersion>> {
         Box::pin(async move {
             let began = Instant::now();

@@ -48,6 +48,8 @@ impl Read<'_> {
             return Err(transient(what).into());
         }
         if is_same(meta, &answer) {
+            self.request
+                .report_public(answer.head.public && !answer.varies);
             return self.confirm(meta, answer).await;
         }
         drain(answer.response).await;

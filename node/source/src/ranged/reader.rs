@@ -27,6 +27,7 @@ pub(crate) async fn read(
                 sink.emit(found.head(request, 0)).await?;
                 return Err(SourceFailure::Changed.into());
             }
+            request.report_public(request.secrets().is_empty());
             let confirmed = Confirmed {
                 freshness: Freshness::default(),
                 is_chosen: false,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Decision, Dismissal, Unavailable};
+use dfnode_api::access::{CallerId, Decision, Destination, Dismissal, Unavailable};
 use dfnode_api::get::{GetError, NO_VALIDATOR, SourcePolicy};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
@@ -83,8 +83,7 @@ impl Callers {
                 (Ruling::Unconfirmed, Some(meta)) if meta.public && !waiting.is_compared => {
                     let age = tracker.confirmation_age(now, &task);
                     let at = Clock::instant(now);
-                    let compare =
-                        || earlier::compare(&self.context, at, caller, waiting, meta.version, age);
+                    let compare = || earlier::compare(&self.context, at, caller, meta.version, age);
                     waiting.comparison.call_once(compare);
                 }
                 (Ruling::Confirmed, Some(meta))
@@ -142,14 +141,14 @@ impl Callers {
         })
     }
 
-    /// Dismisses a caller that still waits if there is a reason `why`, or else lets it have the task's version.
+    /// Moves a caller that still waits to a `newer` version, or else lets it have the task's.
     pub(super) fn end_comparison(
         &mut self,
         now: Now,
         machines: &mut Machines,
         tasks: &mut Tasks,
         caller: CallerId,
-        why: Option<Dismissal>,
+        newer: Option<Destination>,
     ) {
         let Some(waiting) = self.waiting.get_mut(&caller) else {
             return;
@@ -157,10 +156,10 @@ impl Callers {
         if matches!(*waiting.decision.borrow(), Decision::Dismissed(_)) {
             return;
         }
-        if let Some(why) = why
+        if let Some(newer) = newer
             && waiting.admission.borrow().is_none()
         {
-            return machines.access.dismiss(caller, why);
+            return machines.access.dismiss(caller, Dismissal::Moved(newer));
         }
         waiting.is_compared = true;
         self.admit(now, machines, tasks, caller.task);

@@ -167,6 +167,14 @@ impl Direct<'_> {
             } else if (is_changed || is_final) && self.can_try_plain_get() {
                 self.is_plain = true;
             } else {
+                let Recipient {
+                    context, request, ..
+                } = self.to;
+                if self.stream.is_none() {
+                    context
+                        .answers
+                        .note_failure(&context.store, request, &failure, false);
+                }
                 return Err(GetError::from(failure).into());
             }
             self.start_over()?;

@@ -1,14 +1,11 @@
 //! Finds an earlier version for a caller whose task has none to give, or only a stale one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Destination, Dismissal};
-use dfnode_api::get::GetError;
+use dfnode_api::access::{CallerId, Destination};
 use dfnode_tracker::VersionId;
 use tokio::time::Instant;
 
-use super::Waiting;
 use super::report::{Context, Report};
 use crate::holders::{OfferedVersion, WantedVersion};
 
@@ -44,12 +41,11 @@ pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Des
 }
 
 /// Reports whether a version that lies aside is newer than the task's, which the source confirmed `age` before `now`.
-/// The coordinator does not see such versions. Otherwise it reports whether the source has refused the file since.
+/// The coordinator does not see such versions.
 pub(super) fn compare(
     context: &Context,
     now: Instant,
     caller: CallerId,
-    waiting: &Waiting,
     version: VersionId,
     age: Option<Duration>,
 ) {
@@ -61,26 +57,8 @@ pub(super) fn compare(
         may_be_private: false,
     };
     let own = context.clone();
-    let (task, request) = (waiting.asked_for, Arc::clone(&waiting.request));
     context.spawn(async move {
-        let is_withdrawn = async {
-            // A holder may not know when its pin was confirmed. Its copy becomes private when it is refused itself.
-            if own.store.ids_of(task).any(|id| own.store.is_held(id)) {
-                return false;
-            }
-            let refused = own.news.refusals.age(task, &request).await;
-            let confirmed = age.unwrap_or(Duration::MAX).saturating_add(now.elapsed());
-            refused.is_some_and(|refused| refused < confirmed)
-        };
-        let (newer, is_withdrawn) =
-            tokio::join!(find(&own, wanted.after(now.elapsed())), is_withdrawn);
-        let failure = is_withdrawn.then(|| {
-            let what =
-                "it does not confirm the cached file, and has refused it since it last gave it";
-            let what = what.to_owned();
-            Dismissal::Failed(GetError::SourceFailed { what })
-        });
-        let why = newer.map(Dismissal::Moved).or(failure);
-        own.report(Report::Compared(caller, why)).await;
+        let newer = find(&own, wanted.after(now.elapsed())).await;
+        own.report(Report::Compared(caller, newer)).await;
     });
 }

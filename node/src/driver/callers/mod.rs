@@ -181,8 +181,8 @@ impl Callers {
                 let _ = reply.send(machines.tracker.allow_detour(now, detour));
             }
             Report::HasRoom(task) => tasks.ensure_file(now, machines, task),
-            Report::Compared(caller, why) => {
-                self.end_comparison(now, machines, tasks, caller, why);
+            Report::Compared(caller, newer) => {
+                self.end_comparison(now, machines, tasks, caller, newer);
             }
             Report::Left(caller) => {
                 self.waiting.remove(&caller);

@@ -55,6 +55,7 @@ impl Callers {
         let record = ReplicaRecord::begin(self.context.clone(), &replica, &request, state.clone());
         let limiter = tasks.limiter(&caller.task);
         let before = state.borrow_and_update().clone();
+        tasks.publish(now, machines, replica.name.task());
         register(now, &mut machines.tracker, &replica);
         tasks.report_limit(now, &mut machines.tracker, &caller.task);
         self.replicas.insert(caller, replica);

@@ -1,6 +1,6 @@
 //! What a caller's background task tells the loop, and the stage with which the loop answers.
 
-use dfnode_api::access::{CallerId, Destination, Dismissal};
+use dfnode_api::access::{CallerId, Destination};
 use dfnode_api::get::GetError;
 use dfnode_tracker::{BlockIndex, Detour, Meta, TaskId, VersionId};
 use tokio::sync::oneshot;
@@ -29,8 +29,8 @@ pub(in crate::driver) enum Report {
     Detour(Detour, oneshot::Sender<bool>),
     /// The cache seems to have room for a task that is being streamed.
     HasRoom(TaskId),
-    /// The version of the caller's task has been compared with those that lie aside, and with the source's refusals.
-    Compared(CallerId, Option<Dismissal>),
+    /// The versions that lie aside have been compared with that of the caller's task. One may be newer.
+    Compared(CallerId, Option<Destination>),
     /// The caller has left its task.
     Left(CallerId),
     /// A direct download has delivered this version, which the source named at that time. The caller learns of its

@@ -171,7 +171,10 @@ impl Callers {
             &clip(&had, &wanted(request.range, None)),
         );
         let seen = just_seen(request, machines.tracker.stretch(now));
-        if let Some((version, _)) = seen {
+        // Only a response that the node reads itself can undo a refusal.
+        if let Some((version, _)) = seen
+            && !self.context.answers.refusals(request, None).own
+        {
             machines.access.authorize(now, caller, version);
         }
         let state = tasks.enter(now, machines, caller, Arc::clone(request));
@@ -193,6 +196,7 @@ impl Callers {
             wait_reason: job.sender.wait_reason(),
             patience: guests::patience_of(now, request, task),
         };
+        tasks.publish(now, machines, asked_for);
         self.register(now, machines, task, &waiting, part_of(request));
         tasks.report_limit(now, &mut machines.tracker, &task);
         self.waiting.insert(caller, waiting);

@@ -2,6 +2,7 @@
 //!
 //! [`Access`] says whose request a read uses, and the source's response authorizes that caller.
 
+mod answers;
 mod content_proof;
 mod cutter;
 mod feeds;
@@ -18,12 +19,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dfnode_api::access::{Access, CallerId, Separation, is_denial};
-use dfnode_api::get::Fetch;
+use dfnode_api::access::{Access, CallerId, Dismissal, Separation, is_denial};
+use dfnode_api::get::{Claim, Fetch};
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Lease, LocalTracker, ReadPlan, SourceFailure, SourceHead, TaskId};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
@@ -66,6 +68,8 @@ struct Running {
     _stop: DropGuard,
     caller: CallerId,
     extent: Extent,
+    /// Its request was sent at this time or later.
+    asked: Instant,
     /// The blocks that it has yet to bring, once they are known.
     rest: Option<Range<u32>>,
     /// The offset up to which the read may request parts ahead.
@@ -161,11 +165,12 @@ impl Reads {
             request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
         let (part, is_pack) = (part_of(request), request.pack().is_some());
         let first = request.claim().and_then(|it| it.response_for(lease.id));
+        let claim = request.claim().filter(|_| first.is_some());
         let read_ahead_limit = Arc::new(AtomicU64::new(tracker.read_ahead_limit(&task, lease.id)));
         let is_authorized = matches!(&extent, Extent::Validate { meta } if access.outlasts_silence(now, caller, meta.version));
         let from_parent = Arc::<AtomicU64>::default();
         let mut request = request
-            .for_source(lease.extent, limits)
+            .for_source(self.extent_for(task, request, lease.extent), limits)
             .with_authorization(is_authorized)
             .with_first_response(first)
             .with_download(*task.as_bytes())
@@ -184,6 +189,7 @@ impl Reads {
         let running = Running {
             _stop: stop.clone().drop_guard(),
             caller,
+            asked: claim.map_or_else(Instant::now, Claim::began),
             rest: match &extent {
                 Extent::Blocks { run, .. } => Some(run.clone()),
                 Extent::Probe | Extent::Validate { .. } => None,
@@ -258,6 +264,7 @@ impl Reads {
         task: TaskId,
     ) {
         if let Some(meta) = tasks.meta(task) {
+            self.recall_refusals(now, machines, tasks, task);
             let is_read = |caller| {
                 self.running
                     .values()
@@ -285,7 +292,14 @@ impl Reads {
         match self.handle_race_report(now, &mut machines.tracker, report)? {
             Report::Head { key, head, plan } => {
                 self.running.get_mut(&key)?.unanswered = None;
+                self.note_head(now, machines, tasks, key, &head);
                 self.handle_head(now, machines, tasks, key, head, plan);
+            }
+            Report::Validated { key, is_public } => {
+                self.note_validated(now, machines, tasks, key, is_public);
+            }
+            Report::Given { caller, content } => {
+                self.note_content(now, machines, tasks, caller, content);
             }
             Report::Bytes { key, bytes } => {
                 let running = self.running.get_mut(&key)?;
@@ -356,6 +370,7 @@ impl Reads {
                 version,
                 answer,
             } => {
+                self.recall_refusals(now, machines, tasks, caller.task);
                 machines.access.handle_answer(
                     now,
                     caller,
@@ -508,14 +523,7 @@ impl Reads {
         {
             self.context.spawn(unpacker.withdraw(task));
         }
-        if is_denial(&failure)
-            && access.may_publish(caller)
-            && matches!(&extent, Extent::Validate { meta } if meta.public)
-            && let Some(applicant) = access.applicant(caller)
-            && let Some(noting) = self.context.news.refusals.publish(task, &applicant.request)
-        {
-            self.context.spawn(noting);
-        }
+        self.note_failure(access, caller, &extent, &failure);
         access.handle_read_failure(caller, &failure);
         if matches!(&extent, Extent::Validate { meta } if meta.single)
             && failure == SourceFailure::Changed
@@ -527,6 +535,10 @@ impl Reads {
         let is_refused = matches!(failure, SourceFailure::Refused { .. });
         let next = access.reader_of(task, tasks.meta(task));
         if next.is_some_and(|(_, it)| is_refused || failure.is_over_quota() && !it.is_over_quota) {
+            if is_refused && matches!(extent, Extent::Validate { .. }) {
+                // The next caller's answer would admit this one too.
+                access.dismiss(caller, Dismissal::Failed(failure.clone().into()));
+            }
             // A refusal or a quota applies to one caller only, so retry the lease on behalf of the next.
             self.start(now, machines, tasks, task, Lease { id: lease, extent });
         } else {

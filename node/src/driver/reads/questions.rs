@@ -7,6 +7,8 @@
 //! length. It has no condition, because some stores answer 304 before they check rights, and a 304 to a date means only
 //! "not newer". Every hop of a redirect counts, with its lifetime (`Cache-Control`, `Expires`, `Age`) and `Vary`.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dfnode_api::access::{Access, Answer, Applicant, CallerId};
@@ -16,11 +18,13 @@ use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent, is_web};
 use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{Reads, Report, content_proof};
+use crate::answers::Content;
 use crate::driver::context::{DriverContext, Machines};
+use crate::here::strip_host_marker;
 
 /// How long a task may take to follow a store to its new version, before the caller gets a task of its own.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,13 +91,16 @@ impl Reads {
         let Some(applicant) = access.applicant(caller) else {
             return;
         };
-        let version = meta.version;
-        let request = applicant
-            .request
-            .for_source(Extent::Validate { meta }, Vec::new())
+        let (version, was_public) = (meta.version, meta.public);
+        let (fetch, public) = (Arc::clone(&applicant.request), Arc::<AtomicBool>::default());
+        let extent = self.extent_for(caller.task, &fetch, Extent::Validate { meta });
+        let request = fetch
+            .for_source(extent, Vec::new())
+            .with_public_flag(Arc::clone(&public))
             .with_authorization(access.outlasts_silence(now, caller, version));
         let (share, outcome) = oneshot::channel();
-        let may_vary = is_web(&applicant.request.url);
+        // A file that comes back after a refusal has more likely changed.
+        let may_vary = is_web(&fetch.url) && !self.context.answers.refusals(&fetch, None).own;
         if applicant.credential.is_secret() {
             self.checks.insert(
                 caller,
@@ -106,7 +113,27 @@ impl Reads {
         }
         let context = self.context.clone();
         self.context.spawn(async move {
-            let event = context.source.fetch(request).next().await;
+            let (asked, mut read) = (Instant::now(), context.source.fetch(request));
+            let event = read.next().await;
+            let redirects = read.redirects();
+            drop(read);
+            if let Some(SourceEvent::End(Err(failure))) = &event {
+                context
+                    .answers
+                    .note_failure(&context.store, &fetch, failure, was_public);
+            } else if let Some(SourceEvent::Unchanged(_)) = &event {
+                // A server on this host cannot make a file public for other hosts.
+                let is_local = strip_host_marker(&fetch.tag).is_some();
+                let is_public = public.load(Ordering::Relaxed)
+                    && (is_local || !context.here.is_any_here(&redirects).await);
+                let content = Content {
+                    version,
+                    is_public,
+                    was_private: !was_public,
+                    asked,
+                };
+                context.report(Report::Given { caller, content }).await;
+            }
             if let Some(validation) = event.as_ref().and_then(validation_of) {
                 // The caller may have left.
                 let _ = share.send(validation);

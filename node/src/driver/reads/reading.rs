@@ -1,7 +1,7 @@
 //! Reads an extent from the source and turns the responses into hashed blocks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dfnode_base::backoff::Backoff;
@@ -106,6 +106,8 @@ impl<'a> Reading<'a> {
             Some(self.intake.open(*request.extent() == Extent::Probe).await)
         };
         let request = request.with_received_count(Arc::clone(&self.heartbeat.received));
+        let public = Arc::<AtomicBool>::default();
+        let request = request.with_public_flag(Arc::clone(&public));
         let mut read = ResumableRead::new(&self.context.source, request, RETRIES);
         loop {
             match read.next().await? {
@@ -132,6 +134,10 @@ impl<'a> Reading<'a> {
                     is_chosen,
                 }) => {
                     self.check_response(read.redirects(), is_chosen).await;
+                    let (key, is_public) = (self.key, public.load(Ordering::Relaxed));
+                    self.context
+                        .report(Report::Validated { key, is_public })
+                        .await;
                     self.confirm(freshness, None).await;
                     return Ok(None);
                 }

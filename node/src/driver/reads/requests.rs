@@ -11,6 +11,8 @@ use dfnode_tracker::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::answers::Content;
+
 pub(super) type Context = crate::driver::context::Context<Report>;
 
 /// An event or result from a background task.
@@ -30,6 +32,10 @@ pub(in crate::driver) enum Report {
         /// When the request was made, if that was before the read began.
         asked: Option<Now>,
     },
+    /// The source has given a read the version that it asked about. `Unchanged` follows.
+    Validated { key: ReadKey, is_public: bool },
+    /// An authorization request has got content. Its `Answer` follows.
+    Given { caller: CallerId, content: Content },
     /// The source redirects a read that other hosts would share to a host-local URL.
     IsLocal { key: ReadKey },
     /// The response varies on the headers of the caller whose request the read uses.

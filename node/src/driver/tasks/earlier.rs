@@ -185,6 +185,8 @@ impl Tasks {
         if !matches!(failure, TaskFailure::Source(failure) if is_denial(failure))
             || entry.is_content()
             || !has_anonymous
+            // The refusal is that of one file, whose neighbours must stay.
+            || self.context.store.is_pack(task)
         {
             return;
         }
@@ -212,6 +214,27 @@ impl Tasks {
         self.drop_earlier(now, machines, task);
     }
 
+    /// Makes the version of `file` public that the source has [last given](crate::answers) without credentials.
+    pub(in crate::driver) fn publish(&mut self, now: Now, machines: &mut Machines, file: TaskId) {
+        let Some(version) = self.context.answers.public_version(file) else {
+            return;
+        };
+        for task in [file, version_id(file, version)] {
+            let Some(entry) = self.entries.get_mut(&task) else {
+                continue;
+            };
+            machines.tracker.note_public(now, task, version);
+            if let Some(meta) = entry
+                .meta
+                .as_mut()
+                .filter(|it| it.version == version && !it.public)
+            {
+                meta.public = true;
+                self.context.store.make_public(task, version);
+            }
+        }
+    }
+
     /// Makes a public version private, and withdraws all grants for it.
     fn make_private(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
         let Some(entry) = self.entries.get_mut(&task).filter(|it| it.is_public()) else {
@@ -222,7 +245,7 @@ impl Tasks {
         };
         entry.meta = Some(stored.meta.clone());
         entry.close_file();
-        warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for clients that the source authorizes; to make it public again, unpin it, remove it and pin it again");
+        warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for clients that the source authorizes, until it gives the file without credentials again");
         self.stopped.push_back(task);
         let Machines { tracker, access } = machines;
         access.restart(task);

@@ -94,10 +94,10 @@ impl Entry {
         (state.first_batch, state.batches) = (0, batches);
     }
 
-    /// Has the next commit list the version as private.
-    pub(crate) fn make_private(&self) {
+    /// Has the next commit list the version as public or private.
+    pub(crate) fn set_public(&self, is_public: bool) {
         let state = &mut *self.lock();
-        (state.meta.public, state.about.credentialed) = (false, true);
+        (state.meta.public, state.about.credentialed) = (is_public, !is_public);
     }
 
     /// Whether a later commit must sync the file.

@@ -157,7 +157,7 @@ impl Store {
     pub fn make_private(&self, task: TaskId) -> Option<StoredTask> {
         let inner = Arc::clone(self.inner());
         let entry = inner.entry(task)?;
-        entry.make_private();
+        entry.set_public(false);
         inner.catalog().set_secured(task, false);
         inner.committer.touch(&entry, 0);
         inner.committer.ask();

@@ -1,0 +1,129 @@
+//! Applies the [latest answers](crate::answers) to requests and callers, and notes new ones.
+
+use dfnode_api::access::{Access, CallerId};
+use dfnode_api::get::Fetch;
+use dfnode_gossip::Now;
+use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, TaskId};
+
+use super::Reads;
+use super::requests::ReadKey;
+use crate::answers::Content;
+use crate::driver::context::Machines;
+use crate::driver::tasks::Tasks;
+
+impl Reads {
+    /// Tells `Access` which refusals stand against the callers of a task.
+    pub(super) fn recall_refusals(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &Tasks,
+        task: TaskId,
+    ) {
+        let answers = &self.context.answers;
+        if answers.is_empty() {
+            return;
+        }
+        let is_public = tasks.meta(task).is_some_and(|meta| meta.public);
+        let confirmed = machines
+            .tracker
+            .confirmation_age(now, &task)
+            .filter(|_| is_public);
+        machines
+            .access
+            .set_refusals(task, |request| answers.refusals(request, confirmed));
+    }
+
+    /// What a request asks of the source. A refused file is validated like a private one, for which only content counts.
+    pub(super) fn extent_for(&self, task: TaskId, request: &Fetch, mut extent: Extent) -> Extent {
+        if let Extent::Validate { meta } = &mut extent {
+            let answers = &self.context.answers;
+            let refusals = answers.refusals(request, None);
+            meta.public |= answers.public_version(task) == Some(meta.version);
+            meta.public &= !refusals.own && !refusals.anonymous;
+        }
+        extent
+    }
+
+    /// Notes the head of a probe. Later reads may go straight to the target of a redirect, and the head of a pack may
+    /// stand for files from the cluster.
+    pub(super) fn note_head(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        key: ReadKey,
+        head: &SourceHead,
+    ) {
+        if let Some(read) = self.running.get(&key)
+            && read.extent == Extent::Probe
+            && !read.is_pack
+            && let Some(meta) = Meta::of(head, [0; 32])
+        {
+            let content = Content {
+                version: meta.version,
+                is_public: meta.public,
+                was_private: false,
+                asked: read.asked,
+            };
+            self.note_content(now, machines, tasks, read.caller, content);
+        }
+    }
+
+    /// Notes that a validation has got its version.
+    pub(super) fn note_validated(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        key: ReadKey,
+        is_public: bool,
+    ) {
+        if let Some(read) = self.running.get(&key)
+            && let Extent::Validate { meta } = &read.extent
+        {
+            let content = Content {
+                version: meta.version,
+                is_public,
+                was_private: !meta.public,
+                asked: read.asked,
+            };
+            self.note_content(now, machines, tasks, read.caller, content);
+        }
+    }
+
+    pub(super) fn note_content(
+        &self,
+        now: Now,
+        machines: &mut Machines,
+        tasks: &mut Tasks,
+        caller: CallerId,
+        content: Content,
+    ) {
+        let (answers, store) = (&self.context.answers, &self.context.store);
+        let applicant = machines.access.applicant(caller);
+        let published = applicant.and_then(|it| answers.note_content(store, &it.request, content));
+        if let Some(file) = published {
+            tasks.publish(now, machines, file);
+        }
+    }
+
+    /// Notes the failure of a probe or validation. A later read may be refused only for its range or its connection.
+    pub(super) fn note_failure(
+        &self,
+        access: &Access,
+        caller: CallerId,
+        extent: &Extent,
+        failure: &SourceFailure,
+    ) {
+        let has_copy = match extent {
+            Extent::Probe => false,
+            Extent::Validate { meta } => meta.public,
+            Extent::Blocks { .. } => return,
+        };
+        if let Some(applicant) = access.applicant(caller) {
+            let (answers, store) = (&self.context.answers, &self.context.store);
+            answers.note_failure(store, &applicant.request, failure, has_copy);
+        }
+    }
+}
