@@ -23,7 +23,11 @@ pub(super) fn url_of(number: usize) -> String {
 
 /// Runs `dfnode get` with the key of `user`, or without any.
 pub(super) fn get_as(node: &Node, user: Option<&str>, args: &[&str]) -> Finished {
-    let mut command = node.command(&[&["get"], args].concat());
+    run_as(node, user, &[&["get"], args].concat())
+}
+
+pub(super) fn run_as(node: &Node, user: Option<&str>, args: &[&str]) -> Finished {
+    let mut command = node.command(args);
     if let Some(user) = user {
         command.env("AWS_ACCESS_KEY_ID", user);
         command.env("AWS_SECRET_ACCESS_KEY", "dummy");

@@ -1,5 +1,6 @@
 //! Folders of small files, which travel in packs, and listings that come in rounds.
 
+mod answers;
 mod compat;
 mod digests;
 mod faults;

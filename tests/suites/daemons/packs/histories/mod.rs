@@ -3,8 +3,12 @@
 //! A seed makes a history on two hosts. Its folder is public, private, or private and named with `same-readers`. The
 //! seed fixes the steps, but not their timing. Each test plays one history, or 100 with `DFNODE_FULL=1`.
 //! `DFNODE_PACKS_HISTORIES` gives another number, and `DFNODE_RANDOM_SEED` names the first.
+//!
+//! [`readers`] plays many more histories of changing rights, on a small folder.
 
 mod ledger;
+mod readers;
+mod rights;
 
 use std::{env, fs, thread};
 
