@@ -75,11 +75,14 @@ pub(crate) struct Answers {
     pub(crate) changes: watch::Sender<()>,
 }
 
+/// Whether a request is for a hub's file, a share, or content that is named by its digest.
+pub(crate) fn has_own_rule(request: &Fetch) -> bool {
+    request.content.is_some() || Place::of(&request.url).is_some() || is_share(&request.url)
+}
+
 /// The task under which the answers to a request are kept, if they are.
 fn file_of(request: &Fetch) -> Option<TaskId> {
-    let url = &request.url;
-    let has_own_rule = request.content.is_some() || Place::of(url).is_some() || is_share(url);
-    (!has_own_rule).then(|| task_of(request, None))
+    (!has_own_rule(request)).then(|| task_of(request, None))
 }
 
 impl Answers {

@@ -1,13 +1,15 @@
 //! Applies the [latest answers](crate::answers) to requests and callers, and notes new ones.
 
+use std::time::Duration;
+
 use dfnode_api::access::{Access, CallerId};
 use dfnode_api::get::Fetch;
 use dfnode_gossip::Now;
-use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, TaskId};
+use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, SourceHead, TaskId};
 
 use super::Reads;
 use super::requests::ReadKey;
-use crate::answers::Content;
+use crate::answers::{Content, has_own_rule};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
 
@@ -43,6 +45,27 @@ impl Reads {
             meta.public &= !refusals.own && !refusals.anonymous;
         }
         extent
+    }
+
+    /// For how long a validation serves later callers, or `None` if its read has ended. An answer to a credential does not
+    /// show that a version is still public, so it serves none of those.
+    pub(super) fn freshness_of(
+        &self,
+        access: &Access,
+        tasks: &Tasks,
+        key: ReadKey,
+        mut told: Freshness,
+    ) -> Option<Freshness> {
+        let read = self.running.get(&key)?;
+        let is_public = matches!(&read.extent, Extent::Validate { meta } if meta.public)
+            || tasks.meta(key.task).is_some_and(|meta| meta.public);
+        let applicant = access.applicant(read.caller);
+        if is_public
+            && applicant.is_some_and(|it| it.credential.is_secret() && !has_own_rule(&it.request))
+        {
+            told.lifetime = Some(Duration::ZERO);
+        }
+        Some(told)
     }
 
     /// Notes the head of a probe. Later reads may go straight to the target of a redirect, and the head of a pack may

@@ -318,7 +318,7 @@ impl Reads {
                 freshness,
                 asked,
             } => {
-                self.running.get(&key)?;
+                let freshness = self.freshness_of(&machines.access, tasks, key, freshness)?;
                 let asked = asked.unwrap_or(now);
                 machines
                     .tracker

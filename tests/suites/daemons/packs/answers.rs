@@ -98,6 +98,21 @@ fn a_host_that_was_down_learns_of_refusals() {
 }
 
 #[test]
+fn an_answer_to_a_key_keeps_nothing_public() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], store) = (cluster.each(), &cluster.source.store);
+    for node in [a, b] {
+        let key = format!("data/{}", node.name());
+        let url = store.put(&key, b"text");
+        a.get(&url);
+        restart(&cluster);
+        store.set_readers(&key, &["ann"]);
+        get_as(a, Some("ann"), &[&url, "-o", "-"]).expect_success("get");
+        assert_eq!(get_as(node, None, &[&url, "-o", "-"]).code, SOURCE_REFUSED);
+    }
+}
+
+#[test]
 fn an_earlier_key_spoils_no_public_pin() {
     let cluster = Cluster::start(&[""; 4]);
     let ([a, b, c, d], store) = (cluster.each(), &cluster.source.store);
