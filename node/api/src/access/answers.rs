@@ -56,6 +56,9 @@ impl Access {
         match answer {
             Answer::Same => self.authorize(now, caller, asked),
             Answer::Newer => self.outputs.push_back(Output::Revalidate(caller)),
+            Answer::Varies if self.owner(caller.task) == Some(credential) => {
+                self.authorize(now, caller, asked);
+            }
             Answer::Other if is_theirs => self.authorize(now, caller, asked),
             Answer::Failed(failure) if is_open && !is_denial(&failure) => {
                 self.authorize(now, caller, asked);

@@ -121,10 +121,13 @@ impl Reads {
         machines: &mut Machines,
         tasks: &mut Tasks,
         caller: CallerId,
-        content: Content,
+        mut content: Content,
     ) {
         let (answers, store) = (&self.context.answers, &self.context.store);
         let applicant = machines.access.applicant(caller);
+        // The response in a caller's own task may depend on its headers.
+        content.is_public &= machines.access.owner(caller.task).is_none()
+            || applicant.is_some_and(|it| !it.credential.is_some());
         let published = applicant.and_then(|it| answers.note_content(store, &it.request, content));
         if let Some(file) = published {
             tasks.publish(now, machines, file);

@@ -174,6 +174,35 @@ fn only_a_public_response_makes_a_copy_public() {
 }
 
 #[test]
+fn any_kind_of_file_returns_after_a_refusal() {
+    let cluster = Cluster::start(&[""]);
+    let ([a], source) = (cluster.each(), &cluster.source);
+    for (name, value) in [
+        ("vary", "user-agent"),
+        ("cache-control", "no-store"),
+        ("x-stream", "1"),
+    ] {
+        let mut file = if name == "x-stream" {
+            Resource::stream(b"text")
+        } else {
+            Resource::file(b"text")
+        };
+        file.headers.push((name, value.to_owned()));
+        let url = source.put(name, &file);
+        let get = ["get", &url, "-o", "-", "-H", "User-Agent: x"];
+        a.ok(&get);
+        source.put(name, &file.clone().only_for("Bearer a"));
+        assert_eq!(
+            a.run(&["get", &url, "-o", "-", "--max-age", "0"]).code,
+            SOURCE_REFUSED
+        );
+        assert_eq!(a.run(&get).code, SOURCE_REFUSED, "{name}");
+        source.put(name, &file);
+        assert_eq!([a.ok(&get), a.ok(&get)], ["text"; 2], "{name}");
+    }
+}
+
+#[test]
 fn no_early_or_personal_refusal_spoils_a_pin() {
     let cluster = Cluster::start(&["", ""]);
     let [a, b] = cluster.each();
