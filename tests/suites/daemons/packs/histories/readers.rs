@@ -138,6 +138,15 @@ impl History<'_> {
         };
         self.run(&first);
         assert_eq!(self.cluster.nodes[0].packs(), 2, "{:#?}", self.log);
+        if self.rng.below(4) == 0 {
+            self.run(&Request {
+                host: 1,
+                way: Way::Folder,
+                ..first
+            });
+            self.pin();
+            self.outage(0, 0);
+        }
     }
 
     /// Lets one file be read, get other readers, and be asked for again.
