@@ -121,7 +121,7 @@ impl Grants {
         let answers = self.of(request, &place);
         let mut refusals = answers.refusals.lock();
         refusals.last = Some(Instant::now());
-        if !refusals.is_full() {
+        if !refusals.is_full() && !place.path.is_empty() && !place.path.ends_with('/') {
             refusals.files.insert(path_key(&place));
         }
     }
@@ -130,6 +130,10 @@ impl Grants {
 impl Answers {
     pub(super) fn has_refusal_since(&self, time: Instant) -> bool {
         self.refusals.lock().last.is_some_and(|it| it >= time)
+    }
+
+    pub(super) fn has_refused_files(&self) -> bool {
+        !self.refusals.lock().files.is_empty()
     }
 
     fn is_current(&self, asked: Instant) -> bool {

@@ -34,7 +34,7 @@ pub use self::hugging_face::is_plain_404;
 pub(crate) use self::listings::Listings;
 pub(crate) use self::lookups::Lookups;
 pub use self::place::{Place, path_with_escaped_revision};
-pub use self::spellings::{names_of_server, server_of, usual_host};
+pub use self::spellings::{ending_in_file, names_of_server, server_of, usual_host};
 use crate::auth::Auth;
 use crate::backend::Backend;
 use crate::failure::{SourceFuture, final_};
@@ -180,6 +180,12 @@ impl Source {
         };
         let answers = self.grants.of(request, place);
         answers.ask_gate(&requester, place).await.is_some()
+    }
+
+    /// Whether the hub's latest answer to the caller is a denial, for any file in the repository of `place`.
+    #[doc(hidden)]
+    pub fn has_refused_files(&self, request: &ReadRequest, place: &Place) -> bool {
+        self.grants.of(request, place).has_refused_files()
     }
 
     /// Whether the hub has denied the caller anything in the repository of `place` since that `time`.

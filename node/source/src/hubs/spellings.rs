@@ -49,6 +49,12 @@ pub fn server_of(url: &Url) -> String {
         .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
+/// A text that ends in `/` and the path of the file, if `url` asks a hub for one.
+pub fn ending_in_file(url: &Url) -> String {
+    let named = url.query_pairs().find(|(name, _)| name == "FilePath");
+    named.map_or_else(|| decode(url.path()), |(_, path)| format!("/{path}"))
+}
+
 fn words(path: &str) -> Vec<String> {
     let path = decode(path).to_lowercase();
     let words = path.split('/').filter(|it| !it.is_empty());

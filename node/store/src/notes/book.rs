@@ -24,6 +24,8 @@ use super::{Found, MAX_NOTE_BYTES, Note, joined, number_of};
 const FILE: &str = "notes";
 /// The limit on this host's own notes, and on those that it keeps for members. The oldest go first.
 const MAX_NOTES: usize = 16 * 1024;
+/// This many of the latest refusals stay, however old they are.
+const MAX_SPARED: usize = MAX_NOTES / 4;
 /// A job's notes outlast it only if they are at most this many, so that one job cannot push out all others.
 const MAX_ADOPTED: usize = 2048;
 /// The limit on the size of the file. JSON needs at most six bytes for each byte of a text or label.
@@ -420,6 +422,12 @@ impl Book {
             // Dropping many at once keeps inserts cheap.
             let mut all: Vec<_> = entries.iter().map(|(id, had)| (had.unix_ms, *id)).collect();
             all.sort_unstable();
+            let refusals = all
+                .iter()
+                .rev()
+                .filter(|it| entries[&it.1].text.starts_with(Note::REFUSAL));
+            let spared: BTreeSet<_> = refusals.take(MAX_SPARED).copied().collect();
+            all.retain(|it| !spared.contains(it));
             for (_, id) in &all[..MAX_NOTES / 16] {
                 entries.remove(id);
             }

@@ -33,6 +33,10 @@ pub struct Note {
 }
 
 impl Note {
+    /// Begins the text of a refusal. A full book drops other notes first, or the jobs' notes would count again.
+    #[doc(hidden)]
+    pub const REFUSAL: char = '!';
+
     /// A note for this host alone, of something that was just learned.
     pub const fn new(text: String) -> Self {
         Self {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dfnode_tests::releases::{FIFTH, Released};
+use dfnode_tests::releases::{Released, SIXTH};
 use dfnode_tests::wait::wait_until;
 
 use super::kept::{SETTINGS, run, with_token};
@@ -119,6 +119,22 @@ fn a_file_that_is_already_there_earns_its_access() {
 }
 
 #[test]
+fn a_grant_covers_no_later_version() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let [node] = cluster.each();
+    let first = [(CLIPS[0], &b"a draft"[..]), (CLIPS[1], CLIPS[1].as_bytes())];
+    cluster.source.hub.commit(NAME, &first);
+    restrict(&cluster, &CLIPS, None);
+    run(node, "root", &KEEP).expect_success("pin");
+    run(node, "ann", &["get", MODEL, "-o", "out"]).expect_success("get");
+    expect_in_outage(&cluster, "ann", &CLIPS[1..]);
+    publish(&cluster);
+    run(node, "root", &KEEP).expect_success("pin");
+    expect_in_outage(&cluster, "root", &[INDEX, CLIPS[0], CLIPS[1]]);
+    expect_in_outage(&cluster, "ann", &[INDEX, CLIPS[1]]);
+}
+
+#[test]
 fn same_readers_extends_a_grant_within_its_folder() {
     let setting = format!("same-readers = ['{MODEL}/clips/?endpoint=http://hub.test']");
     let cluster = Cluster::start(&[&setting]);
@@ -149,7 +165,7 @@ fn same_readers_extends_a_grant_within_its_folder() {
 
 #[test]
 fn a_released_pin_is_checked_once_its_hub_answers() {
-    let Some(released) = Released::find(FIFTH) else {
+    let Some(released) = Released::find(SIXTH) else {
         return;
     };
     let cluster = mixed::start(&released, SETTINGS);

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use dfnode_api::access::kept::Token;
 use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
-use dfnode_node::get::{Fetch, GetError};
+use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_source::hubs::Place;
 use dfnode_source::{Redacted, is_web};
@@ -125,22 +125,12 @@ impl Subject {
         let Some(repository) = notes.repository(sent, &place) else {
             return Some(true);
         };
-        let survey = self.survey(&repository, listing).await.ok()?;
+        let survey = repository.survey_job(listing, true).await;
+        let survey = survey
+            .failure
+            .is_none()
+            .then(|| self.survey.get_or_init(|| survey))?;
         Some(survey.has_private_file(listing))
-    }
-
-    /// Asks the hub which files are public, unless it has already answered that.
-    async fn survey(
-        &self,
-        repository: &Repository,
-        listing: &JobListing,
-    ) -> Result<&Survey, GetError> {
-        if let Some(survey) = self.survey.get() {
-            return Ok(survey);
-        }
-        let has_login = self.sent.as_ref().is_none_or(Fetch::has_credentials);
-        let survey = repository.survey_job(listing, has_login).await?;
-        Ok(self.survey.get_or_init(|| survey))
     }
 
     /// The notes of a folder or a hub's file, whose author has asked for `named`. Private files have none, unless their
@@ -165,10 +155,13 @@ impl Subject {
         let (Some(own), Some(listing)) = (repository(&place), listing) else {
             return Ok(Vec::new());
         };
-        let survey = self
-            .survey(&own, &listing)
-            .await
-            .map_err(|error| error.to_string())?;
+        let survey = &match self.survey.take() {
+            Some(survey) => survey,
+            None => own.survey_job(&listing, sent.has_credentials()).await,
+        };
+        if let Some(why) = &survey.failure {
+            warn!(url = %Redacted(&named.url), "some of a job's files count as private during an outage, because the hub has not answered for them: {why}");
+        }
         let mut all = Box::pin(own.for_public_job(&listing, survey))
             .await
             .ok_or(UNFIT)?;

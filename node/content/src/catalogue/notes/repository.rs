@@ -96,8 +96,8 @@ pub struct Repository {
     allowlist: Option<Arc<Allowlist>>,
     /// When the caller came.
     asked: Instant,
-    /// Whether the caller has kept its access to the file at the place. This matters only for the notes of pins.
-    has_kept_file: bool,
+    /// The versions of the file at the place to which the caller has kept access. Only the notes of pins need them.
+    kept_digests: Vec<String>,
     pub(super) place: Place,
 }
 
@@ -134,7 +134,7 @@ impl Repository {
             roots: roots.map(Arc::from),
             allowlist: None,
             asked: Instant::now(),
-            has_kept_file: false,
+            kept_digests: Vec::new(),
             place: place.clone(),
         })
     }
@@ -357,7 +357,7 @@ impl Repository {
         if self.topic.is_of_pins() && file.is_some() {
             // The listing also has the files that the pin's filters have left out.
             is_held = Box::pin(self.is_pinned(&commit)).await;
-            if !(is_held && self.has_kept_file) {
+            if !(is_held && self.kept_digests.contains(file.as_ref()?.digest.as_ref()?)) {
                 return None;
             }
         }
@@ -395,7 +395,7 @@ impl Repository {
         for of_job in self.job_listings(commit, reach).await {
             if let Some(at) = of_job.listing.position(&self.place.path)
                 && let Some(file) = of_job.listing.file_at(at)
-                && self.is_checked(&of_job, at, closure, reach).await
+                && self.is_public_at(&of_job, at, closure, reach).await
             {
                 listed.get_or_insert(file);
                 is_held |= of_job.listing.tree.items[at].held;

@@ -226,6 +226,12 @@ impl Notes {
         self.node.sources().source().is_ungated(&read, place).await
     }
 
+    /// Whether the hub's latest answer to `caller` is a denial, for any file in the repository of `place`.
+    pub(super) fn has_refused_files(&self, caller: &Fetch, place: &Place) -> bool {
+        let read = caller.for_source(Extent::Probe, Vec::new());
+        self.node.sources().source().has_refused_files(&read, place)
+    }
+
     /// Whether the hub has denied `caller` anything in the repository of `place` since that `time`.
     pub(super) fn has_denied_since(&self, caller: &Fetch, place: &Place, time: Instant) -> bool {
         let read = caller.for_source(Extent::Probe, Vec::new());

@@ -48,11 +48,11 @@ impl Closure {
 
     /// Whether `note` was written after the refusal.
     pub(crate) fn spares(self, note: &Note) -> bool {
-        self.is_older_than(note.age)
+        self.is_not_within(note.age)
     }
 
     /// Whether there has been no refusal within this `time`.
-    pub(super) fn is_older_than(self, time: Duration) -> bool {
+    pub(super) fn is_not_within(self, time: Duration) -> bool {
         self.0.is_none_or(|closed| time < closed)
     }
 }
@@ -210,8 +210,11 @@ impl Topic {
 
     /// Notes that the source has refused a caller without a login.
     pub(super) async fn close(&self) {
-        self.write(vec![(CLOSED.to_owned(), format!("\"{CLOSED}\""))])
-            .await;
+        self.write(vec![(
+            CLOSED.to_owned(),
+            format!("{}{CLOSED}", Note::REFUSAL),
+        )])
+        .await;
     }
 
     /// Takes the refusal back, because a job's notes are never written again.

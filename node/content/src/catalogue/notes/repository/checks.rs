@@ -8,8 +8,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::ambient::seed;
 use dfnode_node::hooks::JobNote;
-use dfnode_node::notes::Reach;
+use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -20,9 +21,15 @@ use super::{Repository, text};
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
 use crate::catalogue::notes::topic::key_of;
 
+/// The text by which a host claims a long check, after a random pause.
+const BEGUN: &str = "begun";
+const MAX_JITTER_MS: u64 = 500;
 const MAX_CHECK_BYTES: usize = 2 * 1024 * 1024;
 /// The pause after a check, for each full round of its questions. Hugging Face allows an address ten requests a second.
 const PAUSE_PER_ROUND: Duration = Duration::from_secs(4);
+/// A refusal may be a passing fault, so a check that withholds files is repeated: soon if it costs one request.
+const RETRY_IF_CLOSED: Duration = Duration::from_mins(5);
+const RETRY: Duration = Duration::from_hours(1);
 
 /// The text of a check.
 #[derive(Serialize, Deserialize)]
@@ -30,9 +37,21 @@ struct Check {
     time: AnswerTime,
     /// The positions of the public files in the listing.
     public: Vec<Range<usize>>,
+    #[serde(skip)]
+    age: Duration,
 }
 
 impl Check {
+    fn is_due(&self, listing: &JobListing) -> bool {
+        let withholds = |at: usize| listing.tree.items[at].tag.is_some() && !self.has(at);
+        let retry = if self.public.is_empty() {
+            RETRY_IF_CLOSED
+        } else {
+            RETRY
+        };
+        self.age >= retry && (0..listing.tree.items.len()).any(withholds)
+    }
+
     fn has(&self, at: usize) -> bool {
         self.public.iter().any(|it| it.contains(&at))
     }
@@ -59,7 +78,14 @@ fn texts_of(survey: &Survey, id: &str) -> Vec<(String, String)> {
         }
     }
     let time = survey.closures.time_of(survey.began);
-    let mut texts = vec![text(check_name(id), &Check { time, public })];
+    let mut texts = vec![text(
+        check_name(id),
+        &Check {
+            time,
+            public,
+            age: Duration::ZERO,
+        },
+    )];
     texts.extend(survey.is_listed.then(|| text(LISTED.to_owned(), &time)));
     texts
 }
@@ -67,24 +93,51 @@ fn texts_of(survey: &Survey, id: &str) -> Vec<(String, String)> {
 impl Repository {
     #[dfnode_base::compiled_once]
     async fn state(&self, noted: &NotedListing, closures: Closures, reach: Reach) -> State {
-        let Some(note) = self
-            .topic
-            .find(&check_name(&noted.id), reach)
-            .await
-            .youngest
-        else {
+        let name = check_name(&noted.id);
+        let here = self.topic.find(&name, Reach::Here).await.youngest;
+        let state = self.read_check(here.as_ref(), closures).await;
+        if reach == Reach::Here && (matches!(state, State::Current(_)) || !closures.asks_keepers) {
+            return state;
+        }
+        let reach = if reach == Reach::Here {
+            Reach::Keepers
+        } else {
+            reach
+        };
+        let found = self.topic.find(&name, reach).await.youngest;
+        // A copy spares the search for each further file.
+        if let Some(note) = found
+            .clone()
+            .filter(|it| here.is_none_or(|here| here.text != it.text))
+        {
+            Box::pin(
+                self.notes
+                    .node
+                    .write_notes(&self.topic.url, vec![(name, note)]),
+            )
+            .await;
+        }
+        self.read_check(found.as_ref(), closures).await
+    }
+
+    async fn read_check(&self, note: Option<&Note>, closures: Closures) -> State {
+        let Some(note) = note else {
             return State::Unchecked;
         };
-        let json = self.topic.whole(&note, MAX_CHECK_BYTES).await;
-        match json.and_then(|it| serde_json::from_str::<Check>(&it).ok()) {
-            Some(check) if closures.precede(&note, check.time) => State::Current(check),
+        let json = self.topic.whole(note, MAX_CHECK_BYTES).await;
+        let check = json.and_then(|it| serde_json::from_str::<Check>(&it).ok());
+        match check.map(|it| Check {
+            age: note.age,
+            ..it
+        }) {
+            Some(check) if closures.precede(note, check.time) => State::Current(check),
             Some(check) => State::Outdated(check),
             None => State::Unchecked,
         }
     }
 
     /// Whether the file at this position of a job's listing may be served.
-    pub(super) async fn is_checked(
+    pub(super) async fn is_public_at(
         &self,
         noted: &NotedListing,
         at: usize,
@@ -150,6 +203,9 @@ impl Repository {
             let closures = own.closures(Reach::Keepers).await;
             let is_needed = match own.state(&noted, closures, Reach::Keepers).await {
                 State::Unchecked => true,
+                State::Current(check) | State::Outdated(check) if check.is_due(&noted.listing) => {
+                    true
+                }
                 State::Current(check) => given.is_some_and(|at| !check.has(at)),
                 State::Outdated(check) => given.is_some() || !check.public.is_empty(),
             };
@@ -167,10 +223,30 @@ impl Repository {
             .filter(|at| items[*at].tag.is_some())
             .collect();
         let top = listing.place.at(&listing.place.revision, "");
-        if let Ok(survey) = self.survey(listing, Some(&top), files).await {
+        let rounds = |files| u32::try_from(files / PARALLEL_QUESTIONS).unwrap_or(u32::MAX);
+        // In a rollout all hosts come here at once, and one long survey is enough.
+        let (claim, time) = (
+            format!("checking {id}"),
+            RETRY.min(PAUSE_PER_ROUND * rounds(files.len())),
+        );
+        if !time.is_zero() {
+            sleep(Duration::from_millis(seed() % MAX_JITTER_MS)).await;
+            let other = self.topic.find(&claim, Reach::Keepers).await.youngest;
+            if other.is_some_and(|it| it.text == BEGUN && it.age < time) {
+                return;
+            }
+            self.topic
+                .write(vec![(claim.clone(), BEGUN.to_owned())])
+                .await;
+        }
+        let survey = self.survey(listing, Some(&top), files).await;
+        let pause = PAUSE_PER_ROUND * rounds(survey.questions);
+        if survey.failure.is_none() {
             self.topic.write(texts_of(&survey, id)).await;
-            let rounds = u32::try_from(survey.questions / PARALLEL_QUESTIONS).unwrap_or(u32::MAX);
-            sleep(PAUSE_PER_ROUND * rounds).await;
+        }
+        if !time.is_zero() {
+            sleep(pause).await;
+            self.topic.write(vec![(claim, "ended".to_owned())]).await;
         }
     }
 }

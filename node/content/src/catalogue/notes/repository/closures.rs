@@ -17,15 +17,32 @@ use crate::catalogue::notes::topic::{CLOSED, Closure, REOPENED, Topic, key_of};
 const REFUSAL: &str = "refusal";
 /// The name of the note that anybody may list the repository. Its text is an [`AnswerTime`].
 pub(super) const LISTED: &str = "listed";
+/// The name under which this host collects its own refused paths, where no message to the keepers overwrites them.
+const OWN_PATHS: &str = "refused paths";
 const FILTER_WORDS: usize = 16;
 
-/// The text of a refusal. Those of releases up to 0.5.0 are read as the default.
+/// The text of a refusal.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Refusal {
     /// Tells this refusal from all others.
     id: Option<u64>,
     /// A Bloom filter of the paths that have ever been refused.
     paths: [u64; FILTER_WORDS],
+}
+
+impl Refusal {
+    /// The refusals of releases up to 0.5.0 may be of any path.
+    fn read(note: &Note) -> Self {
+        serde_json::from_str(note.text.trim_start_matches(Note::REFUSAL)).unwrap_or(Self {
+            id: None,
+            paths: [u64::MAX; FILTER_WORDS],
+        })
+    }
+
+    fn text(&self, name: &str) -> (String, String) {
+        let (name, json) = text(name.to_owned(), self);
+        (name, format!("{}{json}", Note::REFUSAL))
+    }
 }
 
 /// The word and the bit of a path in [`Refusal::paths`].
@@ -51,6 +68,8 @@ pub(super) struct Closures {
     /// For the right to read a file.
     pub(super) files: Closure,
     refusal: Refusal,
+    /// Whether members were asked for it. They may then have later answers too.
+    pub(super) asks_keepers: bool,
 }
 
 impl Closures {
@@ -67,7 +86,7 @@ impl Closures {
     /// Whether the refusal came before the answers in `note`.
     pub(super) fn precede(&self, note: &Note, time: AnswerTime) -> bool {
         let age = note.age.saturating_add(Duration::from_millis(time.lag_ms));
-        time.after.is_some() && time.after == self.id() || self.files.is_older_than(age)
+        time.after.is_some() && time.after == self.id() || self.files.is_not_within(age)
     }
 
     /// The time of answers that were `asked` for with the knowledge of this refusal.
@@ -92,24 +111,33 @@ impl Repository {
 
     #[dfnode_base::compiled_once]
     pub(super) async fn closures(&self, reach: Reach) -> Closures {
-        let (names, common) = ([CLOSED, LISTED].map(str::to_owned), self.in_any_spelling());
+        let (names, common) = (
+            [CLOSED, LISTED, OWN_PATHS].map(str::to_owned),
+            self.in_any_spelling(),
+        );
         let (own, common) = tokio::join!(
             self.topic.find_all(&names, reach),
             common.find(REFUSAL, reach)
         );
-        let mut notes = vec![&own[0].youngest, &common.youngest, &common.own];
+        let mut notes = vec![&own[0].youngest, &common.youngest, &own[2].own];
         notes.retain(|it| it.as_ref().is_some_and(|it| it.text != REOPENED));
-        let read = |note: &Note| serde_json::from_str::<Refusal>(&note.text).unwrap_or_default();
+
         let Some(last) = notes.iter().copied().flatten().min_by_key(|it| it.age) else {
             return Closures::default();
         };
         let mut closures = Closures {
             names: Closure::of(last),
             files: Closure::of(last),
-            refusal: read(last),
+            refusal: Refusal::read(last),
+            asks_keepers: reach != Reach::Here,
         };
         for note in notes.into_iter().flatten() {
-            for (word, other) in closures.refusal.paths.iter_mut().zip(read(note).paths) {
+            for (word, other) in closures
+                .refusal
+                .paths
+                .iter_mut()
+                .zip(Refusal::read(note).paths)
+            {
                 *word |= other;
             }
         }
@@ -133,10 +161,11 @@ impl Repository {
         for (word, bit) in paths.iter().map(|it| bit_of(it)) {
             closures.refusal.paths[word] |= bit;
         }
-        let [own, common] =
-            [CLOSED, REFUSAL].map(|it| vec![text(it.to_owned(), &closures.refusal)]);
+        let [own, common] = [CLOSED, REFUSAL].map(|it| vec![closures.refusal.text(it)]);
         let topic = self.in_any_spelling();
         if reach == Reach::Here {
+            let (name, text) = closures.refusal.text(OWN_PATHS);
+            self.topic.write_here(name, text).await;
             tokio::join!(self.topic.write_unsent(own), topic.write_unsent(common));
         } else {
             tokio::join!(self.topic.write(own), topic.write(common));
@@ -146,7 +175,7 @@ impl Repository {
     /// Notes that the hub has refused the place to a caller without a login. This waits for no member.
     #[dfnode_base::compiled_once]
     pub async fn close(&self) {
-        let (notes, key) = (&self.notes, key_of((self.topic.url.as_str(), CLOSED)));
+        let (notes, key) = (&self.notes, key_of((CLOSED, self.topic.url.as_str(), ())));
         let paths = [self.place.path.clone()];
         let turn = notes.turns.enter(key).await;
         let mut closures = self.closures(Reach::Here).await;

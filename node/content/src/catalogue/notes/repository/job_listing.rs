@@ -98,6 +98,10 @@ impl JobListing {
             .is_some_and(|at| self.tree.items[at].held)
     }
 
+    pub(super) fn digest_of(&self, path: &str) -> Option<&str> {
+        self.tree.items[self.position(path)?].tag.as_deref()
+    }
+
     pub(super) fn place_at(&self, at: usize) -> Place {
         let path = format!("{}{}", self.place.path, self.tree.items[at].path);
         self.place.at(&self.place.revision, &path)

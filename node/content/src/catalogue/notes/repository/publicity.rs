@@ -41,7 +41,7 @@ impl Repository {
             .closures(Reach::Keepers)
             .await
             .files
-            .is_older_than(RENEWAL)
+            .is_not_within(RENEWAL)
     }
 
     async fn is_noted(&self, commit: &str, closures: Closures) -> bool {
@@ -56,8 +56,21 @@ impl Repository {
             || self.is_noted(commit, closures).await
     }
 
-    /// Asks for `file` without a login, and notes a denial.
-    async fn ask_anonymously(&self, file: &Place) -> Result<Grant, SourceFailure> {
+    /// Whether jobs have `commit`, and the notes say already that the hub refuses the place to a caller without a login.
+    #[dfnode_base::compiled_once]
+    async fn is_known_to_jobs(&self, commit: &str) -> bool {
+        !self.job_listings(commit, Reach::Here).await.is_empty()
+            && !self
+                .is_new_refusal(commit, self.closures(Reach::Keepers).await)
+                .await
+    }
+
+    /// Asks for `file` without a login, and notes a denial. A question that `is_routine` ends no job's check needlessly.
+    async fn ask_anonymously(
+        &self,
+        file: &Place,
+        is_routine: bool,
+    ) -> Result<Grant, SourceFailure> {
         let request = self.request(file).ok_or(SourceFailure::NotFound)?;
         let asked = Instant::now();
         let answer = self.notes.ask_hub(&request, file, false).await;
@@ -65,7 +78,9 @@ impl Repository {
             self.notes
                 .public
                 .insert(self.revision_key(&file.revision), Publicity::Withheld);
-            if self.notes.is_denial(&request, file, failure, asked) {
+            if self.notes.is_denial(&request, file, failure, asked)
+                && !(is_routine && self.is_known_to_jobs(&file.revision).await)
+            {
                 self.close().await;
             }
         }
@@ -80,7 +95,7 @@ impl Repository {
         let _turn = notes.turns.enter(key).await;
         let known = notes.public.get(&key);
         match known {
-            _ if !closures.files.is_older_than(RENEWAL) => return None,
+            _ if !closures.files.is_not_within(RENEWAL) => return None,
             Some(Publicity::Withheld) => return None,
             Some(Publicity::All(asked)) if !closures.may_have_refused(&file.path) => {
                 return Some(asked);
@@ -88,7 +103,7 @@ impl Repository {
             Some(_) if self.is_noted(commit, closures).await => return None,
             Some(_) | None => {}
         }
-        let asked = self.ask_anonymously(&file).await.ok()?.asked;
+        let asked = self.ask_anonymously(&file, true).await.ok()?.asked;
         if known.is_none() {
             let is_ungated = notes.is_ungated(&self.request(&file)?, &file).await;
             notes.public.insert(
@@ -116,7 +131,7 @@ impl Repository {
         let mut withheld = Vec::new();
         for noted in listings {
             if let Some(at) = noted.listing.position(path)
-                && !self.is_checked(&noted, at, closures, Reach::Here).await
+                && !self.is_public_at(&noted, at, closures, Reach::Here).await
             {
                 is_worth_noting |= noted.listing.is_short();
                 withheld.extend(noted.listing.file_at(at).map(|_| (noted.clone(), at)));
@@ -132,7 +147,7 @@ impl Repository {
             asked = Box::pin(self.find_public(&commit, closures)).await;
             closures = self.closures(Reach::Keepers).await;
         }
-        if !asked.is_some_and(|it| closures.files.is_older_than(it.elapsed())) {
+        if !asked.is_some_and(|it| closures.files.is_not_within(it.elapsed())) {
             return self.confirm(&commit).await;
         }
         for (noted, at) in withheld {
@@ -183,7 +198,7 @@ impl Repository {
     #[dfnode_base::compiled_once]
     pub(crate) async fn saw_denial(&self, caller: &Fetch) {
         if !caller.has_credentials() {
-            let answer = self.ask_anonymously(&self.place).await;
+            let answer = self.ask_anonymously(&self.place, false).await;
             // Only a later grant outweighs the denial.
             if answer.is_err_and(|it| !matches!(it, SourceFailure::Refused { .. })) {
                 self.close().await;
@@ -193,7 +208,7 @@ impl Repository {
         let key = self.revision_key(&self.place.revision);
         let _turn = self.notes.turns.enter(key).await;
         if !matches!(self.notes.public.get(&key), Some(Publicity::Withheld)) {
-            let _ = self.ask_anonymously(&self.place).await;
+            let _ = self.ask_anonymously(&self.place, true).await;
         }
     }
 }

@@ -13,7 +13,7 @@ use dfnode_http::{LoginAttempt, RefusalListener, ResponseClass, classify};
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Hub, Place, is_plain_404, names_of_server, server_of};
+use dfnode_source::hubs::{Hub, Place, ending_in_file, is_plain_404, names_of_server, server_of};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{AUTHORIZATION, HeaderMap};
@@ -161,7 +161,7 @@ async fn consequences(
         }
         let is_outage =
             sign == Sign::Absence { is_plain: true } && repository.place.hub == Hub::HuggingFace;
-        let path = url.path().to_owned();
+        let path = ending_in_file(&url);
         (may_ask && !is_outage)
             .then(|| async move { repository.ask_again(&caller, &path).await }.boxed())
     };

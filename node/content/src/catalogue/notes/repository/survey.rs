@@ -7,7 +7,7 @@ use dfnode_node::get::GetError;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, Place};
 use dfnode_tracker::{Extent, SourceFailure};
-use futures::future::try_join_all;
+use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Repository;
@@ -32,6 +32,8 @@ pub(crate) struct Survey {
     pub(super) closures: Closures,
     /// How many files it has asked for.
     pub(super) questions: usize,
+    /// Why it is incomplete, if it is.
+    pub(crate) failure: Option<GetError>,
     refused: Vec<String>,
 }
 
@@ -101,12 +103,7 @@ impl Repository {
         Ok(None)
     }
 
-    async fn ask_for(
-        &self,
-        listing: &JobListing,
-        files: &[usize],
-        survey: &mut Survey,
-    ) -> Result<(), GetError> {
+    async fn ask_for(&self, listing: &JobListing, files: &[usize], survey: &mut Survey) {
         let mut asking = Vec::new();
         for &at in files {
             let tag = listing.tree.items[at].tag.as_deref();
@@ -115,16 +112,17 @@ impl Repository {
             }));
         }
         survey.questions += files.len();
-        let answers = try_join_all(asking).await?;
+        let answers = join_all(asking).await;
         for (&at, answer) in files.iter().zip(answers) {
-            if answer.is_some() {
-                survey.public.insert(at);
-                survey.example = answer;
-            } else {
-                survey.refused.push(listing.place_at(at).path);
+            match answer {
+                Ok(Some(file)) => {
+                    survey.public.insert(at);
+                    survey.example = Some(file);
+                }
+                Ok(None) => survey.refused.push(listing.place_at(at).path),
+                Err(error) => survey.failure = Some(error),
             }
         }
-        Ok(())
     }
 
     /// Asks for the listing of the `folder`, if any, and for these `files` of `listing`. It notes the refusals.
@@ -134,7 +132,7 @@ impl Repository {
         listing: &JobListing,
         folder: Option<&Place>,
         mut files: Vec<usize>,
-    ) -> Result<Survey, GetError> {
+    ) -> Survey {
         let closures = self.closures(Reach::Keepers).await;
         let mut survey = Survey {
             public: BTreeSet::new(),
@@ -143,19 +141,23 @@ impl Repository {
             began: Instant::now(),
             closures,
             questions: 0,
+            failure: None,
             refused: Vec::new(),
         };
         if let Some(folder) = folder {
-            survey.is_listed = Box::pin(self.lists_to_anybody(folder)).await?;
+            match Box::pin(self.lists_to_anybody(folder)).await {
+                Ok(true) => survey.is_listed = true,
+                Ok(false) => survey.refused.push(folder.path.clone()),
+                Err(error) => survey.failure = Some(error),
+            }
             if !survey.is_listed {
                 files.clear();
-                survey.refused.push(folder.path.clone());
             }
         }
         // The order only decides which files are asked for before the limit is reached.
         files.sort_by_key(|at| listing.tree.items[*at].length);
         let mut rest = files.split_off(files.len().min(1));
-        self.ask_for(listing, &files, &mut survey).await?;
+        self.ask_for(listing, &files, &mut survey).await;
         if survey.example.is_some()
             && !rest.is_empty()
             && let Some(request) = self.request(&listing.place)
@@ -166,14 +168,13 @@ impl Repository {
         } else if !listing.is_short() {
             rest.retain(|at| listing.tree.items[*at].held);
         }
-        let mut outcome = Ok(());
         for files in rest.chunks(PARALLEL_QUESTIONS) {
-            if outcome.is_ok() && survey.refused.len() < MAX_REFUSALS {
-                outcome = self.ask_for(listing, files, &mut survey).await;
+            if survey.failure.is_none() && survey.refused.len() < MAX_REFUSALS {
+                self.ask_for(listing, files, &mut survey).await;
             }
         }
         self.note_refusals(listing, &mut survey).await;
-        outcome.map(|()| survey)
+        survey
     }
 
     /// A refusal that changes nothing is not noted again, or the surveys of two jobs would end each other for ever.
@@ -189,7 +190,7 @@ impl Repository {
         }
         // If another refusal has come meanwhile, it may be later than an answer, and so the survey does not count.
         let is_undisturbed = last.id() == survey.closures.id()
-            && (last.id().is_some() || last.files.is_older_than(survey.began.elapsed()));
+            && (last.id().is_some() || last.files.is_not_within(survey.began.elapsed()));
         self.write_closure(&mut last, &survey.refused, Reach::Keepers)
             .await;
         self.notes.node.hooks().notes().save().await;
@@ -199,17 +200,13 @@ impl Repository {
     }
 
     /// The survey of a new job. The hub has already listed its folder to anybody, unless the job `has_login`.
-    pub(crate) async fn survey_job(
-        &self,
-        listing: &JobListing,
-        has_login: bool,
-    ) -> Result<Survey, GetError> {
+    pub(crate) async fn survey_job(&self, listing: &JobListing, has_login: bool) -> Survey {
         let items = &listing.tree.items;
         let files = (0..items.len()).filter(|at| !items[*at].path.ends_with('/'));
         let files = files.collect();
         let folder = Some(&listing.place).filter(|_| has_login && !listing.is_single());
-        let mut survey = self.survey(listing, folder, files).await?;
+        let mut survey = self.survey(listing, folder, files).await;
         survey.is_listed |= !has_login && !listing.is_single();
-        Ok(survey)
+        survey
     }
 }

@@ -74,11 +74,19 @@ impl Repository {
         }
     }
 
-    fn in_pins(&self, pins: &[Pin], has_kept_file: bool) -> Self {
+    fn in_pins(&self, pins: &[Pin]) -> Self {
+        let path = &self.place.path;
+        let holding = pins
+            .iter()
+            .map(|it| &it.files.listing)
+            .filter(|it| it.holds(path));
         let times: BTreeSet<_> = pins.iter().map(|it| it.term.seconds).collect();
         Self {
             topic: self.topic.of_pins(times.into_iter().collect()),
-            has_kept_file,
+            kept_digests: holding
+                .filter_map(|it| it.digest_of(path))
+                .map(str::to_owned)
+                .collect(),
             ..self.clone()
         }
     }
@@ -86,7 +94,7 @@ impl Repository {
     /// Whether this host has a note of the file at the place that may be for this caller. This admits nobody.
     pub(crate) async fn knows_file(&self, caller: &Fetch) -> bool {
         match self.pins_for(caller).await {
-            Some((_, pins)) if self.in_pins(&pins, true).has_file().await => true,
+            Some((_, pins)) if self.in_pins(&pins).has_file().await => true,
             Some(_) | None => self.has_file().await,
         }
     }
@@ -112,20 +120,24 @@ impl Repository {
         if is_other_commit || !is_pinned && !self.is_folder() && self.has_file().await {
             return self.clone();
         }
-        let (scope, file) = if is_pinned {
+        let file = if is_pinned {
             pins.retain(|it| it.files.listing.holds(path));
-            (
-                Scope::File(path.clone()),
-                self.place.at(&pins[0].term.sample.0, path),
-            )
+            self.place.at(&pins[0].term.sample.0, path)
         } else {
-            (Scope::Names, pins[0].term.sample_in(&self.place))
+            pins[0].term.sample_in(&self.place)
         };
         let standing = match lapse {
             Some(lapse) => standing_after(lapse),
             None => self.ask(caller, &token, &file).await,
         };
-        let scopes_of = |pin: &Pin| [scope.clone(), pin.each_file(), pin.whole()];
+        let scopes_of = |pin: &Pin| {
+            let own = if is_pinned {
+                pin.file(path)
+            } else {
+                Scope::Listing
+            };
+            [own, pin.each_file(), pin.whole()]
+        };
         let scopes: BTreeSet<_> = pins.iter().flat_map(scopes_of).collect();
         let verdicts = self
             .verdicts(&token, &Vec::from_iter(scopes), Reach::Wide)
@@ -141,6 +153,6 @@ impl Repository {
         if pins.is_empty() {
             return self.clone();
         }
-        self.in_pins(&pins, is_pinned)
+        self.in_pins(&pins)
     }
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::term::{Pin, TERM, Term};
-use super::token::{Grants, Scope};
+use super::token::{Scope, Verdicts};
 use crate::catalogue::notes::repository::job_listing::JobListing;
 use crate::catalogue::notes::repository::{Repository, text};
 use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, Tally};
@@ -44,11 +44,25 @@ impl KeptPin {
     }
 }
 
-/// A caller with a token, and the pins that keep access to its repository.
+/// A caller with a token, and one pin that keeps access to its repository.
 struct Reader<'a> {
     caller: &'a Fetch,
-    token: Token,
-    pins: Vec<Pin>,
+    token: &'a Token,
+    pin: &'a Pin,
+    /// What the keepers knew of the token when the caller came.
+    known: Verdicts,
+}
+
+impl Reader<'_> {
+    /// Whether the token gets the whole pin by an acceptance of release 0.5.0.
+    fn has_old_acceptance(&self) -> bool {
+        let term = &self.pin.term;
+        term.is_old()
+            && self
+                .known
+                .old_history(term.series)
+                .is_within(Duration::from_secs(term.seconds))
+    }
 }
 
 impl Repository {
@@ -63,126 +77,130 @@ impl Repository {
         let Some((token, pins)) = self.pins_for(caller).await else {
             return;
         };
-        let reader = Reader {
-            caller,
-            token,
-            pins,
-        };
-        let old = Box::pin(self.files_of_old_acceptance(&reader)).await;
-        let revision = grant.map_or(&self.place.revision, |it| &it.file.revision);
         // A cookie may be what the hub has accepted.
         let has_cookie = caller
             .headers
             .iter()
             .any(|it| it.0.eq_ignore_ascii_case("cookie"));
-        let asked = grant
-            .filter(|it| !it.is_extended && !has_cookie)
-            .map(|it| it.asked);
-        self.renew(&reader, self.place.at(revision, &self.place.path), asked)
-            .await;
-        for files in old.chunks(PARALLEL_QUESTIONS) {
-            let renewals = files.iter().map(|it| self.renew(&reader, it.clone(), None));
+        let grant = grant.filter(|it| !it.is_extended && !has_cookie);
+        for pin in &pins {
+            if self.is_due(&token, pin, &self.place.path).await {
+                let known = self
+                    .verdicts(&token, &pin.of_sample(), Reach::Keepers)
+                    .await;
+                let reader = Reader {
+                    caller,
+                    token: &token,
+                    pin,
+                    known,
+                };
+                self.renew(&reader, self.place.path.clone(), grant).await;
+                Box::pin(self.check_old_acceptance(&reader)).await;
+            }
+        }
+    }
+
+    /// Asks for each file that the token gets by an acceptance of release 0.5.0. A refusal ends that acceptance, and
+    /// the grants replace it once the hub has answered for all.
+    async fn check_old_acceptance(&self, reader: &Reader<'_>) {
+        let (files, began) = (&reader.pin.files, Instant::now());
+        let name = format!("{:?} {}", self.hashes_of(reader.token), files.id);
+        // Of the files of one download, only the first does this.
+        if !reader.has_old_acceptance() || !self.is_news(&name, "") {
+            return;
+        }
+        let held: Vec<_> = files.listing.held().collect();
+        for some in held.chunks(PARALLEL_QUESTIONS) {
+            let renewals = some
+                .iter()
+                .map(|at| self.renew(reader, files.listing.place_at(*at).path, None));
             let renewals: Vec<_> = renewals.collect();
             if join_all(renewals).await.contains(&None) {
-                break;
+                return;
             }
         }
-    }
-
-    /// The files that the token gets by an acceptance of release 0.5.0. Its first grant replaces that acceptance, so
-    /// the hub is asked for each of them.
-    async fn files_of_old_acceptance(&self, reader: &Reader<'_>) -> Vec<Place> {
-        let _turn = self
-            .notes
-            .turns
-            .enter(key_of(self.hashes_of(&reader.token)))
+        self.write_grants(reader, [(Scope::Listing, began)].into(), false)
             .await;
-        let mut files = Vec::new();
-        for Pin {
-            term,
-            files: pinned,
-        } in &reader.pins
-        {
-            let key = key_of((self.hashes_of(&reader.token), &pinned.id));
-            // Of the files of one download, only the first does this.
-            if term.is_old() && self.is_news(&hex::encode(key), "") {
-                let verdicts = self.verdicts(&reader.token, &[], Reach::Keepers).await;
-                if verdicts
-                    .old_history(term.series)
-                    .is_within(Duration::from_secs(term.seconds))
-                {
-                    files.extend(pinned.listing.held().map(|at| pinned.listing.place_at(at)));
-                }
-            }
-        }
-        files
     }
 
-    /// The pins for which this host has no recent grant of `file`.
-    async fn due<'a>(&self, reader: &'a Reader<'_>, file: &Place) -> Vec<&'a Pin> {
-        let mut due = Vec::new();
-        for pin in &reader.pins {
-            let pause = AUTHORIZATION_TTL.min(Duration::from_secs(pin.term.seconds) / RENEWALS);
-            let scopes = [Scope::File(file.path.clone()), pin.whole()];
-            let verdicts = self.verdicts(&reader.token, &scopes, Reach::Here).await;
-            let is_recent = |scope| verdicts.history(scope, pin.term.series).is_within(pause);
-            if (pin.files.listing.holds(&file.path) || pin.whole() == Scope::Ungated)
-                && !scopes.iter().any(is_recent)
-            {
-                due.push(pin);
-            }
+    /// Whether a grant of the file at `path` would count for `pin`, and this host has no recent one.
+    async fn is_due(&self, token: &Token, pin: &Pin, path: &str) -> bool {
+        if !pin.files.listing.holds(path) && pin.whole() != Scope::Ungated {
+            return false;
         }
-        due
+        let pause = AUTHORIZATION_TTL.min(Duration::from_secs(pin.term.seconds) / RENEWALS);
+        let scopes = [pin.file(path), pin.whole()];
+        let verdicts = self.verdicts(token, &scopes, Reach::Here).await;
+        !scopes
+            .iter()
+            .any(|it| verdicts.history(it, pin.term.series).is_within(pause))
     }
 
-    /// Notes the grant of `file`, for which the hub was `asked` or is asked now. Returns `None` if it gives none.
+    /// Notes the grant of the pinned file at `path`. The hub is asked for it, unless `grant` is for the same bytes.
+    /// Returns `None` if it gives none.
     #[dfnode_base::compiled_once]
-    async fn renew(&self, reader: &Reader<'_>, file: Place, asked: Option<Instant>) -> Option<()> {
-        let (notes, key) = (&self.notes, key_of(self.hashes_of(&reader.token)));
-        let request = reader.token.alone_in(reader.caller);
+    async fn renew(&self, reader: &Reader<'_>, path: String, grant: Option<&Grant>) -> Option<()> {
+        let Reader {
+            caller, token, pin, ..
+        } = *reader;
+        let (notes, key) = (&self.notes, key_of(self.hashes_of(token)));
+        let (request, listing) = (token.alone_in(caller), &pin.files.listing);
+        let file = self.place.at(&listing.place.revision, &path);
         // While one answer may do for all files, the others wait for it.
         let turn = notes.turns.enter(key).await;
-        let pins = self.due(reader, &file).await;
-        let Some(first) = pins.first() else {
+        if !self.is_due(token, pin, &path).await {
             return Some(());
-        };
-        let may_be_ungated =
-            pins.iter().any(|it| it.term.is_ungated != Some(false)) && !notes.gated.has(&key);
-        let turn = may_be_ungated.then_some(turn);
-        let asked = match asked {
-            Some(asked) => asked,
-            None => notes.ask_hub(&request, &file, false).await.ok()?.asked,
-        };
-        let is_ungated = may_be_ungated && notes.is_ungated(&request, &file).await;
-        if may_be_ungated && !is_ungated {
+        }
+        // The answer for one file undoes no refusal of another.
+        let may_extend = pin.term.is_ungated != Some(false)
+            && !notes.gated.has(&key)
+            && !reader.known.has_refusal()
+            && !notes.has_refused_files(caller, &file);
+        let turn = may_extend.then_some(turn);
+        let is_ungated = may_extend && notes.is_ungated(&request, &self.place).await;
+        if may_extend && !is_ungated {
             notes.gated.insert(key, ());
         }
-        let mut scopes = BTreeMap::new();
-        for pin in &pins {
-            if is_ungated {
-                scopes.insert(pin.whole(), asked);
-            } else if pin.files.listing.holds_few() {
-                scopes.insert(Scope::File(file.path.clone()), asked);
-            } else {
-                scopes.extend(
-                    self.tally(reader, pin, &file, asked)
-                        .map(|it| (pin.each_file(), it)),
-                );
+        let counts =
+            |it: &Grant| is_ungated || it.file.digest.as_deref() == listing.digest_of(&path);
+        let asked = match grant.filter(|it| counts(it)) {
+            Some(grant) => grant.asked,
+            None if !is_ungated && !listing.holds(&path) => return None,
+            None => {
+                notes
+                    .ask_hub(&request, &file, false)
+                    .await
+                    .ok()
+                    .filter(counts)?
+                    .asked
             }
+        };
+        let mut scopes = BTreeMap::new();
+        if is_ungated {
+            scopes.insert(pin.whole(), asked);
+        } else if listing.holds_few() {
+            scopes.insert(pin.file(&path), asked);
+        } else {
+            scopes.extend(
+                self.tally(reader, &file, asked)
+                    .map(|it| (pin.each_file(), it)),
+            );
         }
-        if first.files.listing.holds(&file.path) && Box::pin(self.earns_names(first, &file)).await {
-            scopes.insert(Scope::Names, asked);
+        if listing.holds_few() && listing.holds(&path) && Box::pin(self.may_list(pin, &file)).await
+        {
+            scopes.insert(Scope::Listing, asked);
         }
         let _turn = match turn {
             Some(turn) => turn,
             None => notes.turns.enter(key).await,
         };
-        self.write_grants(reader, first, scopes).await;
+        self.write_grants(reader, scopes, reader.has_old_acceptance())
+            .await;
         Some(())
     }
 
-    /// A public `file` does not earn the listing of a pin with private ones, because hubs hide their digests.
-    async fn earns_names(&self, pin: &Pin, file: &Place) -> bool {
+    /// Whether a reader of `file` may list `pin`. A public file does not show private ones, whose digests hubs hide.
+    async fn may_list(&self, pin: &Pin, file: &Place) -> bool {
         let (commit, sample) = &pin.term.sample;
         let at = self.with_path(&file.path);
         let public = at.job_listings(commit, Reach::Here).await;
@@ -192,15 +210,10 @@ impl Repository {
     }
 
     /// Counts the grant of a large pin's `file`. Returns the time of the oldest grant once all files have one.
-    fn tally(
-        &self,
-        reader: &Reader<'_>,
-        pin: &Pin,
-        file: &Place,
-        asked: Instant,
-    ) -> Option<Instant> {
+    fn tally(&self, reader: &Reader<'_>, file: &Place, asked: Instant) -> Option<Instant> {
+        let pin = reader.pin;
         let (all, listing) = (self.notes.tallies.lock(), &pin.files.listing);
-        let key = key_of((self.hashes_of(&reader.token), &pin.files.id));
+        let key = key_of((self.hashes_of(reader.token), &pin.files.id));
         let tally = all.get(&key).unwrap_or_else(|| {
             let lacking = listing.held().collect();
             Arc::new(Mutex::new(Tally {
@@ -222,12 +235,11 @@ impl Repository {
     async fn write_grants(
         &self,
         reader: &Reader<'_>,
-        pin: &Pin,
         mut scopes: BTreeMap<Scope, Instant>,
+        leaves_acceptance: bool,
     ) {
-        let series = pin.term.series;
-        let of_sample = [Scope::File(pin.term.sample.1.clone()), pin.whole()];
-        let verdicts = self.verdicts(&reader.token, &of_sample, Reach::Here).await;
+        let (series, of_sample) = (reader.pin.term.series, reader.pin.of_sample());
+        let verdicts = self.verdicts(reader.token, &of_sample, Reach::Here).await;
         scopes.retain(|_, asked| {
             !verdicts.has_refusal_since(*asked)
                 && !self
@@ -237,19 +249,19 @@ impl Repository {
         if scopes.is_empty() {
             return;
         }
-        let ages = of_sample.iter().filter_map(|scope| {
-            let earlier = || verdicts.history(scope, series).unrefused_age();
-            scopes.get(scope).map(Instant::elapsed).or_else(earlier)
+        let ages = of_sample.iter().flat_map(|scope| {
+            let age = |it: &Verdicts| it.history(scope, series).unrefused_age();
+            [
+                scopes.get(scope).map(Instant::elapsed),
+                age(&verdicts),
+                age(&reader.known),
+            ]
         });
-        let sample_age = ages.min();
-        let texts = self.texts_of(
-            &reader.token,
-            &Grants {
-                series,
-                scopes,
-                sample_age,
-            },
-        );
+        let sample_age = ages.flatten().min();
+        let mut texts = self.grant_texts(reader.token, series, &scopes);
+        if !leaves_acceptance {
+            texts.extend(self.acceptance_text(reader.token, series, sample_age));
+        }
         self.topic.write_unsent(texts.clone()).await;
         let topic = self.topic.clone();
         self.notes
@@ -279,21 +291,19 @@ impl Repository {
         };
         // Nobody has noted refusals while the job was read.
         if self.ask(author, &token, sample).await == Standing::Accepted {
-            let mut scopes = vec![Scope::Names, term.whole(&listing.id()?)];
+            let mut scopes = vec![Scope::Listing, term.whole(&listing.id()?)];
             // These outlast a pin of another commit that replaces this one.
             if !is_ungated && listing.holds_few() {
                 scopes.extend(
                     listing
                         .held()
-                        .map(|at| Scope::File(listing.place_at(at).path)),
+                        .map(|at| Scope::file(&listing, &listing.place_at(at).path)),
                 );
             }
-            let grants = Grants {
-                series,
-                scopes: scopes.into_iter().map(|it| (it, pin.began)).collect(),
-                sample_age: Some(pin.began.elapsed()),
-            };
-            self.topic.write(self.texts_of(&token, &grants)).await;
+            let scopes = scopes.into_iter().map(|it| (it, pin.began)).collect();
+            let mut texts = self.grant_texts(&token, series, &scopes);
+            texts.extend(self.acceptance_text(&token, series, Some(pin.began.elapsed())));
+            self.topic.write(texts).await;
         }
         self.topic.for_job(vec![text(TERM.to_owned(), &term)]).await
     }

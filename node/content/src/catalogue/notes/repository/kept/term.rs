@@ -53,10 +53,21 @@ pub(super) struct Pin {
 }
 
 impl Pin {
+    pub(super) fn file(&self, path: &str) -> Scope {
+        Scope::file(&self.files.listing, path)
+    }
+
+    /// The scopes that cover the term's sample.
+    pub(super) fn of_sample(&self) -> [Scope; 2] {
+        [self.file(&self.term.sample.1), self.whole()]
+    }
+
+    /// The scope of a token that was given all files one by one.
     pub(super) fn each_file(&self) -> Scope {
         Scope::Pin(self.files.id.clone())
     }
 
+    /// Like [`Self::each_file`], but that of an ungated repository also covers its later pins.
     pub(super) fn whole(&self) -> Scope {
         self.term.whole(&self.files.id)
     }

@@ -11,7 +11,7 @@ use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::catalogue::notes::repository::{Repository, lag_ms, text};
+use crate::catalogue::notes::repository::{JobListing, Repository, lag_ms, text};
 
 const ACCEPTED: &str = "accepted";
 const REFUSED: &str = "refused";
@@ -21,23 +21,30 @@ const NOWHERE: &str = "nowhere";
 /// What a hub has given to a token.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
-    /// The file with this path.
-    File(String),
+    /// The file with this path and digest.
+    File(String, String),
     /// Each file of the pin whose listing has this id.
     Pin(String),
     /// A file, while it called the repository ungated.
     Ungated,
     /// A pinned file that lets the token list the pins.
-    Names,
+    Listing,
 }
 
 impl Scope {
+    pub(super) fn file(listing: &JobListing, path: &str) -> Self {
+        Self::File(
+            path.to_owned(),
+            listing.digest_of(path).unwrap_or_default().to_owned(),
+        )
+    }
+
     fn name(&self, token: &str) -> String {
         match self {
-            Self::File(path) => format!("given {token} file {path}"),
+            Self::File(path, digest) => format!("given {token} file {digest} {path}"),
             Self::Pin(id) => format!("given {token} pin {id}"),
             Self::Ungated => format!("given {token} ungated"),
-            Self::Names => format!("given {token} names"),
+            Self::Listing => format!("given {token} listing"),
         }
     }
 }
@@ -71,6 +78,10 @@ impl Verdicts {
         self.accepted.as_ref().and_then(read).is_some()
     }
 
+    pub(super) const fn has_refusal(&self) -> bool {
+        self.refused.is_some()
+    }
+
     /// Whether the hub has refused the token since it was `asked` something else.
     pub(super) fn has_refusal_since(&self, asked: Instant) -> bool {
         self.refused.is_some_and(|age| age <= asked.elapsed())
@@ -97,15 +108,6 @@ impl Verdicts {
             refused: self.refused,
         }
     }
-}
-
-/// Grants that are to be noted.
-pub(super) struct Grants {
-    pub(super) series: u64,
-    /// With the times at which the hub was asked.
-    pub(super) scopes: BTreeMap<Scope, Instant>,
-    /// How long ago the token was given the term's sample, if it was. Only then do hosts with release 0.5.0 admit it.
-    pub(super) sample_age: Option<Duration>,
 }
 
 impl Repository {
@@ -158,34 +160,48 @@ impl Repository {
         false
     }
 
-    /// The names and texts of the notes of `grants`.
-    pub(super) fn texts_of(&self, token: &Token, grants: &Grants) -> Vec<(String, String)> {
+    /// The notes of the grants of these `scopes`, for each of which the hub was asked at its time.
+    pub(super) fn grant_texts(
+        &self,
+        token: &Token,
+        series: u64,
+        scopes: &BTreeMap<Scope, Instant>,
+    ) -> Vec<(String, String)> {
         let Some(hash) = self.hashes_of(token).into_iter().next() else {
             return Vec::new();
         };
-        let acceptance = |series, lag_ms| Acceptance {
+        let grant = |asked| Acceptance {
             series,
-            lag_ms,
+            lag_ms: lag_ms(asked),
             has_grants: true,
         };
-        // With another series, release 0.5.0 admits nobody but still notes the token's refusal.
-        let accepted = grants.sample_age.map_or_else(
-            || acceptance(!grants.series, 0),
-            |age| {
-                acceptance(
-                    grants.series,
-                    u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
-                )
+        scopes
+            .iter()
+            .map(|(scope, asked)| text(scope.name(&hash), &grant(*asked)))
+            .collect()
+    }
+
+    /// The note of the acceptance. Hosts with release 0.5.0 read nothing else, so it admits the token there only if
+    /// that was given the term's sample, `sample_age` ago. With another series, they still note its refusal.
+    pub(super) fn acceptance_text(
+        &self,
+        token: &Token,
+        series: u64,
+        sample_age: Option<Duration>,
+    ) -> Option<(String, String)> {
+        let acceptance = Acceptance {
+            series: if sample_age.is_some() {
+                series
+            } else {
+                !series
             },
-        );
-        let mut texts = vec![text(format!("{ACCEPTED} {hash}"), &accepted)];
-        for (scope, asked) in &grants.scopes {
-            texts.push(text(
-                scope.name(&hash),
-                &acceptance(grants.series, lag_ms(*asked)),
-            ));
-        }
-        texts
+            lag_ms: u64::try_from(sample_age.unwrap_or_default().as_millis()).ok()?,
+            has_grants: true,
+        };
+        Some(text(
+            format!("{ACCEPTED} {}", self.hashes_of(token).first()?),
+            &acceptance,
+        ))
     }
 
     /// Also erases the acceptance wherever the refusal arrives, so that no clock can reorder the two there.
@@ -225,7 +241,7 @@ mod tests {
             };
             let history = verdicts.old_history(series);
             assert_eq!(history.accepted, expected.map(Duration::from_millis));
-            assert_eq!(verdicts.history(&Scope::Names, series).accepted, None);
+            assert_eq!(verdicts.history(&Scope::Listing, series).accepted, None);
         }
     }
 }
