@@ -187,7 +187,7 @@ pub(crate) async fn remove_here(
         } if host != node.host_local.tag("") => return Ok(removed),
         RemoveCopies::Url { hashes, .. } => hashes,
     };
-    let mut packs = BTreeSet::new();
+    let (mut packs, mut failure) = (BTreeSet::new(), None);
     if tasks.is_empty() {
         let (keys, hashes) = (node.removals.url_keys.clone(), names.clone());
         let is_meant = move |url: &Url| {
@@ -199,7 +199,7 @@ pub(crate) async fn remove_here(
             match left.obstacle.map(RemoveError::from) {
                 None => packs.extend([left.pack]),
                 Some(RemoveError::InUse) => removed.in_use += 1,
-                Some(error) => return Err(OpError::failed(error.to_string())),
+                Some(error) => failure = Some(OpError::failed(error.to_string())),
             }
         }
     }
@@ -235,7 +235,7 @@ pub(crate) async fn remove_here(
         }
     }
     removed.tasks.truncate(MAX_ANNOUNCED);
-    Ok(removed)
+    failure.map_or(Ok(removed), Err)
 }
 
 impl RemoveCopies {
