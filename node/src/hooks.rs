@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_api::access::task_of;
-use dfnode_api::get::{Fetch, GetError, GetRequest, RemoveError, TaskName, TaskView};
+use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_api::sources::SourceSettings;
@@ -22,12 +22,13 @@ pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
 use dfnode_store::notes::Note;
 use dfnode_store::notes::book::Book;
 pub use dfnode_store::notes::book::JobNote;
-use dfnode_tracker::{Detour, Digest, Extent, SourceFailure, TaskId, VersionId};
+use dfnode_tracker::{Detour, Digest, Extent, Meta, SourceFailure, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
 use tokio::time::{Duration, Instant, timeout};
 use url::Url;
 
+use crate::answers::Content;
 use crate::driver::Command;
 pub use crate::holders::{Holders, OfferedVersion, WantedVersion};
 pub use crate::journal::{Journal, Record, Request as RecordedRequest, STALLED_AFTER};
@@ -274,21 +275,36 @@ impl<'a> Hooks<'a> {
         let ops = &self.0.ops;
         request.headers.clear();
         ops.host_local.localise(&mut request).await;
-        let may_be_served = ops.store.upgrade().is_some_and(|store| {
-            ops.answers
-                .may_be_served(&store, &request, class == ResponseClass::Denied)
-        });
-        if !may_be_served || ops.answers.is_withdrawn_everywhere(task_of(&request, None)) {
+        let (file, asked) = (task_of(&request, None), Instant::now());
+        let Some(store) = ops.store.upgrade() else {
             return;
+        };
+        if !ops.answers.may_be_served(&store, file) || ops.answers.is_withdrawn_everywhere(file) {
+            let failure = if class == ResponseClass::Denied {
+                SourceFailure::Refused { status: 403 }
+            } else {
+                SourceFailure::NotFound
+            };
+            return ops.answers.note_failure(&store, &request, &failure, false);
         }
         let mut probe = request.for_source(Extent::Probe, Vec::new());
         probe.limit_exactly(0, 0);
         let mut read = ops.sources.source().fetch(probe);
-        if let Ok(Some(SourceEvent::End(Err(failure)))) =
-            timeout(CONFIRM_TIMEOUT, read.next()).await
-            && let Some(store) = ops.store.upgrade()
+        let event = timeout(CONFIRM_TIMEOUT, read.next()).await.ok().flatten();
+        let redirects = read.redirects();
+        if let Some(SourceEvent::End(Err(failure))) = &event {
+            ops.answers.note_failure(&store, &request, failure, true);
+        } else if let Some(SourceEvent::Head(at)) = &event
+            && let Some(meta) = Meta::of(&at.head, [0; 32])
         {
-            ops.answers.note_failure(&store, &request, &failure, true);
+            let is_public = meta.public && !ops.host_local.is_any_here(&redirects).await;
+            let content = Content {
+                version: meta.version,
+                is_public,
+                was_private: false,
+                asked,
+            };
+            ops.answers.note_content(&store, &request, content);
         }
     }
 

@@ -57,10 +57,7 @@ pub(super) fn save(
     let mut options = File::options();
     let mut file = options.append(true).create(true).mode(0o600).open(path)?;
     file.write_all(lines.as_bytes())?;
-    if changes
-        .iter()
-        .any(|it| it.answer.outcome == Outcome::Refused)
-    {
+    if changes.iter().any(|it| it.answer.asker == Asker::Anybody) {
         file.sync_data()?;
     }
     Ok(())

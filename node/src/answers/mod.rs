@@ -33,10 +33,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use self::table::{Answer, Asker, Outcome, Table};
+use crate::here::strip_host_marker;
 use crate::news::News;
 
 /// The pause after a failure to save.
 const SAVE_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The resolution of the store's clock.
+const CLOCK_STEP: Duration = Duration::from_millis(1);
 
 /// A response with content.
 #[derive(Debug, Clone, Copy)]
@@ -85,6 +88,16 @@ fn file_of(request: &Fetch) -> Option<TaskId> {
     (!has_own_rule(request)).then(|| task_of(request, None))
 }
 
+/// The task of a request without its `--tag`, if it has one. The source never sees a tag, so it has refused both.
+fn untagged(request: &Fetch) -> Option<TaskId> {
+    let own = strip_host_marker(&request.tag).unwrap_or(&request.tag);
+    (!own.is_empty()).then(|| {
+        let mut plain = request.clone();
+        plain.tag.truncate(request.tag.len() - own.len());
+        task_of(&plain, None)
+    })
+}
+
 impl Answers {
     /// Reads the table from the data folder. Blocking.
     pub(crate) fn load(
@@ -121,23 +134,25 @@ impl Answers {
         } else {
             file_of(request)
         };
-        file.map_or_else(Refusals::default, |file| {
-            self.refusals_of(file, self.credential_of(request), confirmed)
-        })
-    }
-
-    /// Like [`Self::refusals`], for a file whose task is known.
-    pub(crate) fn refusals_of(
-        &self,
-        file: TaskId,
-        credential: Credential,
-        confirmed: Option<Duration>,
-    ) -> Refusals {
-        let table = self.table.lock();
+        let Some(file) = file else {
+            return Refusals::default();
+        };
+        let (credential, untagged) = (self.credential_of(request), untagged(request));
         let stands = |asker| {
-            table.refusal(file, asker).is_some_and(|it| {
-                it.outcome == Outcome::Refused
-                    || confirmed.is_none_or(|age| age >= self.clock.age_of(it.noted_ms))
+            let table = self.table.lock();
+            let refusal = table
+                .refusal(file, asker)
+                .or_else(|| table.inherited(file, untagged?, asker));
+            drop(table);
+            refusal.is_some_and(|it| {
+                let is_confirmed =
+                    confirmed.is_some_and(|age| age < self.clock.age_of(it.noted_ms));
+                // A host that reads the file later cannot undo a refusal of which it was never told.
+                let gives_way = || {
+                    it.outcome == Outcome::RefusedUnknown
+                        || asker == Asker::AnybodyHere && self.is_listed(file)
+                };
+                !(is_confirmed && gives_way())
             })
         };
         let anonymous = stands(Asker::Anybody) || stands(Asker::AnybodyHere);
@@ -166,23 +181,22 @@ impl Answers {
         self.table.lock().refusal(file, Asker::Anybody).is_some()
     }
 
-    /// Whether the cluster may have a copy of a refused file that it would serve without asking the source. The file
-    /// `exists` unless the source has called it missing.
-    pub(crate) fn may_be_served(&self, store: &Store, request: &Fetch, exists: bool) -> bool {
-        let file = task_of(request, None);
+    /// Whether this host knows of a copy that the cluster may serve without asking the source.
+    pub(crate) fn may_be_served(&self, store: &Store, file: TaskId) -> bool {
         let is_public = |id| store.summary(id).is_some_and(|it| it.meta.public);
         let has_answer = self.table.lock().get(file, Asker::Anybody).is_some();
-        // No coordinator knows of the files in other hosts' packs.
-        is_in_store(&request.url) && exists
-            || has_answer
+        has_answer
             || store.may_be_in_pack(file)
             || store.ids_of(file).any(is_public)
             || self.is_in_job(store, file)
     }
 
     fn is_in_job(&self, store: &Store, file: TaskId) -> bool {
-        store.ids_of(file).any(|id| store.is_held(id))
-            || self.news.holders.get().is_some_and(|it| it.is_listed(file))
+        store.ids_of(file).any(|id| store.is_held(id)) || self.is_listed(file)
+    }
+
+    fn is_listed(&self, file: TaskId) -> bool {
+        self.news.holders.get().is_some_and(|it| it.is_listed(file))
     }
 
     /// Notes a request's `failure` if it is a refusal. The file `has_copy` if the cluster is known to have a public one.
@@ -199,8 +213,9 @@ impl Answers {
         }
         let Some(file) = file_of(request) else { return };
         let credential = self.credential_of(request);
-        let is_known =
-            has_copy || self.may_be_served(store, request, *failure != SourceFailure::NotFound);
+        let is_known = has_copy || self.may_be_served(store, file);
+        // No coordinator knows of the files in other hosts' packs.
+        let may_be_packed = is_in_store(&request.url) && *failure != SourceFailure::NotFound;
         if !credential.is_some() && !request.headers.is_empty() && self.is_in_job(store, file) {
             // These headers are in no credential, so the refusal could only count for everybody.
             return;
@@ -216,7 +231,7 @@ impl Answers {
         };
         let mut table = self.table.lock();
         let outcome = match table.refusal(file, asker) {
-            _ if is_known => Outcome::Refused,
+            _ if is_known || may_be_packed => Outcome::Refused,
             Some(earlier) => earlier.outcome,
             None => Outcome::RefusedUnknown,
         };
@@ -260,10 +275,21 @@ impl Answers {
                 || is_private(version_id(file, content.version)));
         let mut table = self.table.lock();
         let all = [own, Asker::AnybodyHere, Asker::Anybody];
-        let askers = if is_public { &all[..] } else { &all[..1] };
+        // A response for one user must not bring back a copy that was public.
+        let was_unknown = table
+            .refusal(file, Asker::AnybodyHere)
+            .is_some_and(|it| it.outcome == Outcome::RefusedUnknown);
+        let askers = if is_public {
+            &all[..]
+        } else if was_unknown && !credential.is_secret() {
+            &all[..2]
+        } else {
+            &all[..1]
+        };
+        let untagged = untagged(request);
         let mut refusals = askers.iter().filter_map(|it| table.refusal(file, *it));
         // A refusal that came while this request was under way may be the later answer.
-        if refusals.any(|it| self.clock.age_of(it.noted_ms) < age) {
+        if refusals.any(|it| self.clock.age_of(it.noted_ms) + CLOCK_STEP < age) {
             return None;
         }
         let end = table.end;
@@ -276,7 +302,11 @@ impl Answers {
                 Asker::With(_) => known.is_none() && table.get(file, Asker::Forgotten).is_some(),
                 Asker::AnybodyHere | Asker::Forgotten => false,
             };
-            if is_news || table.refusal(file, asker).is_some() {
+            if let Some(refusal) = untagged.and_then(|it| table.inherited(file, it, asker)) {
+                let mut answer = answer(asker);
+                answer.number = answer.number.max(refusal.number.saturating_add(1));
+                table.add_own(answer);
+            } else if is_news || table.refusal(file, asker).is_some() {
                 table.add_own(answer(asker));
             }
         }

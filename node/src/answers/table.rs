@@ -81,7 +81,8 @@ pub(super) struct Table {
     /// That of the last change which members must hear of.
     pub(super) shared_end: u64,
     /// Members' answers up to this number were dropped. Taking them again would keep them circling.
-    floor: u64,
+    /// Refusals have the second place.
+    floors: [u64; 2],
 }
 
 impl Table {
@@ -106,6 +107,13 @@ impl Table {
         (!is_undone).then_some(refusal)
     }
 
+    /// The refusal of the same request under `another` task, unless `file` has had a later answer.
+    pub(super) fn inherited(&self, file: TaskId, another: TaskId, asker: Asker) -> Option<Answer> {
+        let own = self.get(file, asker);
+        self.refusal(another, asker)
+            .filter(|it| own.is_none_or(|own| own.number <= it.number))
+    }
+
     /// Whether the latest answer without credentials is a refusal.
     pub(super) fn is_withdrawn(&self, file: TaskId) -> bool {
         self.refusal(file, Asker::Anybody).is_some()
@@ -127,7 +135,7 @@ impl Table {
         let rank = |it: &Answer| (it.number, it.is_refusal());
         let is_latest = match self.get(answer.file, answer.asker) {
             Some(known) => rank(&known) < rank(&answer),
-            None => answer.number > self.floor,
+            None => answer.number > self.floors[usize::from(answer.is_refusal())],
         };
         if is_latest {
             self.insert(answer);
@@ -151,13 +159,17 @@ impl Table {
     fn make_room(&mut self) {
         let mut all: Vec<_> = self.rows.values().map(|it| it.answer).collect();
         all.sort_unstable_by_key(|it| {
-            let protects = it.outcome == Outcome::Refused || it.asker == Asker::Anybody;
-            (protects, it.number)
+            (
+                it.asker == Asker::Anybody,
+                it.outcome == Outcome::Refused,
+                it.number,
+            )
         });
         for answer in all.into_iter().take(MAX_ANSWERS / 8) {
             self.rows.remove(&(answer.file, answer.asker));
             if answer.asker == Asker::Anybody {
-                self.floor = self.floor.max(answer.number);
+                let floor = &mut self.floors[usize::from(answer.is_refusal())];
+                *floor = answer.number.max(*floor);
             }
         }
     }
@@ -210,14 +222,14 @@ mod tests {
     }
 
     #[test]
-    fn unknown_files_push_no_refusal_out() {
+    fn local_refusals_push_no_withdrawal_out() {
         let mut table = Table::default();
         table.add_own(answer(Outcome::Refused, 1));
         for number in 0..MAX_ANSWERS {
             table.insert(Answer {
                 file: TaskId::from_bytes(blake3::hash(&number.to_le_bytes()).into()),
                 asker: Asker::AnybodyHere,
-                ..answer(Outcome::RefusedUnknown, 2)
+                ..answer(Outcome::Refused, 2)
             });
         }
         assert!(table.is_withdrawn(FILE) && table.rows.len() <= MAX_ANSWERS);

@@ -101,7 +101,12 @@ pub(crate) async fn prepare(
         has_same_readers.contains(&true) && request.max_age != Some(Duration::ZERO);
     // No listing, neighbour or earlier pack undoes a refusal.
     let is_refused = |row: &Row| {
-        node.answers.refusals_of(row.task, credential, None).own
+        if node.answers.is_empty() {
+            return false;
+        }
+        let mut one = request.clone();
+        one.url.set_path(&row.path);
+        node.answers.refusals(&one, None).own
             || has_same_readers && node.answers.may_have_refused(row.task, credential)
     };
     let refused: Vec<_> = files
@@ -110,7 +115,7 @@ pub(crate) async fn prepare(
         .filter_map(|(file, row)| is_refused(row).then_some(file))
         .collect();
     Box::pin(recheck(node, &request, &refused)).await?;
-    if rows.iter().any(is_refused) {
+    if !refused.is_empty() && rows.iter().any(is_refused) {
         return Err(unfit("the store has refused one of them"));
     }
     let tag = hasher.finalize().to_hex().to_string();

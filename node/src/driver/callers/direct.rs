@@ -126,6 +126,7 @@ async fn serve(
         doubted: None,
         space,
     };
+    let asked = Instant::now();
     loop {
         direct.read_all().await?;
         if let Some(summary) = direct.finish().await? {
@@ -133,6 +134,22 @@ async fn serve(
                 && request.content.is_none()
             {
                 let (version, named) = (stream.meta.version, direct.named);
+                if request.pack().is_none() {
+                    // This read does not tell whether the response varied, or came from a server on this host.
+                    let is_plain = request.headers.is_empty()
+                        && (!dfnode_source::is_web(&request.url)
+                            || dfnode_source::is_from_own_url(&stream.meta));
+                    let is_public = is_plain && stream.meta.public;
+                    let content = crate::answers::Content {
+                        version,
+                        is_public,
+                        was_private: false,
+                        asked,
+                    };
+                    context
+                        .answers
+                        .note_content(&context.store, request, content);
+                }
                 context
                     .request(|noted| Report::Bypassed(task, version, named, noted))
                     .await;

@@ -48,7 +48,7 @@ impl Reads {
     }
 
     /// For how long a validation serves later callers, or `None` if its read has ended. An answer to a credential does not
-    /// show that a version is still public, so it serves none of those.
+    /// show that a version is still public, so it serves none of those. The callers of a pack rely on their listing.
     pub(super) fn freshness_of(
         &self,
         access: &Access,
@@ -61,6 +61,7 @@ impl Reads {
             || tasks.meta(key.task).is_some_and(|meta| meta.public);
         let applicant = access.applicant(read.caller);
         if is_public
+            && !read.is_pack
             && applicant.is_some_and(|it| it.credential.is_secret() && !has_own_rule(&it.request))
         {
             told.lifetime = Some(Duration::ZERO);

@@ -113,6 +113,22 @@ fn an_answer_to_a_key_keeps_nothing_public() {
 }
 
 #[test]
+fn a_refusal_covers_copies_with_a_tag() {
+    let cluster = Cluster::start(&[""]);
+    let ([a], store) = (cluster.each(), &cluster.source.store);
+    let tagged = ["get", OBJECT, "-o", "-", "--tag", "mine"];
+    store.put(KEY, b"text");
+    a.ok(&tagged);
+    store.set_readers(KEY, &["ann"]);
+    assert_eq!(a.run(&tagged[..4]).code, SOURCE_REFUSED);
+    assert_eq!(a.run(&tagged).code, SOURCE_REFUSED);
+    store.set_readers(KEY, &[]);
+    a.ok(&tagged);
+    store.fail_with(500);
+    a.ok(&tagged);
+}
+
+#[test]
 fn an_earlier_key_spoils_no_public_pin() {
     let cluster = Cluster::start(&[""; 4]);
     let ([a, b, c, d], store) = (cluster.each(), &cluster.source.store);
