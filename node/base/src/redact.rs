@@ -4,12 +4,16 @@ use std::ops::Range;
 use std::path::Path;
 
 const MASK: &str = "***";
-/// The beginnings of keys and tokens: dfnode's own, Hugging Face's, and JSON web tokens.
-const TOKEN_PREFIXES: [&str; 5] = [
+/// The beginnings of keys and tokens: dfnode's own, the hubs', GitHub's, GitLab's, and JSON web tokens.
+const TOKEN_PREFIXES: [&str; 9] = [
     "dfnode-cluster-key-1:",
     "dfnode-node-key-1:",
     "dfnode_secret_",
     "hf_",
+    "ms-",
+    "ghp_",
+    "github_pat_",
+    "glpat-",
     "eyJ",
 ];
 /// A query with one of these words is hidden.
@@ -102,7 +106,8 @@ fn token_in(word: &str) -> Option<Range<usize>> {
             .split(|it| is_separator(it) && !"-_.".contains(it))
             .next()?;
         let is_long = token.split(is_separator).next()?.len() >= MIN_TOKEN_CHARS;
-        is_long.then_some(start..start + token.len())
+        let is_uuid = token.split(is_separator).map(str::len).eq([8, 4, 4, 4, 12]);
+        (is_long || is_uuid).then_some(start..start + token.len())
     })
 }
 
@@ -149,6 +154,10 @@ mod tests {
             (
                 "ftp://me:ä/b@h https://token@h",
                 "ftp://***@h https://***@h",
+            ),
+            (
+                "ms-01234567-0123-0123-0123-0123456789ab ms-marco",
+                "ms-*** ms-marco",
             ),
             ("`me:pw@h/f`", "`***@h/f`"),
             ("'http://h/?a=1&sig=x': no", "'http://h/?***': no"),
