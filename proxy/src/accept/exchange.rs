@@ -9,7 +9,7 @@ use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::outage::{HasAlternative, IsPull};
 use dfnode_content::registry::patience::Came;
 use dfnode_content::upstream::{body, head, strip, trace_parent, url_of};
-use dfnode_http::{Body, Http2Link};
+use dfnode_http::{Body, Http2Link, classify};
 use dfnode_node::outbound::ConnectionLogins;
 use hyper::body::Body as _;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
@@ -20,7 +20,7 @@ use crate::bypass::Bypass;
 use crate::incidents::{reads_image, record_pull};
 use crate::origin::Origin;
 use crate::serve::{
-    blob, checked_blob, file, lookup, manifest, relay, test_image, token, uncached,
+    blob, checked_blob, file, lookup, manifest, relay, test_image, token, uncached, withdrawal,
 };
 use crate::shared::ProxyContext;
 use crate::tools::packages;
@@ -73,6 +73,10 @@ async fn serve_allowed(
     if let Some(request) = download.filter(|_| answer.extensions().get::<Bypass>().is_some()) {
         let (status, about) = (answer.status(), answer.headers());
         Box::pin(uncached::note_file(shared, origin, &request, status, about)).await;
+        let is_noted = answer.extensions().get::<Bypass>() == Some(&Bypass::Refused);
+        if !is_noted && classify(status, about).is_refusal() {
+            Box::pin(withdrawal::note_relayed(shared, origin, &request)).await;
+        }
     }
     if is_last || !answer.status().is_server_error() {
         shared.pulls.record(

@@ -39,8 +39,7 @@ use crate::serve::download::{Whole, open, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::first_request::FirstRequest;
 use crate::serve::range::RequestedRange;
-use crate::serve::withdrawal::withdraw;
-use crate::serve::{relay, sparse};
+use crate::serve::{relay, sparse, withdrawal};
 use crate::shared::ProxyContext;
 
 /// Content headers copied from the upstream's response.
@@ -206,6 +205,9 @@ async fn ask_or_stand_in(
     };
     let answer = first.answer.as_ref();
     let class = answer.map(|it| classify(it.status(), it.headers()));
+    if class.is_ok_and(ResponseClass::is_refusal) {
+        Box::pin(withdrawal::note(shared, get, is_private)).await;
+    }
     if !is_private
         && let Some(response) =
             without_source(shared, origin, head(request), get, wanted, class).await
@@ -301,7 +303,7 @@ fn content_headers(about: &HeaderMap) -> HeaderMap {
     kept
 }
 
-/// Serves the newest public version in the cluster if the source is down, and forgets the file if the source refuses it.
+/// Serves the newest public version in the cluster if the source is down.
 /// Returns `None` if the source's answer stands.
 async fn without_source(
     shared: &Arc<ProxyContext>,
@@ -312,10 +314,6 @@ async fn without_source(
     answer: Result<ResponseClass, &UpstreamError>,
 ) -> Option<Response<Body>> {
     match answer {
-        Ok(class) if class.is_refusal() => {
-            Box::pin(withdraw(shared, get)).await;
-            return None;
-        }
         Ok(class) if class.is_outage() => {}
         Err(error) if !error.is_tls() && !error.is_forbidden() => {}
         Ok(_) | Err(_) => return None,

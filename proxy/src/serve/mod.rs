@@ -18,4 +18,4 @@ pub(crate) mod test_image;
 pub(crate) mod token;
 pub(crate) mod tunnel;
 pub(crate) mod uncached;
-mod withdrawal;
+pub(crate) mod withdrawal;

@@ -17,7 +17,7 @@ use crate::serve::file::{has_login, is_shared};
 use crate::shared::ProxyContext;
 
 /// These headers decide whether content comes, but not which.
-const CONDITIONS: [HeaderName; 5] = [
+pub(super) const CONDITIONS: [HeaderName; 5] = [
     IF_MATCH,
     IF_MODIFIED_SINCE,
     IF_NONE_MATCH,

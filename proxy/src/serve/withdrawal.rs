@@ -2,16 +2,53 @@
 
 use std::time::Duration;
 
-use dfnode_content::upstream::Client;
+use dfnode_content::upstream::credential::{for_source, is_plain};
+use dfnode_content::upstream::{Client, head, url_of};
 use dfnode_http::ResponseClass;
 use dfnode_node::get::{Fetch, GetRequest, RemoveRequest, TaskName};
+use dfnode_node::source::is_credentialed;
+use hyper::Request;
 
+use crate::origin::Origin;
 use crate::serve::download::open;
+use crate::serve::file::{has_login, is_shared};
 use crate::serve::range::RequestedRange;
+use crate::serve::uncached::CONDITIONS;
 use crate::shared::ProxyContext;
+use crate::tools::packages;
 
-/// Handles the refusal of `get`, which has no login.
-pub(super) async fn withdraw(shared: &ProxyContext, get: &GetRequest) {
+/// Handles the refusal of a GET that was relayed without a first request, such as a conditional one.
+pub(crate) async fn note_relayed(shared: &ProxyContext, origin: &Origin, request: &Request<()>) {
+    let mut request = head(request);
+    for condition in CONDITIONS {
+        request.headers_mut().remove(condition);
+    }
+    let package = packages::shared_request(&request).filter(|_| shared.servers().packages);
+    let request = package.or_else(|| is_shared(shared, origin, &request).then_some(request));
+    if let Some(request) = request
+        && let Some(url) = url_of(origin, &request)
+    {
+        let has_own_cause = has_login(&url, request.headers()) || !is_plain(request.headers());
+        let mut get = GetRequest::new(url);
+        get.headers = for_source(request.headers());
+        note(shared, &get, has_own_cause).await;
+    }
+}
+
+/// Handles the refusal of `get`. It `has_own_cause` if a login or an unusual header may have brought it about.
+pub(super) async fn note(shared: &ProxyContext, get: &GetRequest, has_own_cause: bool) {
+    if !has_own_cause {
+        return withdraw(shared, get).await;
+    }
+    let hooks = shared.node.hooks();
+    if is_credentialed(&get.url, &get.headers) {
+        hooks.note_refusal(get.clone().into()).await;
+    }
+    let plain = Fetch::from(get.clone()).with_allowlist(shared.client.allowlist.clone());
+    hooks.confirm_refusal(plain, ResponseClass::Denied).await;
+}
+
+async fn withdraw(shared: &ProxyContext, get: &GetRequest) {
     let what = TaskName::Url {
         url: get.url.clone(),
         filter: Vec::new(),

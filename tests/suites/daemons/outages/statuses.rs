@@ -246,3 +246,21 @@ fn the_proxy_announces_no_removed_file() {
     source.set_status("file", Some(503));
     assert_eq!(node.fetch(&url, &[]), Err(503));
 }
+
+#[test]
+fn any_kind_of_request_withdraws_a_file() {
+    let cluster = Cluster::start(&[RULE]);
+    let ([node], source) = (cluster.each(), &cluster.source);
+    for header @ (name, _) in [
+        ("if-none-match", "\"a\""),
+        ("range", "bytes=-2"),
+        ("authorization", "Bearer dummy"),
+    ] {
+        let url = source.publish(&format!("web/{name}"), CONTENT);
+        node.get(&url);
+        source.set_status(name, Some(451));
+        assert_eq!(node.fetch(&url, &[header]), Err(451));
+        source.set_status(name, Some(503));
+        assert_eq!(node.fetch(&url, &[]), Err(503), "{name}");
+    }
+}
