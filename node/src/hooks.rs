@@ -356,6 +356,11 @@ impl<'a> Hooks<'a> {
         topic.find_files(files).await
     }
 
+    /// Sends the keepers of a topic the notes that this host has under these names.
+    pub async fn send_notes(self, topic: &Url, names: &[String]) {
+        ops::Topic::of(&self.0.ops, topic).await.send(names).await;
+    }
+
     /// Finds out which keepers of a topic are silent, so that the next searches for notes do not wait for them.
     pub async fn find_silent(self, topic: &Url) {
         ops::Topic::of(&self.0.ops, topic).await.find_silent().await;

@@ -367,6 +367,25 @@ impl<'a> Topic<'a> {
             }
             self.node.notes.write(&name, note);
         }
+        self.send_to_keepers(&news).await;
+    }
+
+    /// Sends the keepers what this host has under these names, with its true age.
+    #[dfnode_base::compiled_once]
+    pub(crate) async fn send(&self, names: &[String]) {
+        let book = &self.node.notes;
+        for names in names.chunks(MAX_BATCH) {
+            let ids = names
+                .iter()
+                .filter_map(|name| book.ids(&self.name(name)).next());
+            let news: Vec<_> = ids
+                .filter_map(|id| Some(SentNote::of(to_hex(&id), book.for_member(&id)?)))
+                .collect();
+            self.send_to_keepers(&news).await;
+        }
+    }
+
+    async fn send_to_keepers(&self, news: &[SentNote]) {
         for batch in news.chunks(MAX_BATCH) {
             let call = Call::of(&KeepNotes(batch.to_vec()));
             let (Some(transport), Ok(call)) = (&self.transport, call) else {

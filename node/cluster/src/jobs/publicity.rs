@@ -9,13 +9,15 @@ use std::time::Duration;
 use dfnode_content::Target;
 use dfnode_content::catalogue::Resolved;
 use dfnode_content::catalogue::notes::Repository;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Jobs;
 
 const INTERVAL: Duration = Duration::from_secs(30);
+const MIN_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(jobs: Arc<Jobs>) {
+    let mut changes = jobs.subscribe();
     loop {
         for job in jobs.all().values() {
             // Only the asking host can sign the feed, which has these names.
@@ -25,7 +27,8 @@ pub(super) async fn run(jobs: Arc<Jobs>) {
                 }
             }
         }
-        sleep(INTERVAL).await;
+        sleep(MIN_PAUSE).await;
+        let _ = timeout(INTERVAL, changes.changed()).await;
     }
 }
 

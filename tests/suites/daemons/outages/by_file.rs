@@ -58,8 +58,13 @@ fn a_pin_is_public_file_by_file() {
     publish(&cluster);
     run(node, "root", &PIN).expect_success("pin");
     expect_in_outage(&cluster, "", &[INDEX]);
-    assert!(!gets(node, "", CLIPS[0]));
-    expect_in_outage(&cluster, "", &[INDEX]);
+    // A refusal that is no news does not take the open file away, even for a moment.
+    assert_eq!(
+        run(node, "", &["get", &format!("{MODEL}/{}", CLIPS[0])]).code,
+        Some(3)
+    );
+    cluster.source.hub.fail_with(503);
+    assert!(gets(node, "", INDEX) && !gets(node, "", CLIPS[0]));
 }
 
 #[test]

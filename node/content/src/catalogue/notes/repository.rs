@@ -380,6 +380,7 @@ impl Repository {
         closure: Closures,
         reach: Reach,
     ) -> Option<(Option<File>, bool)> {
+        let closure = self.for_file(closure).await;
         let found = self.topic.find(&self.file_name(commit), reach).await;
         let is_later = found
             .youngest

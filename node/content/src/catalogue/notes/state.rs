@@ -77,6 +77,8 @@ pub struct Notes {
     pub(super) down: Recent<Key>,
     /// The tokens to which a hub has lately not called a repository ungated.
     pub(super) gated: Recent<Key>,
+    /// The tokens whose refusal was noted without a search for their acceptance.
+    pub(super) refused: Recent<Key>,
     pub(super) tallies: Mutex<Recent<Key, Arc<Mutex<Tally>>>>,
     /// Limits the questions that renew kept access.
     pub(super) renewals: Arc<Semaphore>,
@@ -99,6 +101,7 @@ impl Notes {
             written: Recent::new(RENEWAL),
             full_names: Recent::new(LATELY),
             down: Recent::new(LATELY),
+            refused: Recent::new(RENEWAL),
             gated: Recent::new(LATELY),
             tallies: Mutex::new(Recent::with_limit(TALLY_TIME, MAX_TALLIES)),
             renewals: Arc::new(Semaphore::new(PARALLEL_QUESTIONS)),
@@ -129,6 +132,14 @@ impl Notes {
             own.queued.lock().remove(&key);
             work.await;
         }));
+    }
+
+    /// Writes short texts, and sends them to the keepers in the background.
+    pub(super) async fn write_soon(self: &Arc<Self>, topic: &Topic, texts: Vec<(String, String)>) {
+        let names: Vec<_> = texts.iter().map(|it| it.0.clone()).collect();
+        topic.write_unsent(texts).await;
+        let (key, topic) = (key_of((topic.url.as_str(), &names)), topic.clone());
+        self.spawn_coalesced(key, Box::pin(async move { topic.send(&names).await }));
     }
 
     fn run(&self, mut work: BoxFuture<'static, ()>) {

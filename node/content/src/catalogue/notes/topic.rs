@@ -199,6 +199,12 @@ impl Topic {
         Box::pin(self.node.write_notes(&self.url, notes)).await;
     }
 
+    /// Sends the keepers the notes that were [not sent](Self::write_unsent). Writing them again would make them younger.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn send(&self, names: &[String]) {
+        self.node.hooks().send_notes(&self.url, names).await;
+    }
+
     /// Writes a short text for this host alone.
     pub(super) async fn write_here(&self, name: String, text: String) {
         Box::pin(

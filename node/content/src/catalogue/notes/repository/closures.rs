@@ -1,14 +1,15 @@
 //! Notes that a hub has refused a caller without a login, and says which answers are later than that.
 //!
 //! The repository may have become private, so a refusal ends all its public notes. Each file then needs a later answer
-//! of its own, and the names need a later listing.
+//! of its own, and the names need a later listing. A repeated refusal of a file that is not public ends only the earlier
+//! answers for that file, so that strangers at a gate do not take the open files away.
 
 use std::time::Duration;
 
 use dfnode_base::ambient::seed;
 use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{Repository, lag_ms, text};
 use crate::catalogue::notes::topic::{CLOSED, Closure, REOPENED, Topic, key_of};
@@ -17,8 +18,10 @@ use crate::catalogue::notes::topic::{CLOSED, Closure, REOPENED, Topic, key_of};
 const REFUSAL: &str = "refusal";
 /// The name of the note that anybody may list the repository. Its text is an [`AnswerTime`].
 pub(super) const LISTED: &str = "listed";
-/// The name under which this host collects its own refused paths, where no message to the keepers overwrites them.
-const OWN_PATHS: &str = "refused paths";
+/// How long a refused caller waits for the keepers' refusal, to which its own is added.
+const KEEPERS_TIMEOUT: Duration = Duration::from_millis(500);
+/// With this many bits in the filter, single files get no notes, which would push all others out.
+const MAX_REFUSED_PATHS: u32 = 512;
 const FILTER_WORDS: usize = 16;
 
 /// The text of a refusal.
@@ -37,6 +40,12 @@ impl Refusal {
             id: None,
             paths: [u64::MAX; FILTER_WORDS],
         })
+    }
+
+    fn add(&mut self, other: Self) {
+        for (word, other) in self.paths.iter_mut().zip(other.paths) {
+            *word |= other;
+        }
     }
 
     fn text(&self, name: &str) -> (String, String) {
@@ -111,15 +120,25 @@ impl Repository {
 
     #[dfnode_base::compiled_once]
     pub(super) async fn closures(&self, reach: Reach) -> Closures {
-        let (names, common) = (
-            [CLOSED, LISTED, OWN_PATHS].map(str::to_owned),
-            self.in_any_spelling(),
-        );
-        let (own, common) = tokio::join!(
+        let (names, common) = ([CLOSED, LISTED].map(str::to_owned), self.in_any_spelling());
+        let of_file = self.refusal_name();
+        let common_names = [REFUSAL.to_owned(), of_file.clone()];
+        let (own, found) = tokio::join!(
             self.topic.find_all(&names, reach),
-            common.find(REFUSAL, reach)
+            common.find_all(&common_names, reach)
         );
-        let mut notes = vec![&own[0].youngest, &common.youngest, &own[2].own];
+        if let Some(note) = &found[1].youngest
+            && found[1].own.as_ref().is_none_or(|it| it.text != note.text)
+        {
+            // `for_file` looks only here.
+            Box::pin(
+                self.notes
+                    .node
+                    .write_notes(&common.url, vec![(of_file, note.clone())]),
+            )
+            .await;
+        }
+        let mut notes = vec![&own[0].youngest, &found[0].youngest, &found[0].own];
         notes.retain(|it| it.as_ref().is_some_and(|it| it.text != REOPENED));
 
         let Some(last) = notes.iter().copied().flatten().min_by_key(|it| it.age) else {
@@ -132,14 +151,7 @@ impl Repository {
             asks_keepers: reach != Reach::Here,
         };
         for note in notes.into_iter().flatten() {
-            for (word, other) in closures
-                .refusal
-                .paths
-                .iter_mut()
-                .zip(Refusal::read(note).paths)
-            {
-                *word |= other;
-            }
+            closures.refusal.add(Refusal::read(note));
         }
         if let Some(note) = &own[1].youngest
             && serde_json::from_str(&note.text).is_ok_and(|time| closures.precede(note, time))
@@ -149,51 +161,110 @@ impl Repository {
         closures
     }
 
-    /// Writes a refusal of `paths` that follows the one in `closures`, for the keepers unless `reach` is this host.
-    #[dfnode_base::compiled_once]
-    pub(super) async fn write_closure(
+    fn refusal_name(&self) -> String {
+        format!("{REFUSAL} of {}", self.place.path)
+    }
+
+    /// Adds to `closures` a later refusal of only the file at the place.
+    pub(super) async fn for_file(&self, mut closures: Closures) -> Closures {
+        let found = self
+            .in_any_spelling()
+            .find(&self.refusal_name(), Reach::Here)
+            .await;
+        if let Some(note) = found.youngest.filter(|it| closures.files.spares(it)) {
+            (closures.files, closures.refusal.id) = (Closure::of(&note), None);
+        }
+        closures
+    }
+
+    /// Whether a refusal of the place in `commit` may mean that other files have become private too.
+    pub(super) async fn is_new_refusal(
         &self,
-        closures: &mut Closures,
-        paths: &[String],
+        commit: &str,
+        closures: Closures,
         reach: Reach,
-    ) {
+    ) -> bool {
+        self.is_folder()
+            || !closures.may_have_refused(&self.place.path)
+            || matches!(
+                self.file_at(commit, closures, reach).await,
+                Some((Some(_), _))
+            )
+    }
+
+    /// Notes a refusal of only the file at the place.
+    pub(super) async fn close_file(&self) {
+        let texts = vec![(self.refusal_name(), seed().to_string())];
+        self.notes.write_soon(&self.in_any_spelling(), texts).await;
+    }
+
+    /// Writes on this host a refusal of `paths` that follows the one in `closures`.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn write_closure(&self, closures: &mut Closures, paths: &[String]) {
+        let common = self.in_any_spelling();
+        let _turn = self
+            .notes
+            .turns
+            .enter(key_of((CLOSED, common.url.as_str(), ())))
+            .await;
+        closures
+            .refusal
+            .add(self.closures(Reach::Here).await.refusal);
         closures.refusal.id = Some(seed());
         for (word, bit) in paths.iter().map(|it| bit_of(it)) {
             closures.refusal.paths[word] |= bit;
         }
-        let [own, common] = [CLOSED, REFUSAL].map(|it| vec![closures.refusal.text(it)]);
-        let topic = self.in_any_spelling();
-        if reach == Reach::Here {
-            let (name, text) = closures.refusal.text(OWN_PATHS);
-            self.topic.write_here(name, text).await;
-            tokio::join!(self.topic.write_unsent(own), topic.write_unsent(common));
-        } else {
-            tokio::join!(self.topic.write(own), topic.write(common));
-        }
+        self.topic
+            .write_unsent(vec![closures.refusal.text(CLOSED)])
+            .await;
+        common
+            .write_unsent(vec![closures.refusal.text(REFUSAL)])
+            .await;
     }
 
-    /// Notes that the hub has refused the place to a caller without a login. This waits for no member.
+    /// Sends the last refusal to the keepers, and saves it, because the notes that it ends would outlast a crash.
+    pub(super) async fn publish_closure(&self) {
+        let ([own, name], common) = (
+            [CLOSED, REFUSAL].map(|it| [it.to_owned()]),
+            self.in_any_spelling(),
+        );
+        let book = self.notes.node.hooks().notes();
+        tokio::join!(self.topic.send(&own), common.send(&name), book.save());
+    }
+
+    /// Notes that the hub has refused the place to a caller without a login.
     #[dfnode_base::compiled_once]
     pub async fn close(&self) {
-        let (notes, key) = (&self.notes, key_of((CLOSED, self.topic.url.as_str(), ())));
-        let paths = [self.place.path.clone()];
-        let turn = notes.turns.enter(key).await;
-        let mut closures = self.closures(Reach::Here).await;
-        self.write_closure(&mut closures, &paths, Reach::Here).await;
-        drop(turn);
-        // A download may be refused thousands of files, and one message tells the keepers of many.
-        let own = self.clone();
-        notes.spawn_coalesced(
-            key,
-            Box::pin(async move {
-                let mut closures = own.closures(Reach::Keepers).await;
-                own.write_closure(&mut closures, &paths, Reach::Keepers)
+        let asking = timeout(KEEPERS_TIMEOUT, self.closures(Reach::Keepers));
+        let mut closures = match asking.await {
+            Ok(closures) => closures,
+            Err(_) => self.closures(Reach::Here).await,
+        };
+        let listings = self.listings_of_jobs().await;
+        let refused: u32 = closures
+            .refusal
+            .paths
+            .iter()
+            .map(|it| it.count_ones())
+            .sum();
+        let mut is_new = listings.is_empty() || refused >= MAX_REFUSED_PATHS;
+        for noted in listings {
+            is_new = is_new
+                || self
+                    .is_new_refusal(&noted.listing.place.revision, closures, Reach::Here)
                     .await;
-                // The notes of a job, and those on the disk, would outlast a crash.
-                own.notes.node.hooks().notes().save().await;
-                own.check_jobs().await;
-            }),
-        );
+        }
+        if !is_new {
+            return self.close_file().await;
+        }
+        self.write_closure(&mut closures, std::slice::from_ref(&self.place.path))
+            .await;
+        // A download may be refused thousands of files, and one message tells the keepers of many.
+        let (key, own) = (key_of((CLOSED, self.topic.url.as_str())), self.clone());
+        let publishing = async move {
+            tokio::join!(own.publish_closure(), own.check_jobs());
+        };
+        self.notes.spawn_coalesced(key, Box::pin(publishing));
     }
 }
 

@@ -49,28 +49,8 @@ impl Repository {
         matches!(found, Some((Some(_), _)))
     }
 
-    /// Whether the notes lack that the hub refuses the place to a caller without a login.
-    pub(super) async fn is_new_refusal(&self, commit: &str, closures: Closures) -> bool {
-        self.is_folder()
-            || !closures.may_have_refused(&self.place.path)
-            || self.is_noted(commit, closures).await
-    }
-
-    /// Whether jobs have `commit`, and the notes say already that the hub refuses the place to a caller without a login.
-    #[dfnode_base::compiled_once]
-    async fn is_known_to_jobs(&self, commit: &str) -> bool {
-        !self.job_listings(commit, Reach::Here).await.is_empty()
-            && !self
-                .is_new_refusal(commit, self.closures(Reach::Keepers).await)
-                .await
-    }
-
-    /// Asks for `file` without a login, and notes a denial. A question that `is_routine` ends no job's check needlessly.
-    async fn ask_anonymously(
-        &self,
-        file: &Place,
-        is_routine: bool,
-    ) -> Result<Grant, SourceFailure> {
+    /// Asks for `file` without a login, and notes a denial.
+    async fn ask_anonymously(&self, file: &Place) -> Result<Grant, SourceFailure> {
         let request = self.request(file).ok_or(SourceFailure::NotFound)?;
         let asked = Instant::now();
         let answer = self.notes.ask_hub(&request, file, false).await;
@@ -78,9 +58,7 @@ impl Repository {
             self.notes
                 .public
                 .insert(self.revision_key(&file.revision), Publicity::Withheld);
-            if self.notes.is_denial(&request, file, failure, asked)
-                && !(is_routine && self.is_known_to_jobs(&file.revision).await)
-            {
+            if self.notes.is_denial(&request, file, failure, asked) {
                 self.close().await;
             }
         }
@@ -103,7 +81,7 @@ impl Repository {
             Some(_) if self.is_noted(commit, closures).await => return None,
             Some(_) | None => {}
         }
-        let asked = self.ask_anonymously(&file, true).await.ok()?.asked;
+        let asked = self.ask_anonymously(&file).await.ok()?.asked;
         if known.is_none() {
             let is_ungated = notes.is_ungated(&self.request(&file)?, &file).await;
             notes.public.insert(
@@ -147,6 +125,8 @@ impl Repository {
             asked = Box::pin(self.find_public(&commit, closures)).await;
             closures = self.closures(Reach::Keepers).await;
         }
+        let is_closed = !closures.files.is_not_within(RENEWAL) || closures.may_have_refused(path);
+        let closures = self.for_file(closures).await;
         if !asked.is_some_and(|it| closures.files.is_not_within(it.elapsed())) {
             return self.confirm(&commit).await;
         }
@@ -155,8 +135,8 @@ impl Repository {
         }
         let (name, json) = text(self.file_name(&commit), &Record::File(grant.file));
         // After a refusal, the same text is news again.
-        let is_news =
-            is_worth_noting && self.is_news(&name, &format!("{json} {:?}", closures.id()));
+        let is_news = is_worth_noting
+            && (self.is_news(&name, &json) || is_closed && !self.is_noted(&commit, closures).await);
         let texts = Vec::from_iter(is_news.then_some((name, json)));
         let commit = self.takes_notes().then_some(commit.as_str());
         tokio::join!(self.topic.write(texts), self.write_commit(commit));
@@ -198,7 +178,7 @@ impl Repository {
     #[dfnode_base::compiled_once]
     pub(crate) async fn saw_denial(&self, caller: &Fetch) {
         if !caller.has_credentials() {
-            let answer = self.ask_anonymously(&self.place, false).await;
+            let answer = self.ask_anonymously(&self.place).await;
             // Only a later grant outweighs the denial.
             if answer.is_err_and(|it| !matches!(it, SourceFailure::Refused { .. })) {
                 self.close().await;
@@ -208,7 +188,7 @@ impl Repository {
         let key = self.revision_key(&self.place.revision);
         let _turn = self.notes.turns.enter(key).await;
         if !matches!(self.notes.public.get(&key), Some(Publicity::Withheld)) {
-            let _ = self.ask_anonymously(&self.place, true).await;
+            let _ = self.ask_anonymously(&self.place).await;
         }
     }
 }

@@ -17,6 +17,8 @@ use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
 
 /// After this many refusals, the remaining files count as private without a question, because hubs limit requests.
 const MAX_REFUSALS: usize = 64;
+/// How often the public files are asked for again, because another refusal has come meanwhile.
+const MAX_REPEATS: usize = 2;
 
 /// What a hub has given to a caller without a login.
 #[derive(Clone)]
@@ -34,6 +36,8 @@ pub(crate) struct Survey {
     pub(super) questions: usize,
     /// Why it is incomplete, if it is.
     pub(crate) failure: Option<GetError>,
+    /// Whether no other refusal has come while it ran.
+    is_current: bool,
     refused: Vec<String>,
 }
 
@@ -131,6 +135,24 @@ impl Repository {
         &self,
         listing: &JobListing,
         folder: Option<&Place>,
+        files: Vec<usize>,
+    ) -> Survey {
+        let mut survey = self.survey_once(listing, folder, files).await;
+        for _ in 0..MAX_REPEATS {
+            if !survey.is_current && survey.failure.is_none() && !survey.public.is_empty() {
+                survey = self
+                    .survey_once(listing, folder, Vec::from_iter(survey.public))
+                    .await;
+            }
+        }
+        survey
+    }
+
+    #[dfnode_base::compiled_once]
+    async fn survey_once(
+        &self,
+        listing: &JobListing,
+        folder: Option<&Place>,
         mut files: Vec<usize>,
     ) -> Survey {
         let closures = self.closures(Reach::Keepers).await;
@@ -142,6 +164,7 @@ impl Repository {
             closures,
             questions: 0,
             failure: None,
+            is_current: true,
             refused: Vec::new(),
         };
         if let Some(folder) = folder {
@@ -177,24 +200,29 @@ impl Repository {
         survey
     }
 
-    /// A refusal that changes nothing is not noted again, or the surveys of two jobs would end each other for ever.
+    /// A refusal that changes nothing closes only its file, or the surveys of two jobs would end each other for ever.
     async fn note_refusals(&self, listing: &JobListing, survey: &mut Survey) {
         let mut last = self.closures(Reach::Keepers).await;
         let mut is_news = false;
         for path in &survey.refused {
             let at = self.with_path(path);
-            is_news = is_news || at.is_new_refusal(&listing.place.revision, last).await;
-        }
-        if !is_news {
-            return;
+            is_news = is_news
+                || at
+                    .is_new_refusal(&listing.place.revision, last, Reach::Keepers)
+                    .await;
         }
         // If another refusal has come meanwhile, it may be later than an answer, and so the survey does not count.
-        let is_undisturbed = last.id() == survey.closures.id()
+        survey.is_current = last.id() == survey.closures.id()
             && (last.id().is_some() || last.files.is_not_within(survey.began.elapsed()));
-        self.write_closure(&mut last, &survey.refused, Reach::Keepers)
-            .await;
-        self.notes.node.hooks().notes().save().await;
-        if is_undisturbed {
+        if !is_news {
+            for path in &survey.refused {
+                self.with_path(path).close_file().await;
+            }
+            return;
+        }
+        self.write_closure(&mut last, &survey.refused).await;
+        self.publish_closure().await;
+        if survey.is_current {
             survey.closures = last;
         }
     }

@@ -262,10 +262,7 @@ impl Repository {
         if !leaves_acceptance {
             texts.extend(self.acceptance_text(reader.token, series, sample_age));
         }
-        self.topic.write_unsent(texts.clone()).await;
-        let topic = self.topic.clone();
-        self.notes
-            .spawn(Box::pin(async move { topic.write(texts).await }));
+        self.notes.write_soon(&self.topic, texts).await;
     }
 
     /// The claim and the listing of a new `pin`.

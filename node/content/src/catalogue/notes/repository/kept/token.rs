@@ -12,7 +12,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::catalogue::notes::repository::{JobListing, Repository, lag_ms, text};
+use crate::catalogue::notes::topic::key_of;
 
+/// The limit on the tokens without a known acceptance that get a note in ten minutes. Made-up tokens would otherwise
+/// push all other notes out.
+const MAX_REFUSED_TOKENS: usize = 16;
 const ACCEPTED: &str = "accepted";
 const REFUSED: &str = "refused";
 /// No note has this name, so a search that includes it does not end at the keepers.
@@ -149,6 +153,17 @@ impl Repository {
         }
     }
 
+    /// Whether the token's refusal is worth a note. A search misses the acceptance on a slow member, so it decides only
+    /// while many tokens are refused.
+    async fn may_be_accepted(&self, token: &Token) -> bool {
+        let (refused, key) = (&self.notes.refused, key_of(self.hashes_of(token)));
+        if refused.has(&key) || refused.keys().len() < MAX_REFUSED_TOKENS {
+            refused.insert(key, ());
+            return true;
+        }
+        self.is_accepted(token).await
+    }
+
     /// Whether the last that a reachable host has noted of the token is an acceptance.
     pub(super) async fn is_accepted(&self, token: &Token) -> bool {
         // This host may note one during the search.
@@ -205,21 +220,16 @@ impl Repository {
     }
 
     /// Also erases the acceptance wherever the refusal arrives, so that no clock can reorder the two there.
-    ///
-    /// A token without an acceptance gets no note, because made-up tokens would push all other notes out.
     pub(crate) async fn write_refusal(&self, token: &Token) {
         let Some(hash) = self.hashes_of(token).into_iter().next() else {
             return;
         };
-        if !self.is_accepted(token).await {
+        if !self.may_be_accepted(token).await {
             return;
         }
         let texts =
             Vec::from([ACCEPTED, REFUSED].map(|it| (format!("{it} {hash}"), String::new())));
-        self.topic.write_unsent(texts.clone()).await;
-        let topic = self.topic.clone();
-        self.notes
-            .spawn(Box::pin(async move { topic.write(texts).await }));
+        self.notes.write_soon(&self.topic, texts).await;
         self.notes.node.hooks().notes().save().await;
     }
 }
