@@ -115,8 +115,11 @@ impl Handle {
             sender.fail(error);
             return Ok(());
         }
+        let usual = self.ops.settings.borrow().max_age();
+        if usual.is_zero() && request.max_age == Some(Fetch::ANY_AGE) {
+            request.max_age = Some(usual);
+        }
         if let Some(asked) = request.max_age_of_headers() {
-            let usual = self.ops.settings.borrow().max_age();
             request.max_age = Some(asked.min(request.max_age.unwrap_or(usual)));
         }
         let files = request.take_files();

@@ -66,6 +66,9 @@ pub trait Holders: Debug + Send + Sync {
     /// Whether a pin or preheat has this file.
     fn is_listed(&self, task: TaskId) -> bool;
 
+    /// Whether a pin that was made within this `time` has got the file from its source without credentials.
+    fn has_public_pin(&self, task: TaskId, time: Duration) -> bool;
+
     /// Has one of them offer the version that it holds. The wanted age counts from the call, and the offered one from
     /// the return.
     fn ask(

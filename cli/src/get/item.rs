@@ -27,13 +27,10 @@ use super::shared::Shared;
 use super::slice::Slice;
 use crate::exit::{Exit, Failure};
 
-/// The `max-age` of a file whose version a listing has just named.
-const ANY_AGE: Duration = Duration::from_hours(365 * 24);
-
 /// Lets a listing confirm the version, unless the user wants the source to be asked about each file.
 pub(super) fn trust_listing(request: &mut Fetch) {
     if request.max_age != Some(Duration::ZERO) {
-        request.max_age = Some(ANY_AGE);
+        request.max_age = Some(Fetch::ANY_AGE);
     }
 }
 

@@ -53,6 +53,14 @@ pub(crate) struct Content {
     pub(crate) asked: Instant,
 }
 
+/// The last confirmation of a public version.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Confirmed {
+    pub(crate) age: Duration,
+    /// Whether it serves a caller that comes now. An answer to a credential never does.
+    pub(crate) is_fresh: bool,
+}
+
 /// An answer to a caller without credentials, as it travels.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SentAnswer {
@@ -127,8 +135,8 @@ impl Answers {
         Credential::of(request, &self.credential_key)
     }
 
-    /// The refusals that stand against a request. `confirmed` is the age of the last confirmation of a public version.
-    pub(crate) fn refusals(&self, request: &Fetch, confirmed: Option<Duration>) -> Refusals {
+    /// The refusals that stand against a request.
+    pub(crate) fn refusals(&self, request: &Fetch, confirmed: Option<Confirmed>) -> Refusals {
         let file = if self.is_empty() {
             None
         } else {
@@ -145,8 +153,15 @@ impl Answers {
                 .or_else(|| table.inherited(file, untagged?, asker));
             drop(table);
             refusal.is_some_and(|it| {
+                let age = self.clock.age_of(it.noted_ms);
+                let is_pinned = || {
+                    self.news
+                        .holders
+                        .get()
+                        .is_some_and(|it| it.has_public_pin(file, age))
+                };
                 let is_confirmed =
-                    confirmed.is_some_and(|age| age < self.clock.age_of(it.noted_ms));
+                    confirmed.is_some_and(|it| it.age < age && (it.is_fresh || is_pinned()));
                 // A host that reads the file later cannot undo a refusal of which it was never told.
                 let gives_way = || {
                     it.outcome == Outcome::RefusedUnknown

@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_base::descriptor::Descriptor;
 use dfnode_base::limits::Limiter;
@@ -109,6 +110,10 @@ struct Supplied {
 }
 
 impl Fetch {
+    /// The `max-age` of a file whose version a listing has just named.
+    #[doc(hidden)]
+    pub const ANY_AGE: Duration = Duration::from_hours(365 * 24);
+
     /// Creates a request for all of `url` with default options.
     pub fn new(url: Url) -> Self {
         GetRequest::new(url).into()

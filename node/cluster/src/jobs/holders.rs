@@ -211,6 +211,20 @@ impl Holders for OfPins {
             .any(|job| job.is_active() && job.files.iter().any(|it| it.task == task))
     }
 
+    fn has_public_pin(&self, task: TaskId, time: Duration) -> bool {
+        let Some(jobs) = self.0.upgrade() else {
+            return false;
+        };
+        let (all, now) = (jobs.all(), dfnode_base::ambient::unix_millis());
+        let mut pins = all
+            .values()
+            .filter(|it| it.is_active() && it.spec.is_public && !it.feed.is_unconfirmed);
+        pins.any(|job| {
+            Duration::from_millis(now.saturating_sub(job.spec.created)) < time
+                && job.files.iter().any(|it| it.task == task)
+        })
+    }
+
     fn ask(&self, wanted: WantedVersion) -> BoxFuture<'_, Option<OfferedVersion>> {
         Box::pin(async move {
             let began = Instant::now();

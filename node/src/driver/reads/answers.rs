@@ -5,11 +5,11 @@ use std::time::Duration;
 use dfnode_api::access::{Access, CallerId};
 use dfnode_api::get::Fetch;
 use dfnode_gossip::Now;
-use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, SourceHead, TaskId};
+use dfnode_tracker::{Extent, Freshness, Meta, Need, Ruling, SourceFailure, SourceHead, TaskId};
 
 use super::Reads;
 use super::requests::ReadKey;
-use crate::answers::{Content, has_own_rule};
+use crate::answers::{Confirmed, Content, has_own_rule};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
 
@@ -27,10 +27,17 @@ impl Reads {
             return;
         }
         let is_public = tasks.meta(task).is_some_and(|meta| meta.public);
+        let (ruling, _) = machines
+            .tracker
+            .ruling(&task, Need::new(now, Fetch::ANY_AGE));
         let confirmed = machines
             .tracker
             .confirmation_age(now, &task)
-            .filter(|_| is_public);
+            .filter(|_| is_public)
+            .map(|age| Confirmed {
+                age,
+                is_fresh: ruling == Ruling::Confirmed,
+            });
         machines
             .access
             .set_refusals(task, |request| answers.refusals(request, confirmed));

@@ -76,6 +76,36 @@ fn max_age_zero_asks_for_each_file() {
 }
 
 #[test]
+fn a_daemons_max_age_zero_asks_too() {
+    let cluster = Cluster::start(&["max-age = '0s'"]);
+    let ([node], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(node, None, "out");
+    folder
+        .store
+        .set_readers(&format!("data/set/{}", name(5)), &["ann"]);
+    get_as(node, None, &[URL, "-o", "asked"]);
+    assert_eq!(folder.missing(node, "asked"), [name(5)]);
+}
+
+#[test]
+fn a_keys_answer_undoes_no_anonymous_refusal() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], file) = (cluster.each(), Resource::file(b"text"));
+    let url = cluster.source.put("file", &file);
+    a.get(&url);
+    cluster.source.put("file", &file.only_for("Bearer a"));
+    let get = ["get", &url, "-o", "-"];
+    assert_eq!(
+        b.run(&[&get[..], &["--source-only"]].concat()).code,
+        SOURCE_REFUSED
+    );
+    b.ok(&[&get[..], &["--max-age=0", "-H", "Authorization: Bearer a"]].concat());
+    cluster.source.set_reachable(false);
+    let done = b.run(&get);
+    assert!(done.code != Some(0) && done.stdout.is_empty(), "{done:#?}");
+}
+
+#[test]
 fn a_host_that_was_down_learns_of_refusals() {
     let cluster = Cluster::start(&["", ""]);
     let ([a, b], store) = (cluster.each(), &cluster.source.store);
