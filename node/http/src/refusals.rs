@@ -1,4 +1,4 @@
-//! Tells a listener of every response that may refuse a credential, whoever has sent the request.
+//! Tells a listener of every response that may refuse a credential or a hub's file, whoever has sent the request.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::dial::Dialer;
 #[derive(Debug, Clone)]
 pub struct CallerRoots(pub Arc<[u8]>);
 
-/// A request with a credential.
+/// A request with a credential, or one without that may be for a hub's file.
 #[derive(Debug)]
 pub struct LoginAttempt {
     /// Its method.
@@ -21,7 +21,7 @@ pub struct LoginAttempt {
     /// Its absolute URI.
     pub uri: Uri,
     /// The value of its `Authorization`.
-    pub login: HeaderValue,
+    pub login: Option<HeaderValue>,
     /// The roots of its caller.
     pub roots: Option<CallerRoots>,
     /// The only upstreams that its caller may reach.
@@ -41,8 +41,12 @@ pub trait RefusalListener: Send + Sync {
 
 impl LoginAttempt {
     pub(super) fn of<B>(request: &Request<B>, dialer: &Dialer) -> Option<Box<Self>> {
-        let mut login = request.headers().get(AUTHORIZATION)?.clone();
-        login.set_sensitive(true);
+        let (mut login, uri) = (request.headers().get(AUTHORIZATION).cloned(), request.uri());
+        match &mut login {
+            Some(login) => login.set_sensitive(true),
+            None if uri.path().contains("/resolve/") || uri.path().ends_with("/repo") => {}
+            None => return None,
+        }
         Some(Box::new(Self {
             method: request.method().clone(),
             uri: request.uri().clone(),

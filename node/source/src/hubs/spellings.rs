@@ -4,7 +4,7 @@
 
 use url::Url;
 
-use super::Place;
+use super::{Hub, Place};
 use crate::url_parts::decode;
 
 /// What may stand before the kind of a repository.
@@ -62,6 +62,35 @@ fn words(path: &str) -> Vec<String> {
 }
 
 impl Place {
+    /// The file that a web URL means, if it has the form in which hubs serve files.
+    pub fn of_web_url(url: &Url) -> Option<Self> {
+        let decoded: Vec<_> = url.path().split('/').map(decode).collect();
+        let all: Vec<_> = decoded.iter().map(String::as_str).collect();
+        let top = |hub, prefix: &[&str], [kind, owner, name]: [&str; 3]| {
+            let endpoint = format!("{}{}", url.origin().ascii_serialization(), prefix.join("/"));
+            Self::top(hub, &endpoint, kind, owner, name)
+        };
+        if let [ref prefix @ .., "api", "v1", kind, owner, name, "repo"] = all[..] {
+            let value = |key| Some(url.query_pairs().find(|it| it.0 == key)?.1.into_owned());
+            let top = top(Hub::ModelScope, prefix, [kind, owner, name])?;
+            return Some(top.at(
+                value("Revision").as_ref().unwrap_or(&top.revision),
+                &value("FilePath")?,
+            ));
+        }
+        let (repository, rest) = all.split_at(all.iter().position(|it| *it == "resolve")?);
+        let top = match *repository {
+            [ref prefix @ .., kind @ ("datasets" | "spaces"), owner, name] => {
+                top(Hub::HuggingFace, prefix, [kind, owner, name])
+            }
+            [ref prefix @ .., owner, name] => {
+                top(Hub::HuggingFace, prefix, ["models", owner, name])
+            }
+            _ => None,
+        };
+        Some(top?.at(rest.get(1)?, &rest[2..].join("/")))
+    }
+
     /// The URL of the repository, which is the same for all its spellings.
     pub fn in_any_spelling(&self) -> Option<Url> {
         let hub: Url = self.endpoint.parse().ok()?;
@@ -94,6 +123,18 @@ impl Place {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_web_url_leads_back_to_its_place() {
+        for name in [
+            "hf://o/r@pr%2F1/d/a b",
+            "hf://datasets/o/r/a?endpoint=http://h:8/at",
+            "modelscope://o/r@v1/d/a",
+        ] {
+            let place = Place::of(&name.parse().unwrap()).unwrap().unwrap();
+            assert_eq!(Place::of_web_url(&place.served_at().unwrap()), Some(place));
+        }
+    }
 
     #[test]
     fn a_repository_is_known_in_any_spelling() {

@@ -88,16 +88,22 @@ fn only_its_own_grant_undoes_a_files_refusal() {
 
 #[test]
 fn a_refusal_counts_in_any_spelling() {
-    let cluster = Cluster::start(&[SETTINGS]);
-    let [node] = cluster.each();
-    publish(&cluster);
-    restrict(&cluster, &[], None);
-    run(node, "", &PIN).expect_success("pin");
-    restrict(&cluster, &CLIPS, None);
-    let other = format!("hf://{}/{}", NAME.to_uppercase(), CLIPS[0]);
-    assert_eq!(run(node, "", &["get", &other]).code, Some(3));
-    cluster.source.hub.fail_with(503);
-    assert!(!gets(node, "", CLIPS[0]));
+    for way in [
+        "get hf://LAB/CLIPS/clips/1.mp4",
+        "get hf://lab/clips/clips/1.mp4 --source-only",
+        "get http://hub.test/lab/clips/resolve/main/clips/1.mp4",
+    ] {
+        let cluster = Cluster::start(&[SETTINGS]);
+        let [node] = cluster.each();
+        publish(&cluster);
+        restrict(&cluster, &[], None);
+        run(node, "", &PIN).expect_success("pin");
+        restrict(&cluster, &CLIPS, None);
+        let words: Vec<_> = way.split(' ').collect();
+        assert_eq!(run(node, "", &words).code, Some(3), "{way}");
+        cluster.source.hub.fail_with(503);
+        assert!(!gets(node, "", CLIPS[0]), "{way}");
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@
 //! - `meaning` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
+mod authorize;
 pub(crate) mod claims;
 mod folder;
 pub mod job;

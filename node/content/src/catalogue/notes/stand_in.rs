@@ -8,7 +8,7 @@ use dfnode_api::stand_in::{Answer, Attempt, Filters, Meaning, StandIn, Witness};
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Extension, File, Grant, Place, Question};
+use dfnode_source::hubs::{File, Place, Question};
 use dfnode_source::{Page, ReadRequest, Redacted, secrets};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
@@ -179,44 +179,6 @@ impl Notes {
             Ok(described) => described.is_ok(),
             Err(recalled) => recalled.file.is_some(),
         }
-    }
-
-    /// The folder around `place` that `same-readers` names.
-    fn same_readers(&self, place: &Place) -> Option<String> {
-        let declared = self.node.settings().same_readers();
-        let mut folders = declared.iter().filter_map(|url| Place::of(url)?.ok());
-        let around = folders.find(|it| {
-            it.at(&place.revision, &place.path) == *place && place.path.starts_with(&it.path)
-        });
-        around.map(|it| it.path)
-    }
-
-    /// Has the hub authorize a caller, unless an earlier grant extends to the file at `place`.
-    #[dfnode_base::compiled_once]
-    async fn authorize(
-        self: &Arc<Self>,
-        request: &Fetch,
-        place: &Place,
-        question: Question,
-    ) -> Result<Grant, SourceFailure> {
-        // A job takes no old version, which is no reason to ask for each file of a commit.
-        let mut may_extend = question.extension() != Extension::Never || request.is_background();
-        if may_extend
-            && !request.has_credentials()
-            && let Some(repository) = self.repository(request, place)
-        {
-            may_extend = !repository.may_have_been_refused().await;
-        }
-        let folder = self.same_readers(place);
-        let extension = match &folder {
-            _ if !may_extend => Extension::Never,
-            Some(folder) => Extension::InFolder(folder),
-            None => Extension::IfUngated,
-        };
-        let source = self.node.sources().source();
-        source
-            .authorize(&probe(request), place, question, extension)
-            .await
     }
 
     async fn ask_file(

@@ -45,6 +45,11 @@ pub(super) const PARALLEL_QUESTIONS: usize = 16;
 const MAX_TALLIES: usize = 32;
 const TALLY_TIME: Duration = Duration::from_hours(24);
 
+tokio::task_local! {
+    /// Set during a request whose sender notes a denial of a caller without a login itself.
+    pub(super) static NOTES_DENIALS: ();
+}
+
 /// What a hub has lately done with a revision's files for a caller without a login.
 #[derive(Clone, Copy)]
 pub(super) enum Publicity {
@@ -225,9 +230,8 @@ impl Notes {
             wants_details,
         };
         let source = self.node.sources().source();
-        source
-            .authorize(&read, file, question, Extension::Never)
-            .await
+        let asking = source.authorize(&read, file, question, Extension::Never);
+        NOTES_DENIALS.scope((), asking).await
     }
 
     /// Whether the hub tells `caller` now that the repository of `place` has no gate.

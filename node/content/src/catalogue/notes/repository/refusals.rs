@@ -3,6 +3,8 @@
 //! Each pin that keeps access carries a list of its repositories under the name of their hub's server. If the hub
 //! refuses to let a token read one of them, that token's access to it ends. Any other refusal may mean one of them
 //! too, under a former name for example, and so may a 404. The hub is then asked about the repository itself.
+//!
+//! A file's denial to a request without a login ends the public notes, even if the caller has named its web URL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::{Repository, text};
-use crate::catalogue::notes::state::Notes;
+use crate::catalogue::notes::state::{NOTES_DENIALS, Notes};
 use crate::catalogue::notes::topic::Topic;
 
 /// The topic of the lists.
@@ -126,7 +128,7 @@ impl Repository {
 /// The caller of `attempt`, with a request for `place`.
 fn caller_of(attempt: &LoginAttempt, place: &Place) -> Option<Fetch> {
     let mut caller = Fetch::new(place.url().ok()?).with_allowlist(attempt.allowlist.clone());
-    let login = attempt.login.to_str().ok()?.to_owned();
+    let login = attempt.login.as_ref()?.to_str().ok()?.to_owned();
     caller.headers = vec![(AUTHORIZATION.to_string(), login)];
     caller.cacert = attempt.roots.as_ref().map(|it| it.0.to_vec());
     Some(caller)
@@ -168,6 +170,21 @@ async fn consequences(
     kept.into_iter().filter_map(consequence).collect()
 }
 
+/// Returns what the denial of an `attempt` without a login requires.
+fn public_consequence(
+    notes: &Arc<Notes>,
+    attempt: &LoginAttempt,
+) -> Option<BoxFuture<'static, ()>> {
+    let place = Place::of_web_url(&attempt.uri.to_string().parse().ok()?)?;
+    let roots = attempt.roots.as_ref().map(|it| &*it.0);
+    let repository = Repository::of(notes, &place, roots)?.within(attempt.allowlist.clone());
+    let is_read = matches!(attempt.method, Method::GET | Method::HEAD);
+    let caller = repository
+        .request(&place)
+        .filter(|_| is_read && !repository.is_folder())?;
+    Some(async move { repository.saw_denial(&caller).await }.boxed())
+}
+
 fn in_turns(all: Vec<BoxFuture<'static, ()>>) -> BoxFuture<'static, ()> {
     Box::pin(
         stream::iter(all)
@@ -187,9 +204,16 @@ impl RefusalListener for Notes {
             Sign::of(status, headers),
             IS_ASKING.try_with(|()| ()).is_err(),
         );
+        let is_noted = NOTES_DENIALS.try_with(|()| ()).is_ok();
         Box::pin(async move {
             let Some(sign) = sign else { return };
-            let all = consequences(&self, &attempt, sign, may_ask).await;
+            let all = match attempt.login {
+                Some(_) => consequences(&self, &attempt, sign, may_ask).await,
+                None if sign == Sign::Refusal && !is_noted => {
+                    Vec::from_iter(public_consequence(&self, &attempt))
+                }
+                None => return,
+            };
             if !all.is_empty() {
                 // The work goes on if the caller leaves.
                 let work = in_turns(all).shared();
