@@ -67,12 +67,15 @@ async fn serve_allowed(
     let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
     let account = marks.get::<Account>().cloned().unwrap_or_default();
     let parent = trace_parent::of(request.headers());
-    let is_download = request.method() == Method::GET && is_for(origin, &request);
+    let is_get = request.method() == Method::GET;
+    let is_download = (is_get || request.method() == Method::HEAD) && is_for(origin, &request);
     let download = is_download.then(|| Box::new(for_sharing(&request)));
     let answer = trace_parent::within(parent, route(shared, origin, request)).await;
     if let Some(request) = download.filter(|_| answer.extensions().get::<Bypass>().is_some()) {
         let (status, about) = (answer.status(), answer.headers());
-        Box::pin(uncached::note_file(shared, origin, &request, status, about)).await;
+        if is_get {
+            Box::pin(uncached::note_file(shared, origin, &request, status, about)).await;
+        }
         let is_noted = answer.extensions().get::<Bypass>() == Some(&Bypass::Refused);
         if !is_noted && classify(status, about).is_refusal() {
             Box::pin(withdrawal::note_relayed(shared, origin, &request)).await;

@@ -7,7 +7,7 @@ use dfnode_content::upstream::{Client, head, url_of};
 use dfnode_http::ResponseClass;
 use dfnode_node::get::{Fetch, GetRequest, RemoveRequest, TaskName};
 use dfnode_node::source::is_credentialed;
-use hyper::Request;
+use hyper::{Method, Request};
 
 use crate::origin::Origin;
 use crate::serve::download::open;
@@ -17,7 +17,7 @@ use crate::serve::uncached::CONDITIONS;
 use crate::shared::ProxyContext;
 use crate::tools::packages;
 
-/// Handles the refusal of a GET that was relayed without a first request, such as a conditional one.
+/// Handles the refusal of a GET or HEAD that was relayed without a first request, such as a conditional one.
 pub(crate) async fn note_relayed(shared: &ProxyContext, origin: &Origin, request: &Request<()>) {
     let mut request = head(request);
     for condition in CONDITIONS {
@@ -28,14 +28,16 @@ pub(crate) async fn note_relayed(shared: &ProxyContext, origin: &Origin, request
     if let Some(request) = request
         && let Some(url) = url_of(origin, &request)
     {
-        let has_own_cause = has_login(&url, request.headers()) || !is_plain(request.headers());
+        let has_own_cause = request.method() == Method::HEAD
+            || has_login(&url, request.headers())
+            || !is_plain(request.headers());
         let mut get = GetRequest::new(url);
         get.headers = for_source(request.headers());
         note(shared, &get, has_own_cause).await;
     }
 }
 
-/// Handles the refusal of `get`. It `has_own_cause` if a login or an unusual header may have brought it about.
+/// Handles the refusal of `get`. It `has_own_cause` if a login, a header or the method may have brought it about.
 pub(super) async fn note(shared: &ProxyContext, get: &GetRequest, has_own_cause: bool) {
     if !has_own_cause {
         return withdraw(shared, get).await;

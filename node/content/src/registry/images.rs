@@ -147,6 +147,8 @@ pub(crate) struct Sighting {
     pub(crate) is_for_all: bool,
     /// `None` if the client was refused.
     pub(crate) given: Option<Content>,
+    /// Whether the refusal was a denial, and not a mere 404.
+    pub(crate) is_denied: bool,
     pub(crate) at: Instant,
 }
 
@@ -365,6 +367,7 @@ mod tests {
                     had_login: false,
                     is_for_all: false,
                     given: None,
+                    is_denied: false,
                     at: Instant::now(),
                 };
                 images.add(&origin, sighting);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, Lapse, Wait, classify};
+use dfnode_http::{Body, Lapse, ResponseClass, Wait, classify};
 use dfnode_node::OutagePulls;
 use dfnode_node::hooks::Incident;
 use dfnode_node::notes::{Found, Reach};
@@ -197,7 +197,10 @@ fn observe(
         return Health::Up;
     }
     let is_content = ContentPath::of(request.uri().path()).is_some();
-    if is_content && classify(answer.status(), answer.headers()).is_refusal() {
+    let class = classify(answer.status(), answer.headers());
+    if is_content && class == ResponseClass::Denied {
+        witness::saw_denial(registries, origin, request);
+    } else if is_content && class.is_refusal() {
         witness::saw(registries, origin, request, None);
     }
     let is_last = request.extensions().get::<HasAlternative>().is_none();

@@ -46,6 +46,21 @@ pub fn saw(
     request: &Request<()>,
     given: Option<Content>,
 ) {
+    queue(registries, origin, request, given, false);
+}
+
+/// Like [`saw`], for a refusal that no ingress would send for a registry that is down.
+pub(super) fn saw_denial(registries: &Arc<Registries>, origin: &Origin, request: &Request<()>) {
+    queue(registries, origin, request, None, true);
+}
+
+fn queue(
+    registries: &Arc<Registries>,
+    origin: &Origin,
+    request: &Request<()>,
+    given: Option<Content>,
+    is_denied: bool,
+) {
     let path = ContentPath::of(request.uri().path());
     let Some(place) = path.and_then(|path| Place::of(request, path)) else {
         return;
@@ -68,6 +83,7 @@ pub fn saw(
         had_login,
         is_for_all: registries.client.node.settings().outage_pulls() == OutagePulls::All,
         given,
+        is_denied,
         at: Instant::now(),
     };
     if registries.images.add(origin, sighting) {
@@ -147,14 +163,32 @@ fn pause(peers: u64, random: u64) -> Duration {
 }
 
 async fn note(registries: &Arc<Registries>, origin: &Origin, sightings: Vec<Sighting>) {
-    let Some(topic) = origin.url("/") else { return };
-    let mut latest = BTreeMap::new();
+    // A refusal of one client must not hide what another got, so it is judged after that.
+    let (mut given, mut refused) = (BTreeMap::new(), BTreeMap::new());
     for sighting in sightings {
-        // A refusal of one client must not hide what another got.
-        if sighting.given.is_some() || !latest.contains_key(&sighting.place.name) {
-            latest.insert(sighting.place.name.clone(), sighting);
+        let name = sighting.place.name.clone();
+        if sighting.given.is_none() {
+            refused.insert(name, sighting);
+            continue;
+        }
+        if !sighting.had_login {
+            refused.remove(&name);
+        }
+        given.insert(name, sighting);
+    }
+    for latest in [given, refused] {
+        if !latest.is_empty() {
+            note_each(registries, origin, latest).await;
         }
     }
+}
+
+async fn note_each(
+    registries: &Arc<Registries>,
+    origin: &Origin,
+    latest: BTreeMap<String, Sighting>,
+) {
+    let Some(topic) = origin.url("/") else { return };
     let names: Vec<_> = latest.keys().cloned().collect();
     let found = registries
         .client
@@ -225,7 +259,13 @@ async fn judge(
     } else if is_given && registries.images.is_open(origin, path, place) {
         Access::Given
     } else {
-        ask(registries, origin, request, path, &content).await
+        match ask(registries, origin, request, path, &content).await {
+            // The client's answer stays the latest.
+            Access::Unknown if sighting.is_denied && !sighting.had_login => Access::Missing,
+            access @ (Access::Given | Access::WantsLogin | Access::Missing | Access::Unknown) => {
+                access
+            }
+        }
     };
     let is_confirmed = is_given && is_fresh && was_public_here;
     if path.is_manifest && (access == Access::Given || is_confirmed) {
