@@ -68,7 +68,7 @@ impl OwnListeners {
     }
 
     /// `url` at this node's hub, if it names no endpoint and that hub is not the vendor's.
-    pub(crate) fn upstream(&self, url: &Url) -> Option<Url> {
+    pub fn upstream(&self, url: &Url) -> Option<Url> {
         let usual = Place::of(url)?
             .ok()
             .filter(|_| Place::lacks_endpoint(url))?;

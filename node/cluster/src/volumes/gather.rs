@@ -14,6 +14,7 @@ use dfnode_http::origin::Origin;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Fetch, GetError};
 use dfnode_node::ops::{ListFolder, OpError, Principal, Recall};
+use dfnode_source::hubs::Hub;
 use dfnode_source::share::{Address, Target as ShareTarget};
 use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
@@ -63,14 +64,19 @@ pub(super) async fn gather(
     outcome
 }
 
-/// A model without an endpoint is at the hub that the proxy's clients get.
+/// A model without an endpoint is at the hub that the proxy's clients get. A mirror of ModelScope has the same models as
+/// its vendor, whom the operator's list of servers may name instead.
 fn at_usual_hub(node: &Handle, mut source: Fetch) -> Fetch {
-    let url = &mut source.url;
+    let (url, listeners) = (&mut source.url, node.sources().own_listeners());
     if url.scheme() == "hf"
         && !url.query_pairs().any(|(name, _)| name == "endpoint")
-        && let Some(hub) = node.sources().own_listeners().hugging_face()
+        && let Some(hub) = listeners.hugging_face()
     {
         url.query_pairs_mut().append_pair("endpoint", &hub);
+    } else if !node.hooks().source_settings().is_mirror(Hub::ModelScope)
+        && let Some(upstream) = listeners.upstream(url)
+    {
+        *url = upstream;
     }
     source
 }
