@@ -380,12 +380,12 @@ impl Repository {
         closure: Closures,
         reach: Reach,
     ) -> Option<(Option<File>, bool)> {
-        let closure = self.for_file(closure).await;
+        let of_file = self.for_file(closure).await;
         let found = self.topic.find(&self.file_name(commit), reach).await;
         let is_later = found
             .youngest
             .as_ref()
-            .is_some_and(|it| closure.files.spares(it));
+            .is_some_and(|it| of_file.files.spares(it));
         let noted = match self.record(found.youngest, closure.names).await {
             Some(Record::File(file)) if is_later => Some(Some(file)),
             Some(Record::Absent) => Some(None),
@@ -396,7 +396,9 @@ impl Repository {
         for of_job in self.job_listings(commit, reach).await {
             if let Some(at) = of_job.listing.position(&self.place.path)
                 && let Some(file) = of_job.listing.file_at(at)
-                && self.is_public_at(&of_job, at, closure, reach).await
+                && self
+                    .is_public_at(&of_job, at, self.for_file(closure).await, reach)
+                    .await
             {
                 listed.get_or_insert(file);
                 is_held |= of_job.listing.tree.items[at].held;

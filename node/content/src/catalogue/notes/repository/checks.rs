@@ -24,6 +24,9 @@ use crate::catalogue::notes::topic::key_of;
 /// The text by which a host claims a long check, after a random pause.
 const BEGUN: &str = "begun";
 const MAX_JITTER_MS: u64 = 500;
+const MAX_ATTEMPTS: usize = 3;
+/// Only ages order a check and the refusal of a single file, and those of notes that have travelled are this inexact.
+const AGE_ERROR: Duration = Duration::from_secs(1);
 const MAX_CHECK_BYTES: usize = 2 * 1024 * 1024;
 /// The pause after a check, for each full round of its questions. Hugging Face allows an address ten requests a second.
 const PAUSE_PER_ROUND: Duration = Duration::from_secs(4);
@@ -194,30 +197,47 @@ impl Repository {
         }
     }
 
-    /// Checks a listing in the background, unless that is needless. The hub has just `given` a file of it to anybody.
+    /// Checks a listing in the background, unless that is needless. The hub has just `given` the file at the place to anybody.
     pub(super) fn start_check(&self, noted: NotedListing, given: Option<usize>) {
         let key = key_of((self.topic.url.as_str(), &noted.id));
         let own = self.clone();
         let checking = async move {
             let _turn = own.notes.turns.enter(key).await;
-            let closures = own.closures(Reach::Keepers).await;
-            let is_needed = match own.state(&noted, closures, Reach::Keepers).await {
-                State::Unchecked => true,
-                State::Current(check) | State::Outdated(check) if check.is_due(&noted.listing) => {
-                    true
+            // Another host's refusal may have overtaken the check.
+            let mut given = given;
+            for _ in 0..MAX_ATTEMPTS {
+                if !own.needs_check(&noted, given.take()).await || own.check(&noted).await.is_none()
+                {
+                    break;
                 }
-                State::Current(check) => given.is_some_and(|at| !check.has(at)),
-                State::Outdated(check) => given.is_some() || !check.public.is_empty(),
-            };
-            if is_needed {
-                own.check(&noted).await;
             }
         };
-        self.notes
-            .spawn_coalesced(key_of((key, given.is_some())), Box::pin(checking));
+        let queue = key_of((key, given.map(|at| at % PARALLEL_QUESTIONS)));
+        self.notes.spawn_coalesced(queue, Box::pin(checking));
     }
 
-    async fn check(&self, NotedListing { listing, id, .. }: &NotedListing) {
+    async fn needs_check(&self, noted: &NotedListing, given: Option<usize>) -> bool {
+        let closures = self.closures(Reach::Keepers).await;
+        match (self.state(noted, closures, Reach::Keepers).await, given) {
+            (State::Unchecked, _) => true,
+            (_, Some(at)) => {
+                let of_file = self.for_file(closures).await;
+                let is_withheld = !self.is_public_at(noted, at, of_file, Reach::Here).await;
+                if is_withheld && of_file.id().is_none() && !of_file.files.is_not_within(AGE_ERROR)
+                {
+                    sleep(AGE_ERROR).await;
+                }
+                is_withheld
+            }
+            (State::Current(check), None) => check.is_due(&noted.listing),
+            (State::Outdated(check), None) => {
+                !check.public.is_empty() || check.is_due(&noted.listing)
+            }
+        }
+    }
+
+    /// Returns `None` if the hub fails, or another host does the check.
+    async fn check(&self, NotedListing { listing, id, .. }: &NotedListing) -> Option<()> {
         let items = &listing.tree.items;
         let files: Vec<_> = (0..items.len())
             .filter(|at| items[*at].tag.is_some())
@@ -233,7 +253,7 @@ impl Repository {
             sleep(Duration::from_millis(seed() % MAX_JITTER_MS)).await;
             let other = self.topic.find(&claim, Reach::Keepers).await.youngest;
             if other.is_some_and(|it| it.text == BEGUN && it.age < time) {
-                return;
+                return None;
             }
             self.topic
                 .write(vec![(claim.clone(), BEGUN.to_owned())])
@@ -248,6 +268,7 @@ impl Repository {
             sleep(pause).await;
             self.topic.write(vec![(claim, "ended".to_owned())]).await;
         }
+        survey.failure.is_none().then_some(())
     }
 }
 

@@ -106,10 +106,11 @@ impl Repository {
         }
         let mut closures = self.closures(Reach::Keepers).await;
         let mut is_worth_noting = self.takes_notes();
+        let of_file = self.for_file(closures).await;
         let mut withheld = Vec::new();
         for noted in listings {
             if let Some(at) = noted.listing.position(path)
-                && !self.is_public_at(&noted, at, closures, Reach::Here).await
+                && !self.is_public_at(&noted, at, of_file, Reach::Here).await
             {
                 is_worth_noting |= noted.listing.is_short();
                 withheld.extend(noted.listing.file_at(at).map(|_| (noted.clone(), at)));
@@ -125,14 +126,17 @@ impl Repository {
             asked = Box::pin(self.find_public(&commit, closures)).await;
             closures = self.closures(Reach::Keepers).await;
         }
+        if asked.is_some() {
+            for (noted, at) in withheld {
+                self.start_check(noted, Some(at));
+            }
+        }
         let is_closed = !closures.files.is_not_within(RENEWAL) || closures.may_have_refused(path);
         let closures = self.for_file(closures).await;
         if !asked.is_some_and(|it| closures.files.is_not_within(it.elapsed())) {
             return self.confirm(&commit).await;
         }
-        for (noted, at) in withheld {
-            self.start_check(noted, Some(at));
-        }
+
         let (name, json) = text(self.file_name(&commit), &Record::File(grant.file));
         // After a refusal, the same text is news again.
         let is_news = is_worth_noting

@@ -258,7 +258,7 @@ impl Repository {
             ]
         });
         let sample_age = ages.flatten().min();
-        let mut texts = self.grant_texts(reader.token, series, &scopes);
+        let mut texts = self.grant_texts(reader.token, series, &scopes, verdicts.refusal_id);
         if !leaves_acceptance {
             texts.extend(self.acceptance_text(reader.token, series, sample_age));
         }
@@ -298,7 +298,11 @@ impl Repository {
                 );
             }
             let scopes = scopes.into_iter().map(|it| (it, pin.began)).collect();
-            let mut texts = self.grant_texts(&token, series, &scopes);
+            let verdicts = self.verdicts(&token, &[], Reach::Here).await;
+            let after = verdicts
+                .refusal_id
+                .filter(|_| !verdicts.has_refusal_since(pin.began));
+            let mut texts = self.grant_texts(&token, series, &scopes, after);
             texts.extend(self.acceptance_text(&token, series, Some(pin.began.elapsed())));
             self.topic.write(texts).await;
         }

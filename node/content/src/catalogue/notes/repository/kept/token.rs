@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dfnode_api::access::kept::{History, Token};
+use dfnode_base::ambient::seed;
 use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -62,12 +63,17 @@ struct Acceptance {
     /// Whether grants say which files it is for. Release 0.5.0 writes none.
     #[serde(default)]
     has_grants: bool,
+    /// The refusal that is known to have come before it. Ages from several members cannot order notes that are close.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    after: Option<u64>,
 }
 
 /// The youngest notes about one token.
 pub(super) struct Verdicts {
     accepted: Option<Note>,
     refused: Option<Duration>,
+    /// The text of that refusal. Release 0.5.0 writes none.
+    pub(super) refusal_id: Option<u64>,
     given: BTreeMap<Scope, Note>,
     /// The ages were read at different moments, which lie up to this far apart.
     spread: Duration,
@@ -107,9 +113,12 @@ impl Verdicts {
             let lag = Duration::from_millis(read(note).filter(|it| it.series == series)?.lag_ms);
             Some(note.age.saturating_add(lag).saturating_add(self.spread))
         });
+        let after = note.and_then(read).and_then(|it| it.after);
         History {
             accepted,
-            refused: self.refused,
+            refused: self
+                .refused
+                .filter(|_| after.is_none() || after != self.refusal_id),
         }
     }
 }
@@ -146,6 +155,7 @@ impl Repository {
         Verdicts {
             accepted: youngest(0),
             refused: youngest(1).map(|it| it.age),
+            refusal_id: youngest(1).and_then(|it| it.text.parse().ok()),
             given: given
                 .filter_map(|(scope, at)| Some((scope.clone(), youngest(at)?)))
                 .collect(),
@@ -175,12 +185,13 @@ impl Repository {
         false
     }
 
-    /// The notes of the grants of these `scopes`, for each of which the hub was asked at its time.
+    /// The notes of the grants of these `scopes`, for each of which the hub was asked at its time, `after` that refusal.
     pub(super) fn grant_texts(
         &self,
         token: &Token,
         series: u64,
         scopes: &BTreeMap<Scope, Instant>,
+        after: Option<u64>,
     ) -> Vec<(String, String)> {
         let Some(hash) = self.hashes_of(token).into_iter().next() else {
             return Vec::new();
@@ -189,6 +200,7 @@ impl Repository {
             series,
             lag_ms: lag_ms(asked),
             has_grants: true,
+            after,
         };
         scopes
             .iter()
@@ -212,6 +224,7 @@ impl Repository {
             },
             lag_ms: u64::try_from(sample_age.unwrap_or_default().as_millis()).ok()?,
             has_grants: true,
+            after: None,
         };
         Some(text(
             format!("{ACCEPTED} {}", self.hashes_of(token).first()?),
@@ -227,8 +240,10 @@ impl Repository {
         if !self.may_be_accepted(token).await {
             return;
         }
-        let texts =
-            Vec::from([ACCEPTED, REFUSED].map(|it| (format!("{it} {hash}"), String::new())));
+        let texts = vec![
+            (format!("{ACCEPTED} {hash}"), String::new()),
+            (format!("{REFUSED} {hash}"), seed().to_string()),
+        ];
         self.notes.write_soon(&self.topic, texts).await;
         self.notes.node.hooks().notes().save().await;
     }
@@ -246,6 +261,7 @@ mod tests {
             let verdicts = Verdicts {
                 accepted: Some(note),
                 refused: None,
+                refusal_id: None,
                 given: BTreeMap::new(),
                 spread: Duration::from_millis(3),
             };
