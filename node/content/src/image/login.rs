@@ -138,11 +138,12 @@ pub(super) fn failed(what: impl fmt::Display) -> GetError {
 }
 
 pub(super) fn refusal(status: StatusCode) -> GetError {
-    match of_status(status, &HeaderMap::new(), "the registry").into() {
-        error @ (GetError::NotFound | GetError::SourceRefused { .. }) => error,
-        _ => failed(format!(
-            "the registry responded with status {}",
-            status.as_u16()
-        )),
+    let error = of_status(status, &HeaderMap::new(), "the registry").into();
+    if matches!(error, GetError::NotFound | GetError::SourceRefused { .. }) {
+        return error;
     }
+    failed(format!(
+        "the registry responded with status {}",
+        status.as_u16()
+    ))
 }

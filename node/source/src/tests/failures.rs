@@ -12,7 +12,7 @@ async fn statuses_map_to_source_failures() {
     let cases: [(u16, &[&str], SourceFailure); 9] = [
         (401, &[], SourceFailure::Refused { status: 401 }),
         (403, &[], SourceFailure::Refused { status: 403 }),
-        (407, &[], crate::failure::final_(crate::PROXY_REFUSAL)),
+        (407, &[], failure::final_(PROXY_REFUSAL)),
         (410, &[], SourceFailure::Refused { status: 410 }),
         (404, &[], SourceFailure::NotFound),
         (

@@ -140,15 +140,13 @@ async fn serve(
                         && (!dfnode_source::is_web(&request.url)
                             || dfnode_source::is_from_own_url(&stream.meta));
                     let is_public = is_plain && stream.meta.public;
-                    let content = crate::answers::Content {
+                    let given = crate::answers::Content {
                         version,
                         is_public,
                         was_private: false,
                         asked,
                     };
-                    context
-                        .answers
-                        .note_content(&context.store, request, content);
+                    context.answers.note_content(&context.store, request, given);
                 }
                 context
                     .request(|noted| Report::Bypassed(task, version, named, noted))

@@ -126,13 +126,18 @@ impl Reads {
                 let is_local = strip_host_marker(&fetch.tag).is_some();
                 let is_public = public.load(Ordering::Relaxed)
                     && (is_local || !context.here.is_any_here(&redirects).await);
-                let content = Content {
+                let given = Content {
                     version,
                     is_public,
                     was_private: !was_public,
                     asked,
                 };
-                context.report(Report::Given { caller, content }).await;
+                context
+                    .report(Report::Given {
+                        caller,
+                        content: given,
+                    })
+                    .await;
             }
             if let Some(validation) = event.as_ref().and_then(validation_of) {
                 // The caller may have left.

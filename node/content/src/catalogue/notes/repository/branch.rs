@@ -115,7 +115,9 @@ impl Repository {
     /// The commits that current jobs have for the place's branch, or for the usual one.
     pub(super) async fn commits_of_jobs(&self) -> BTreeSet<String> {
         let mut usual = self.clone();
-        usual.place.revision = self.place.hub.default_revision().to_owned();
+        usual.place = self
+            .place
+            .at(self.place.hub.default_revision(), &self.place.path);
         let names = [self.claims().parts, usual.claims().parts].concat();
         let found = self.topic.find_all(&names, Reach::Here).await;
         let notes = found
