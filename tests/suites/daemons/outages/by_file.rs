@@ -146,6 +146,53 @@ fn a_grant_covers_no_later_version() {
 }
 
 #[test]
+fn a_version_that_was_tried_counts_once_pinned() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let [node] = cluster.each();
+    cluster.source.hub.commit(NAME, &[(CLIPS[0], b"a draft")]);
+    restrict(&cluster, &CLIPS, None);
+    run(node, "root", &KEEP).expect_success("pin");
+    publish(&cluster);
+    run(node, "ann", &["get", MODEL, "-o", "out"]).expect_success("get");
+    run(node, "root", &KEEP).expect_success("pin");
+    expect_in_outage(&cluster, "ann", &[INDEX, CLIPS[0], CLIPS[1]]);
+}
+
+#[test]
+fn a_tokens_refused_listing_closes_a_pin() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let [node] = cluster.each();
+    publish(&cluster);
+    restrict(&cluster, &[], None);
+    run(node, "", &PIN).expect_success("pin");
+    let private = Permissions {
+        repository: Readers::Tokens(vec!["root"]),
+        ..Permissions::default()
+    };
+    cluster.source.hub.set_permissions(NAME, private);
+    assert_eq!(run(node, "eve", &["get", MODEL]).code, Some(4));
+    expect_in_outage(&cluster, "", &[]);
+}
+
+#[test]
+fn a_returning_host_keeps_the_refusal_it_finds() {
+    let cluster = Cluster::start(&[SETTINGS; 2]);
+    let [first, second] = cluster.each();
+    publish(&cluster);
+    restrict(&cluster, &[], None);
+    run(first, "", &PIN).expect_success("pin");
+    second.stop();
+    restrict(&cluster, &CLIPS, None);
+    assert_eq!(run(first, "", &["get", MODEL]).code, Some(3));
+    second.start();
+    second.wait_for_hosts(2);
+    expect_in_outage(&cluster, "", &[INDEX]);
+    first.stop();
+    cluster.source.hub.fail_with(503);
+    assert!(!gets(second, "", CLIPS[0]));
+}
+
+#[test]
 fn same_readers_extends_a_grant_within_its_folder() {
     let setting = format!("same-readers = ['{MODEL}/clips/?endpoint=http://hub.test']");
     let cluster = Cluster::start(&[&setting]);

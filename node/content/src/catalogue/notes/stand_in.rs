@@ -274,6 +274,12 @@ impl Notes {
             Err(failure) if is_bare(request) && self.is_denial(request, place, failure, asked) => {
                 repository.close().await;
             }
+            Err(failure) if self.is_denial(request, place, failure, asked) => {
+                let has_login = request.has_credentials();
+                self.spawn(Box::pin(async move {
+                    repository.saw_denied_listing(has_login).await;
+                }));
+            }
             Err(SourceFailure::NotFound) => {
                 if let Some(page) = recall(Allowed::All, None).await
                     && self.is_hub_replaced(request, place).await

@@ -205,6 +205,18 @@ impl Topic {
         self.node.hooks().send_notes(&self.url, names).await;
     }
 
+    /// Keeps a copy of what a search has `found` under `name`, so that it outlasts the members that have it.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn keep_copy(&self, name: &str, found: &Found) {
+        let Some(note) = &found.youngest else { return };
+        let here = self.find(name, Reach::Here).await.youngest;
+        if here.is_none_or(|it| it.text != note.text && it.age > note.age) {
+            self.node
+                .write_notes(&self.url, vec![(name.to_owned(), note.clone())])
+                .await;
+        }
+    }
+
     /// Writes a short text for this host alone.
     pub(super) async fn write_here(&self, name: String, text: String) {
         Box::pin(

@@ -121,22 +121,16 @@ impl Repository {
     #[dfnode_base::compiled_once]
     pub(super) async fn closures(&self, reach: Reach) -> Closures {
         let (names, common) = ([CLOSED, LISTED].map(str::to_owned), self.in_any_spelling());
-        let of_file = self.refusal_name();
-        let common_names = [REFUSAL.to_owned(), of_file.clone()];
+        let common_names = [REFUSAL.to_owned(), self.refusal_name()];
         let (own, found) = tokio::join!(
             self.topic.find_all(&names, reach),
             common.find_all(&common_names, reach)
         );
-        if let Some(note) = &found[1].youngest
-            && found[1].own.as_ref().is_none_or(|it| it.text != note.text)
-        {
-            // `for_file` looks only here.
-            Box::pin(
-                self.notes
-                    .node
-                    .write_notes(&common.url, vec![(of_file, note.clone())]),
-            )
-            .await;
+        if reach != Reach::Here {
+            for at in 0..names.len() {
+                self.topic.keep_copy(&names[at], &own[at]).await;
+                common.keep_copy(&common_names[at], &found[at]).await;
+            }
         }
         let mut notes = vec![&own[0].youngest, &found[0].youngest, &found[0].own];
         notes.retain(|it| it.as_ref().is_some_and(|it| it.text != REOPENED));

@@ -178,6 +178,15 @@ impl Repository {
         }
     }
 
+    /// Handles the hub's denial of a listing to a caller with a login or headers, which may be its cause.
+    #[dfnode_base::compiled_once]
+    pub(crate) async fn saw_denied_listing(&self, has_login: bool) {
+        let top = self.with_path("");
+        if !top.lists_to_anybody(&top.place).await.unwrap_or(has_login) {
+            top.close().await;
+        }
+    }
+
     /// Handles the hub's denial of the file at the place to a `caller` with a login or headers, which may be its cause.
     #[dfnode_base::compiled_once]
     pub(crate) async fn saw_denial(&self, caller: &Fetch) {

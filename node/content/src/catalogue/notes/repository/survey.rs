@@ -66,7 +66,7 @@ fn with_fallback(place: &Place) -> Vec<Place> {
 
 impl Repository {
     /// Whether the hub lists `folder` to anybody. An ingress's 404 is an error.
-    async fn lists_to_anybody(&self, folder: &Place) -> Result<bool, GetError> {
+    pub(super) async fn lists_to_anybody(&self, folder: &Place) -> Result<bool, GetError> {
         let (source, asked) = (self.notes.node.sources().source(), Instant::now());
         for folder in with_fallback(folder) {
             let request = self.request(&folder).ok_or(GetError::NotFound)?;
@@ -178,7 +178,8 @@ impl Repository {
             }
         }
         // The order only decides which files are asked for before the limit is reached.
-        files.sort_by_key(|at| listing.tree.items[*at].length);
+        let items = &listing.tree.items;
+        files.sort_by_key(|at| (items[*at].path.matches('/').count(), items[*at].length));
         let mut rest = files.split_off(files.len().min(1));
         self.ask_for(listing, &files, &mut survey).await;
         if survey.example.is_some()

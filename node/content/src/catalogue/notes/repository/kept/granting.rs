@@ -84,7 +84,8 @@ impl Repository {
             .any(|it| it.0.eq_ignore_ascii_case("cookie"));
         let grant = grant.filter(|it| !it.is_extended && !has_cookie);
         for pin in &pins {
-            if self.is_due(&token, pin, &self.place.path).await {
+            let other = grant.and_then(|it| self.other_version(pin, it));
+            if other.is_some() || self.is_due(&token, pin, &self.place.path).await {
                 let known = self
                     .verdicts(&token, &pin.of_sample(), Reach::Keepers)
                     .await;
@@ -94,10 +95,26 @@ impl Repository {
                     pin,
                     known,
                 };
+                if let Some(other) = other {
+                    self.write_grants(&reader, [other].into(), reader.has_old_acceptance())
+                        .await;
+                }
                 self.renew(&reader, self.place.path.clone(), grant).await;
                 Box::pin(self.check_old_acceptance(&reader)).await;
             }
         }
+    }
+
+    /// The `grant` of a model's file that `pin` lacks. It counts once a later pin has that file.
+    fn other_version(&self, pin: &Pin, grant: &Grant) -> Option<(Scope, Instant)> {
+        let (path, digest, listing) = (
+            &self.place.path,
+            grant.file.digest.clone()?,
+            &pin.files.listing,
+        );
+        let is_other = listing.digest_of(path) != Some(digest.as_str());
+        (is_other && self.takes_notes() && listing.holds_few() && pin.whole() != Scope::Ungated)
+            .then(|| (Scope::File(path.clone(), digest), grant.asked))
     }
 
     /// Asks for each file that the token gets by an acceptance of release 0.5.0. A refusal ends that acceptance, and

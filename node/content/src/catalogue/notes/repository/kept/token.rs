@@ -145,6 +145,12 @@ impl Repository {
         }
         let began = Instant::now();
         let found = self.topic.find_all(&names, reach).await;
+        let spread = began.elapsed();
+        for (name, found) in names.iter().zip(&found) {
+            if reach != Reach::Here && name.starts_with(REFUSED) {
+                self.topic.keep_copy(name, found).await;
+            }
+        }
         let youngest = |at: usize| {
             let notes = found[1..].iter().skip(at).step_by(2 + scopes.len());
             notes
@@ -159,7 +165,7 @@ impl Repository {
             given: given
                 .filter_map(|(scope, at)| Some((scope.clone(), youngest(at)?)))
                 .collect(),
-            spread: began.elapsed(),
+            spread,
         }
     }
 
