@@ -110,7 +110,7 @@ impl<'a> Cell<'a> {
             return done.code.filter(|it| *it != 0).map_or(Ok(()), Err);
         }
         // A blob's authorization lasts a while, so only a new login makes the proxy ask.
-        let login = format!("Bearer {:?}", std::time::Instant::now());
+        let login = format!("Bearer {:?}", tokio::time::Instant::now());
         let login = (self.entry == Entry::Blob).then_some(("authorization", login.as_str()));
         let fetched = node.fetch(&self.target, login.as_slice());
         fetched.map(drop).map_err(i32::from)

@@ -294,7 +294,7 @@ impl Story {
         }
         let mut call = Call {
             host: self.rng.index(HOSTS),
-            token: *self.rng.pick(&self.callers),
+            token: self.callers[self.rng.index(self.callers.len())],
             way,
             files,
             is_fresh: way.is_get() && self.one_in(3),
