@@ -16,6 +16,7 @@ use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::{Hub, is_hash};
 use dfnode_tracker::Extent;
 use futures::future::join_all;
+use tokio::time::Instant;
 
 use super::closures::Closures;
 use super::stock::Search;
@@ -313,18 +314,15 @@ impl Repository {
         {
             return None;
         }
-        let read = self
-            .request(&self.place.at(commit, ""))?
-            .for_source(Extent::Probe, Vec::new());
-        let page = self
-            .notes
-            .node
-            .sources()
-            .source()
-            .list(&read, None)
-            .await
-            .ok()?;
-        let tree = Tree::of_page(&page)?;
+        let (request, asked) = (self.request(&self.place.at(commit, ""))?, Instant::now());
+        let read = request.for_source(Extent::Probe, Vec::new());
+        let listed = self.notes.node.sources().source().list(&read, None).await;
+        if let Err(failure) = &listed
+            && self.notes.is_denial(&request, &self.place, failure, asked)
+        {
+            self.close().await;
+        }
+        let tree = Tree::of_page(&listed.ok()?)?;
         self.topic.write(self.tree_texts(commit, &tree).await).await;
         Some(())
     }

@@ -147,9 +147,11 @@ impl Repository {
         for note in notes.into_iter().flatten() {
             closures.refusal.add(Refusal::read(note));
         }
-        if let Some(note) = &own[1].youngest
-            && serde_json::from_str(&note.text).is_ok_and(|time| closures.precede(note, time))
-        {
+        // A slow survey may write its note after a later job's.
+        let mut listed = own[1].youngest.iter().chain(&own[1].of_job);
+        if listed.any(|note| {
+            serde_json::from_str(&note.text).is_ok_and(|time| closures.precede(note, time))
+        }) {
             closures.names = Closure::default();
         }
         closures

@@ -65,6 +65,21 @@ impl Repository {
         answer
     }
 
+    /// Whether the hub tells a caller without a login that the repository has no gate. This notes a denial.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn is_ungated_for_anybody(&self, place: &Place) -> bool {
+        let (top, asked) = (place.at(&place.revision, ""), Instant::now());
+        let Some(request) = self.request(&top) else {
+            return false;
+        };
+        let is_ungated = self.notes.is_ungated(&request, &top).await;
+        if !is_ungated && self.notes.has_denied_since(&request, &top, asked) {
+            // The denial may have been another request's.
+            self.saw_denied_listing(false).await;
+        }
+        is_ungated
+    }
+
     /// When the hub was asked, if it gives the file at the place in `commit` to anybody. It is not asked if the notes
     /// say so already, except for one file a minute.
     async fn find_public(&self, commit: &str, closures: Closures) -> Option<Instant> {
@@ -83,7 +98,7 @@ impl Repository {
         }
         let asked = self.ask_anonymously(&file).await.ok()?.asked;
         if known.is_none() {
-            let is_ungated = notes.is_ungated(&self.request(&file)?, &file).await;
+            let is_ungated = self.is_ungated_for_anybody(&file).await;
             notes.public.insert(
                 key,
                 if is_ungated {

@@ -184,8 +184,7 @@ impl Repository {
         self.ask_for(listing, &files, &mut survey).await;
         if survey.example.is_some()
             && !rest.is_empty()
-            && let Some(request) = self.request(&listing.place)
-            && self.notes.is_ungated(&request, &listing.place).await
+            && self.is_ungated_for_anybody(&listing.place).await
         {
             let extends = |at: &mut usize| !closures.may_have_refused(&listing.place_at(*at).path);
             survey.public.extend(rest.extract_if(.., extends));
@@ -223,6 +222,7 @@ impl Repository {
         }
         self.write_closure(&mut last, &survey.refused).await;
         self.publish_closure().await;
+        self.check_jobs().await;
         if survey.is_current {
             survey.closures = last;
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::kept::{Standing, Token};
+use dfnode_api::access::kept::{History, Standing, Token};
 use dfnode_base::ambient::seed;
 use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_node::get::Fetch;
@@ -148,9 +148,12 @@ impl Repository {
         let pause = AUTHORIZATION_TTL.min(Duration::from_secs(pin.term.seconds) / RENEWALS);
         let scopes = [pin.file(path), pin.whole()];
         let verdicts = self.verdicts(token, &scopes, Reach::Here).await;
+        // Hosts may disagree on the order of a grant and a refusal that are close.
+        let is_recent =
+            |it: History| it.is_within(pause) && !verdicts.has_refusal_within(2 * pause);
         !scopes
             .iter()
-            .any(|it| verdicts.history(it, pin.term.series).is_within(pause))
+            .any(|it| is_recent(verdicts.history(it, pin.term.series)))
     }
 
     /// Notes the grant of the pinned file at `path`. The hub is asked for it, unless `grant` is for the same bytes.

@@ -94,7 +94,11 @@ impl Verdicts {
 
     /// Whether the hub has refused the token since it was `asked` something else.
     pub(super) fn has_refusal_since(&self, asked: Instant) -> bool {
-        self.refused.is_some_and(|age| age <= asked.elapsed())
+        self.has_refusal_within(asked.elapsed())
+    }
+
+    pub(super) fn has_refusal_within(&self, time: Duration) -> bool {
+        self.refused.is_some_and(|age| age <= time)
     }
 
     pub(super) fn history(&self, scope: &Scope, series: u64) -> History {
