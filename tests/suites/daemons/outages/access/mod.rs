@@ -24,6 +24,7 @@ mod world;
 
 use std::{env, thread};
 
+use dfnode_testkit::skip::postpone_until_alone;
 use dfnode_tests::sizes::full;
 use parking_lot::Mutex;
 
@@ -65,6 +66,8 @@ fn check(seeds: &[u64]) -> Vec<Result<Tally, String>> {
 #[test]
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]
 fn an_answer_counts_for_its_own_file() {
+    // A note has only so long to reach the other host.
+    postpone_until_alone();
     let first = variable("DFNODE_ACCESS_SEED");
     let usual = if full() { 300 } else { 10 };
     let count = variable("DFNODE_ACCESS_HISTORIES").unwrap_or_else(|| first.map_or(usual, |_| 1));
