@@ -118,7 +118,7 @@ fn a_listing_validates_public_objects() {
         return;
     };
     let options = Options {
-        run: vec!["--max-age".to_owned(), "0".to_owned()],
+        run: vec!["--max-age".to_owned(), "1ms".to_owned()],
         ..Options::default()
     };
     let (store, cluster) = (
