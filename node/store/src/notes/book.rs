@@ -428,6 +428,10 @@ impl Book {
                 .filter(|it| entries[&it.1].text.starts_with(Note::REFUSAL));
             let spared: BTreeSet<_> = refusals.take(MAX_SPARED).copied().collect();
             all.retain(|it| !spared.contains(it));
+            let is_bulk = |it: &(u64, Id)| entries[&it.1].text.starts_with(Note::BULK);
+            if all.iter().filter(|it| is_bulk(it)).count() > MAX_NOTES / 2 {
+                all.retain(is_bulk);
+            }
             for (_, id) in &all[..MAX_NOTES / 16] {
                 entries.remove(id);
             }

@@ -36,6 +36,9 @@ impl Note {
     /// Begins the text of a refusal. A full book drops other notes first, or the jobs' notes would count again.
     #[doc(hidden)]
     pub const REFUSAL: char = '!';
+    /// Begins a text of a kind that comes in thousands. Such notes displace others only from half of a book.
+    #[doc(hidden)]
+    pub const BULK: char = '~';
 
     /// A note for this host alone, of something that was just learned.
     pub const fn new(text: String) -> Self {

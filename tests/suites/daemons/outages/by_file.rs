@@ -4,6 +4,7 @@ use std::fs;
 
 use dfnode_tests::releases::{Released, SIXTH};
 use dfnode_tests::wait::wait_until;
+use serde_json::Value;
 
 use super::kept::{SETTINGS, run, with_token};
 use crate::fixture::{Cluster, Node, Permissions, Readers};
@@ -64,7 +65,8 @@ fn a_pin_is_public_file_by_file() {
         Some(3)
     );
     cluster.source.hub.fail_with(503);
-    assert!(gets(node, "", INDEX) && !gets(node, "", CLIPS[0]));
+    assert!(gets(node, "", INDEX));
+    assert!(!gets(node, "", CLIPS[0]));
 }
 
 #[test]
@@ -142,6 +144,30 @@ fn a_grant_covers_no_later_version() {
     publish(&cluster);
     run(node, "root", &KEEP).expect_success("pin");
     expect_in_outage(&cluster, "root", &[INDEX, CLIPS[0], CLIPS[1]]);
+    expect_in_outage(&cluster, "ann", &[INDEX, CLIPS[1]]);
+}
+
+#[test]
+fn a_whole_pins_grant_follows_its_unchanged_files() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    let [changed, same] = CLIPS.map(|it| (it, it.as_bytes()));
+    hub.commit(NAME, &[(CLIPS[0], b"a draft"), same]);
+    restrict(&cluster, &CLIPS, None);
+    run(node, "ann", &KEEP).expect_success("pin");
+    // A full book drops the grants of single files, and a large pin has none.
+    node.stop();
+    let book = node.data().join("notes");
+    let mut notes: Vec<Value> = serde_json::from_slice(&fs::read(&book).unwrap()).unwrap();
+    let single = notes.extract_if(.., |it| it["text"].as_str().unwrap().starts_with('~'));
+    assert_eq!(single.count(), CLIPS.len());
+    fs::write(book, serde_json::to_vec(&notes).unwrap()).unwrap();
+    cluster.start_first(1);
+    hub.commit(NAME, &[("about.md", b"new"), changed, same]);
+    run(node, "root", &KEEP).expect_success("pin");
+    expect_in_outage(&cluster, "ann", &CLIPS[1..]);
+    publish(&cluster);
+    run(node, "root", &KEEP).expect_success("pin");
     expect_in_outage(&cluster, "ann", &[INDEX, CLIPS[1]]);
 }
 

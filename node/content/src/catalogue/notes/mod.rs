@@ -18,6 +18,8 @@ mod folder;
 pub mod job;
 mod long;
 mod meaning;
+mod owner;
+mod refusal_id;
 mod repository;
 mod stand_in;
 mod state;

@@ -11,6 +11,7 @@ mod closures;
 mod described;
 mod job_listing;
 mod kept;
+mod positions;
 mod publicity;
 mod refusals;
 mod stock;

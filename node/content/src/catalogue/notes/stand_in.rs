@@ -6,10 +6,10 @@ use std::time::Duration;
 use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_api::stand_in::{Answer, Attempt, Filters, Meaning, StandIn, Witness};
 use dfnode_http::{Lapse, Wait};
-use dfnode_node::get::{Fetch, SourcePolicy};
+use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, Place, Question};
-use dfnode_source::{Page, ReadRequest, Redacted, secrets};
+use dfnode_source::{Page, ReadRequest, Redacted};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
 use tokio::time::{Instant, timeout};
@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::folder;
 use super::meaning::page_of;
-use super::repository::{AFRESH, Recalled, Repository, Wanted, anonymous};
+use super::repository::{AFRESH, Recalled, Repository, Wanted};
 use super::state::Notes;
 use super::topic::key_of;
 use super::tree::Tree;
@@ -58,7 +58,7 @@ impl Allowed {
     }
 }
 
-const fn is_down<T>(answer: &Result<T, SourceFailure>) -> bool {
+pub(super) const fn is_down<T>(answer: &Result<T, SourceFailure>) -> bool {
     matches!(
         answer,
         Err(SourceFailure::Transient { .. } | SourceFailure::Busy { .. })
@@ -67,7 +67,7 @@ const fn is_down<T>(answer: &Result<T, SourceFailure>) -> bool {
 
 /// Whether the request has only the usual headers, so that its response may be noted for its URL. With any other header,
 /// one user could choose what is noted for all others.
-fn is_ordinary(request: &Fetch) -> bool {
+pub(super) fn is_ordinary(request: &Fetch) -> bool {
     let is_known = |name: &str| ["authorization", "cookie", "user-agent"].contains(&name);
     request
         .headers
@@ -80,7 +80,7 @@ fn is_bare(request: &Fetch) -> bool {
     request.headers.is_empty() && !request.has_credentials()
 }
 
-fn probe(request: &Fetch) -> ReadRequest {
+pub(super) fn probe(request: &Fetch) -> ReadRequest {
     request.for_source(Extent::Probe, Vec::new())
 }
 
@@ -93,7 +93,7 @@ impl Notes {
         self.node.routes().report_refusals_to(notes);
     }
 
-    async fn lapse(&self, request: &Fetch, wait: Wait) -> Lapse {
+    pub(super) async fn lapse(&self, request: &Fetch, wait: Wait) -> Lapse {
         let source = self.node.sources().source();
         Box::pin(source.lapse(&probe(request), wait)).await
     }
@@ -346,73 +346,6 @@ impl Notes {
         }
         answer
     }
-
-    /// Finds the owner that `place` lacks. Returns `None` if the hub names none.
-    ///
-    /// # Errors
-    /// If the hub is down, and the notes do not tell.
-    #[dfnode_base::compiled_once]
-    pub async fn find_owner(
-        self: &Arc<Self>,
-        request: &Fetch,
-        place: &Place,
-    ) -> Result<Option<Place>, SourceFailure> {
-        let repository = self.repository(request, place);
-        let noted = repository.as_ref();
-        let recall = |reach| Box::pin(async move { noted?.recall_owner(reach).await });
-        if request.source == SourcePolicy::Never {
-            return Ok(recall(Reach::Here).await);
-        }
-        let login = secrets(&request.url, &request.headers, request.auth());
-        let key = key_of((
-            &place.endpoint,
-            place.name(),
-            login,
-            &request.headers,
-            &request.cacert,
-        ));
-        if let Some(known) = self.full_names.get(&key) {
-            return Ok(known.and_then(|name| place.in_repository(&name)));
-        }
-        let read = probe(request);
-        let asking = self.node.sources().source().with_owner(&read, place);
-        let full = match self
-            .ask_or_recall(
-                &place.endpoint,
-                asking,
-                self.lapse(request, Wait::BRIEF),
-                is_down,
-                |_| recall(Reach::Wide),
-            )
-            .await
-        {
-            Ok(Ok(Some(full))) => {
-                if let Some(repository) = noted.filter(|_| is_ordinary(request)) {
-                    if !request.has_credentials() {
-                        repository.write_full_name(full.repository.clone()).await;
-                    } else if let Some(bare) = anonymous(request, place) {
-                        self.spawn(Box::pin(note_owner(
-                            Arc::clone(self),
-                            repository.clone(),
-                            bare,
-                        )));
-                    }
-                }
-                Some(full)
-            }
-            Ok(answer) if is_down(&answer) => return answer,
-            Ok(Err(SourceFailure::NotFound)) => match recall(Reach::Keepers).await {
-                Some(full) if self.is_hub_replaced(request, place).await => Some(full),
-                Some(_) | None => None,
-            },
-            // The request for the file itself tells the caller what is wrong.
-            Ok(_) => None,
-            Err(noted) => Some(noted),
-        };
-        self.full_names
-            .insert(key, full.as_ref().map(|it| it.repository.clone()));
-        Ok(full)
-    }
 }
 
 /// What the notes say of a file, if they may answer for the hub.
@@ -458,14 +391,6 @@ async fn recall_file(
         "the hub is down or busy; looking for the file in the cluster, unconfirmed{meaning}"
     );
     Some(recalled)
-}
-
-/// Notes a full name if the hub tells it to this request, which has no login.
-async fn note_owner(notes: Arc<Notes>, repository: Repository, request: Fetch) {
-    let source = notes.node.sources().source();
-    if let Ok(Some(full)) = source.with_owner(&probe(&request), &repository.place).await {
-        repository.write_full_name(full.repository).await;
-    }
 }
 
 impl StandIn for Notes {

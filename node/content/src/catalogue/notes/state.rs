@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::refusal_id::RefusalIds;
 use super::topic::{Key, RENEWAL, Topic, key_of};
 use super::tree::{MAX_TREE_BYTES, Tree};
 use crate::upstream::{KeyedLocks, Recent};
@@ -41,7 +42,7 @@ const TIME_AFTER_STOP: Duration = Duration::from_millis(1500);
 const MAX_TREES: usize = 4;
 /// How many files a hub is asked for at once, if no caller waits for them.
 pub(super) const PARALLEL_QUESTIONS: usize = 16;
-/// The limit on the tokens that are followed through large pins, and for how long.
+/// The limit on the tokens that are followed through pins, and for how long.
 const MAX_TALLIES: usize = 32;
 const TALLY_TIME: Duration = Duration::from_hours(24);
 
@@ -61,10 +62,12 @@ pub(super) enum Publicity {
     All(Instant),
 }
 
-/// The way of one token through a pin that is too large for a note of each file.
+/// The way of one token through the files of a pin.
 pub(super) struct Tally {
     /// The time of the oldest grant.
     pub(super) since: Instant,
+    /// The same in Unix milliseconds, which also pass while the host is suspended.
+    pub(super) since_unix_ms: u64,
     /// The positions of the files that it has not been given.
     pub(super) lacking: BTreeSet<usize>,
 }
@@ -84,6 +87,7 @@ pub struct Notes {
     pub(super) gated: Recent<Key>,
     /// The tokens whose refusal was noted without a search for their acceptance.
     pub(super) refused: Recent<Key>,
+    pub(super) refusal_ids: RefusalIds,
     pub(super) tallies: Mutex<Recent<Key, Arc<Mutex<Tally>>>>,
     /// Limits the questions that renew kept access.
     pub(super) renewals: Arc<Semaphore>,
@@ -107,6 +111,7 @@ impl Notes {
             full_names: Recent::new(LATELY),
             down: Recent::new(LATELY),
             refused: Recent::new(RENEWAL),
+            refusal_ids: RefusalIds::new(),
             gated: Recent::new(LATELY),
             tallies: Mutex::new(Recent::with_limit(TALLY_TIME, MAX_TALLIES)),
             renewals: Arc::new(Semaphore::new(PARALLEL_QUESTIONS)),

@@ -94,6 +94,20 @@ fn only_a_released_jobs_note_is_displaced() {
 }
 
 #[test]
+fn a_flood_spares_what_matters_more() {
+    for (old, flood) in [("ordinary", "~bulk"), ("!refusal", "ordinary")] {
+        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+        book.write(&NAME, note(old, 1_000_000, true));
+        for number in 0..MAX_NOTES {
+            let name = blake3::hash(&number.to_le_bytes());
+            book.write(name.as_bytes(), note(flood, 0, true));
+        }
+        assert!(book.own().len() <= MAX_NOTES);
+        assert_eq!(text(book.find(&NAME).own), old);
+    }
+}
+
+#[test]
 fn members_cannot_displace_own_notes() {
     let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     book.write(&NAME, note("own", 1_000_000, false));

@@ -4,7 +4,6 @@
 //! [survey](super::survey). A job carries its first check, and a refusal makes a further one necessary. The jobs of
 //! releases up to 0.5.0 have none, and all their files count until they are checked or the hub refuses one.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use tokio::time::sleep;
 
 use super::closures::{AnswerTime, Closures, LISTED};
 use super::job_listing::{JobListing, NotedListing};
+use super::positions::Positions;
 use super::survey::Survey;
 use super::{Repository, text};
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
@@ -39,24 +39,20 @@ const RETRY: Duration = Duration::from_hours(1);
 struct Check {
     time: AnswerTime,
     /// The positions of the public files in the listing.
-    public: Vec<Range<usize>>,
+    public: Positions,
     #[serde(skip)]
     age: Duration,
 }
 
 impl Check {
     fn is_due(&self, listing: &JobListing) -> bool {
-        let withholds = |at: usize| listing.tree.items[at].tag.is_some() && !self.has(at);
+        let withholds = |at: usize| listing.tree.items[at].tag.is_some() && !self.public.has(at);
         let retry = if self.public.is_empty() {
             RETRY_IF_CLOSED
         } else {
             RETRY
         };
         self.age >= retry && (0..listing.tree.items.len()).any(withholds)
-    }
-
-    fn has(&self, at: usize) -> bool {
-        self.public.iter().any(|it| it.contains(&at))
     }
 }
 
@@ -73,13 +69,7 @@ fn check_name(id: &str) -> String {
 
 /// The notes of a `survey` of the listing with this `id`.
 fn texts_of(survey: &Survey, id: &str) -> Vec<(String, String)> {
-    let mut public = Vec::<Range<usize>>::new();
-    for &at in &survey.public {
-        match public.last_mut() {
-            Some(last) if last.end == at => last.end += 1,
-            Some(_) | None => public.push(at..at + 1),
-        }
-    }
+    let public = survey.public.iter().copied().collect();
     let time = survey.closures.time_of(survey.began);
     let mut texts = vec![text(
         check_name(id),
@@ -149,7 +139,7 @@ impl Repository {
     ) -> bool {
         match self.state(noted, closures, reach).await {
             State::Unchecked => closures.files.spares(&noted.note),
-            State::Current(check) => check.has(at),
+            State::Current(check) => check.public.has(at),
             State::Outdated(_) => false,
         }
     }
@@ -278,10 +268,10 @@ mod tests {
 
     #[test]
     fn checks_keep_their_bytes() {
-        let stored = r#"{"time":{"after":7,"lag_ms":2},"public":[{"start":1,"end":3}]}"#;
+        let stored = r#"{"time":{"after":[[1,7],[[2,0],null,null]],"lag_ms":2},"public":[{"start":1,"end":3}]}"#;
         let check: Check = serde_json::from_str(stored).unwrap();
         assert_eq!(
-            [0, 1, 2, 3].map(|at| check.has(at)),
+            [0, 1, 2, 3].map(|at| check.public.has(at)),
             [false, true, true, false]
         );
         assert_eq!(text(String::new(), &check).1, stored);

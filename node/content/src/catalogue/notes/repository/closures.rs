@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::{Repository, lag_ms, text};
+use crate::catalogue::notes::refusal_id::{RefusalId, covers, latest};
 use crate::catalogue::notes::topic::{CLOSED, Closure, REOPENED, Topic, key_of};
 
 /// The name of the refusal in the topic that all spellings of a repository share.
@@ -28,7 +29,7 @@ const FILTER_WORDS: usize = 16;
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Refusal {
     /// Tells this refusal from all others.
-    id: Option<u64>,
+    id: Option<RefusalId>,
     /// A Bloom filter of the paths that have ever been refused.
     paths: [u64; FILTER_WORDS],
 }
@@ -64,7 +65,7 @@ fn bit_of(path: &str) -> (usize, u64) {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct AnswerTime {
     /// The refusal that is known to have come before them, or to be one of them. Ages could not order the two.
-    after: Option<u64>,
+    after: Option<RefusalId>,
     /// How long before the note.
     lag_ms: u64,
 }
@@ -82,7 +83,7 @@ pub(super) struct Closures {
 }
 
 impl Closures {
-    pub(super) const fn id(&self) -> Option<u64> {
+    pub(super) const fn id(&self) -> Option<RefusalId> {
         self.refusal.id
     }
 
@@ -95,7 +96,7 @@ impl Closures {
     /// Whether the refusal came before the answers in `note`.
     pub(super) fn precede(&self, note: &Note, time: AnswerTime) -> bool {
         let age = note.age.saturating_add(Duration::from_millis(time.lag_ms));
-        time.after.is_some() && time.after == self.id() || self.files.is_not_within(age)
+        covers(time.after, self.id()) || self.files.is_not_within(age)
     }
 
     /// The time of answers that were `asked` for with the knowledge of this refusal.
@@ -122,20 +123,28 @@ impl Repository {
     pub(super) async fn closures(&self, reach: Reach) -> Closures {
         let (names, common) = ([CLOSED, LISTED].map(str::to_owned), self.in_any_spelling());
         let common_names = [REFUSAL.to_owned(), self.refusal_name()];
-        let (own, found) = tokio::join!(
+        let (mut own, mut found) = tokio::join!(
             self.topic.find_all(&names, reach),
             common.find_all(&common_names, reach)
         );
+        let id_of: fn(&Note) -> _ = |note| Refusal::read(note).id;
+        self.topic
+            .order_refusals(CLOSED, &mut own[0], reach, id_of)
+            .await;
+        common
+            .order_refusals(REFUSAL, &mut found[0], reach, id_of)
+            .await;
         if reach != Reach::Here {
-            for at in 0..names.len() {
-                self.topic.keep_copy(&names[at], &own[at]).await;
-                common.keep_copy(&common_names[at], &found[at]).await;
-            }
+            self.topic.keep_copy(LISTED, &own[1]).await;
+            common.keep_copy(&common_names[1], &found[1]).await;
         }
-        let mut notes = vec![&own[0].youngest, &found[0].youngest, &found[0].own];
-        notes.retain(|it| it.as_ref().is_some_and(|it| it.text != REOPENED));
-
-        let Some(last) = notes.iter().copied().flatten().min_by_key(|it| it.age) else {
+        let notes = [&own[0].youngest, &found[0].youngest, &found[0].own];
+        let notes: Vec<_> = notes
+            .into_iter()
+            .flatten()
+            .filter(|it| it.text != REOPENED)
+            .collect();
+        let Some(last) = latest(&notes, id_of) else {
             return Closures::default();
         };
         let mut closures = Closures {
@@ -144,7 +153,7 @@ impl Repository {
             refusal: Refusal::read(last),
             asks_keepers: reach != Reach::Here,
         };
-        for note in notes.into_iter().flatten() {
+        for note in notes {
             closures.refusal.add(Refusal::read(note));
         }
         // A slow survey may write its note after a later job's.
@@ -194,19 +203,20 @@ impl Repository {
         self.notes.write_soon(&self.in_any_spelling(), texts).await;
     }
 
-    /// Writes on this host a refusal of `paths` that follows the one in `closures`.
+    /// Writes on this host a refusal of `paths` that follows the one in `closures`. Returns whether none has come between.
     #[dfnode_base::compiled_once]
-    pub(super) async fn write_closure(&self, closures: &mut Closures, paths: &[String]) {
+    pub(super) async fn write_closure(&self, closures: &mut Closures, paths: &[String]) -> bool {
         let common = self.in_any_spelling();
         let _turn = self
             .notes
             .turns
             .enter(key_of((CLOSED, common.url.as_str(), ())))
             .await;
-        closures
-            .refusal
-            .add(self.closures(Reach::Here).await.refusal);
-        closures.refusal.id = Some(seed());
+        let here = self.closures(Reach::Here).await;
+        let is_next = here.id().is_none() || covers(closures.id(), here.id());
+        let known = if is_next { closures.id() } else { here.id() };
+        closures.refusal.add(here.refusal);
+        closures.refusal.id = Some(self.notes.refusal_ids.after(known));
         for (word, bit) in paths.iter().map(|it| bit_of(it)) {
             closures.refusal.paths[word] |= bit;
         }
@@ -216,6 +226,7 @@ impl Repository {
         common
             .write_unsent(vec![closures.refusal.text(REFUSAL)])
             .await;
+        is_next
     }
 
     /// Sends the last refusal to the keepers, and saves it, because the notes that it ends would outlast a crash.
@@ -276,7 +287,7 @@ mod tests {
 
     #[test]
     fn an_answer_counts_from_its_question() {
-        let stored = r#"{"id":7,"paths":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}"#;
+        let stored = r#"{"id":[[1,7],[null,null,null]],"paths":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}"#;
         let closures = Closures {
             files: Closure::of(&aged(100)),
             refusal: serde_json::from_str(stored).unwrap(),
@@ -285,8 +296,8 @@ mod tests {
         for (time, expected) in [
             (r#"{"after":null,"lag_ms":49}"#, true),
             (r#"{"after":null,"lag_ms":50}"#, false),
-            (r#"{"after":6,"lag_ms":50}"#, false),
-            (r#"{"after":7,"lag_ms":900}"#, true),
+            (r#"{"after":[[1,6],[null,null,null]],"lag_ms":50}"#, false),
+            (r#"{"after":[[1,7],[null,null,null]],"lag_ms":900}"#, true),
         ] {
             let found = closures.precede(&aged(50), serde_json::from_str(time).unwrap());
             assert_eq!(found, expected, "{time}");

@@ -220,7 +220,7 @@ impl Repository {
             }
             return;
         }
-        self.write_closure(&mut last, &survey.refused).await;
+        survey.is_current &= self.write_closure(&mut last, &survey.refused).await;
         self.publish_closure().await;
         self.check_jobs().await;
         if survey.is_current {

@@ -104,6 +104,33 @@ impl Repository {
         recalled.is_some_and(|it| it.file.is_some())
     }
 
+    /// Those of the `pins` that admit the token to the place.
+    #[dfnode_base::compiled_once]
+    async fn admitting(&self, token: &Token, pins: Vec<Pin>, standing: Standing) -> Vec<Pin> {
+        let (path, mut all) = (&self.place.path, Vec::new());
+        for pin in pins {
+            let mut scopes = vec![pin.each_file(), pin.whole()];
+            if pin.files.listing.holds(path) {
+                scopes.push(pin.file(path));
+                scopes.extend(self.inherited_scopes(&pin, path).await);
+            } else {
+                scopes.push(Scope::Listing);
+            }
+            all.push((pin, scopes));
+        }
+        let scopes: BTreeSet<_> = all.iter().flat_map(|it| it.1.clone()).collect();
+        let verdicts = self
+            .verdicts(token, &Vec::from_iter(scopes), Reach::Wide)
+            .await;
+        all.retain(|(pin, scopes)| {
+            let (series, time) = (pin.term.series, Duration::from_secs(pin.term.seconds));
+            let old = pin.term.is_old().then(|| verdicts.old_history(series));
+            let given = scopes.iter().map(|it| verdicts.history(it, series));
+            given.chain(old).any(|it| it.admits(time, standing))
+        });
+        all.into_iter().map(|it| it.0).collect()
+    }
+
     /// The notes that answer this caller: those of the pins that admit it to the place, if any, or else the public ones.
     ///
     /// Unless the hub has had a `lapse`, the node asks it once more, because a caller can make its own request fail.
@@ -130,26 +157,7 @@ impl Repository {
             Some(lapse) => standing_after(lapse),
             None => self.ask(caller, &token, &file).await,
         };
-        let scopes_of = |pin: &Pin| {
-            let own = if is_pinned {
-                pin.file(path)
-            } else {
-                Scope::Listing
-            };
-            [own, pin.each_file(), pin.whole()]
-        };
-        let scopes: BTreeSet<_> = pins.iter().flat_map(scopes_of).collect();
-        let verdicts = self
-            .verdicts(&token, &Vec::from_iter(scopes), Reach::Wide)
-            .await;
-        pins.retain(|pin| {
-            let (series, time) = (pin.term.series, Duration::from_secs(pin.term.seconds));
-            let old = pin.term.is_old().then(|| verdicts.old_history(series));
-            let all = scopes_of(pin).map(|it| verdicts.history(&it, series));
-            all.into_iter()
-                .chain(old)
-                .any(|it| it.admits(time, standing))
-        });
+        let pins = self.admitting(&token, pins, standing).await;
         if pins.is_empty() {
             return self.clone();
         }

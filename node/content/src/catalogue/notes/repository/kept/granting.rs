@@ -1,14 +1,15 @@
 //! Notes which pinned files a hub gives to a token.
 //!
-//! Each file has a grant of its own. A pin with too many files for that has one grant for all, which needs the answer
-//! for each of them. One answer is enough only if the hub calls the repository ungated.
+//! Each file has a grant of its own, unless its pin has too many. A token that was given every file also gets one grant
+//! for all, which outlasts those in a full book of notes. One answer is enough only if the hub calls the repository ungated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::access::kept::{History, Standing, Token};
-use dfnode_base::ambient::seed;
+use dfnode_api::sources::RETRY_PAUSES;
+use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
@@ -16,12 +17,12 @@ use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, Grant, Place};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::term::{Pin, TERM, Term};
 use super::token::{Scope, Verdicts};
 use crate::catalogue::notes::repository::job_listing::JobListing;
-use crate::catalogue::notes::repository::{Repository, text};
+use crate::catalogue::notes::repository::{Repository, lag_ms, text};
 use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, Tally};
 use crate::catalogue::notes::topic::key_of;
 
@@ -198,13 +199,11 @@ impl Repository {
         let mut scopes = BTreeMap::new();
         if is_ungated {
             scopes.insert(pin.whole(), asked);
-        } else if listing.holds_few() {
-            scopes.insert(pin.file(&path), asked);
         } else {
-            scopes.extend(
-                self.tally(reader, &file, asked)
-                    .map(|it| (pin.each_file(), it)),
-            );
+            scopes.extend(listing.holds_few().then(|| (pin.file(&path), asked)));
+            if let Some(since) = self.tally(reader, &file, asked) {
+                scopes.extend([(pin.each_file(), since), (Scope::Listing, asked)]);
+            }
         }
         if listing.holds_few() && listing.holds(&path) && Box::pin(self.may_list(pin, &file)).await
         {
@@ -229,15 +228,20 @@ impl Repository {
             .is_none_or(|it| !it.listing.holds(&file.path) || it.listing.holds(sample))
     }
 
-    /// Counts the grant of a large pin's `file`. Returns the time of the oldest grant once all files have one.
+    /// Counts the grant of a pinned `file`. Returns the time of the oldest grant once all files have one.
     fn tally(&self, reader: &Reader<'_>, file: &Place, asked: Instant) -> Option<Instant> {
         let pin = reader.pin;
         let (all, listing) = (self.notes.tallies.lock(), &pin.files.listing);
         let key = key_of((self.hashes_of(reader.token), &pin.files.id));
-        let tally = all.get(&key).unwrap_or_else(|| {
+        let is_usable = |it: &Arc<Mutex<Tally>>| {
+            let since = it.lock().since;
+            !reader.known.has_refusal_since(since) && since.elapsed().as_secs() < pin.term.seconds
+        };
+        let tally = all.get(&key).filter(is_usable).unwrap_or_else(|| {
             let lacking = listing.held().collect();
             Arc::new(Mutex::new(Tally {
                 since: asked,
+                since_unix_ms: unix_millis().saturating_sub(lag_ms(asked)),
                 lacking,
             }))
         });
@@ -245,13 +249,15 @@ impl Repository {
         let mut tally = tally.lock();
         tally.lacking.remove(&listing.position(&file.path)?);
         tally.since = tally.since.min(asked);
-        tally.lacking.is_empty().then(|| {
-            all.remove(&key);
-            tally.since
-        })
+        if !tally.lacking.is_empty() {
+            return None;
+        }
+        all.remove(&key);
+        let age = Duration::from_millis(unix_millis().saturating_sub(tally.since_unix_ms));
+        Some(tally.since.min(Instant::now().checked_sub(age)?))
     }
 
-    /// Writes those of the grants that no refusal has overtaken, and sends them to the keepers in the background.
+    /// Writes those of the grants that no later answer has overtaken, and sends them to the keepers in the background.
     async fn write_grants(
         &self,
         reader: &Reader<'_>,
@@ -260,8 +266,13 @@ impl Repository {
     ) {
         let (series, of_sample) = (reader.pin.term.series, reader.pin.of_sample());
         let verdicts = self.verdicts(reader.token, &of_sample, Reach::Here).await;
-        scopes.retain(|_, asked| {
-            !verdicts.has_refusal_since(*asked)
+        scopes.retain(|scope, asked| {
+            let has_later = |it: &Verdicts| it.history(scope, series).is_within(asked.elapsed());
+            // A tally may have begun long ago.
+            let is_stale = matches!(scope, Scope::Pin(_))
+                && (has_later(&verdicts) || has_later(&reader.known));
+            !is_stale
+                && !verdicts.has_refusal_since(*asked)
                 && !self
                     .notes
                     .has_denied_since(reader.caller, &self.place, *asked)
@@ -298,8 +309,16 @@ impl Repository {
     /// The term of a `pin` that has been read to its end. This also notes the grants of its `author`.
     pub(crate) async fn term_for_job(&self, author: &Fetch, pin: &KeptPin) -> Option<Vec<JobNote>> {
         let (token, sample, listing) = (Token::of(author)?, &pin.sample.0, pin.described());
-        let series = self.terms().await.first().map_or_else(seed, |it| it.series);
-        let is_ungated = self.notes.is_ungated(&token.alone_in(author), sample).await;
+        let (earlier, request) = (self.terms().await, token.alone_in(author));
+        let series = earlier.first().map_or_else(seed, |it| it.series);
+        let mut is_ungated = self.notes.is_ungated(&request, sample).await;
+        // A failed question looks like a gate, which would end the access of all other tokens.
+        for pause in RETRY_PAUSES {
+            if !is_ungated && earlier.iter().any(|it| it.is_ungated == Some(true)) {
+                sleep(pause).await;
+                is_ungated = self.notes.is_ungated(&request, sample).await;
+            }
+        }
         let term = Term {
             seconds: pin.seconds,
             series,
@@ -309,7 +328,7 @@ impl Repository {
         // Nobody has noted refusals while the job was read.
         if self.ask(author, &token, sample).await == Standing::Accepted {
             let mut scopes = vec![Scope::Listing, term.whole(&listing.id()?)];
-            // These outlast a pin of another commit that replaces this one.
+            // A later pin has no lineage if a host with release 0.5.0 makes it.
             if !is_ungated && listing.holds_few() {
                 scopes.extend(
                     listing
@@ -326,6 +345,8 @@ impl Repository {
             texts.extend(self.acceptance_text(&token, series, Some(pin.began.elapsed())));
             self.topic.write(texts).await;
         }
-        self.topic.for_job(vec![text(TERM.to_owned(), &term)]).await
+        let mut texts = vec![text(TERM.to_owned(), &term)];
+        texts.extend(self.lineage_text(&listing).await);
+        self.topic.for_job(texts).await
     }
 }

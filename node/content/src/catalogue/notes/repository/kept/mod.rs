@@ -4,10 +4,12 @@
 //! admitted caller's search reads. While a repository has a term, hosts note which files its hub gives to each token.
 //!
 //! - `term` has what a pin says, and `token` the notes about one token.
+//! - `lineage` says which files a pin shares with earlier ones.
 //! - `granting` writes those notes, and `admission` reads them during an outage.
 
 mod admission;
 mod granting;
+mod lineage;
 mod term;
 mod token;
 

@@ -89,7 +89,12 @@ impl Repository {
     /// The caller's token, and the current pins, of which there is at least one.
     #[dfnode_base::compiled_once]
     pub(super) async fn pins_for(&self, caller: &Fetch) -> Option<(Token, Vec<Pin>)> {
-        let (token, mut pins) = (Token::of(caller)?, Vec::new());
+        let (token, pins) = (Token::of(caller)?, self.pins().await);
+        (!pins.is_empty()).then_some((token, pins))
+    }
+
+    pub(super) async fn pins(&self) -> Vec<Pin> {
+        let mut pins = Vec::new();
         for term in self.terms().await {
             let mut at = self.with_path(&term.sample.1);
             at.topic = self.topic.of_pins(vec![term.seconds]);
@@ -98,7 +103,7 @@ impl Repository {
                 pins.push(Pin { term, files });
             }
         }
-        (!pins.is_empty()).then_some((token, pins))
+        pins
     }
 }
 

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dfnode_api::access::kept::{History, Token};
-use dfnode_base::ambient::seed;
 use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::catalogue::notes::refusal_id::{RefusalId, covers};
 use crate::catalogue::notes::repository::{JobListing, Repository, lag_ms, text};
 use crate::catalogue::notes::topic::key_of;
 
@@ -65,7 +65,7 @@ struct Acceptance {
     has_grants: bool,
     /// The refusal that is known to have come before it. Ages from several members cannot order notes that are close.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    after: Option<u64>,
+    after: Option<RefusalId>,
 }
 
 /// The youngest notes about one token.
@@ -73,14 +73,18 @@ pub(super) struct Verdicts {
     accepted: Option<Note>,
     refused: Option<Duration>,
     /// The text of that refusal. Release 0.5.0 writes none.
-    pub(super) refusal_id: Option<u64>,
+    pub(super) refusal_id: Option<RefusalId>,
     given: BTreeMap<Scope, Note>,
     /// The ages were read at different moments, which lie up to this far apart.
     spread: Duration,
 }
 
 fn read(note: &Note) -> Option<Acceptance> {
-    serde_json::from_str(&note.text).ok()
+    serde_json::from_str(note.text.trim_start_matches(Note::BULK)).ok()
+}
+
+fn id_of(refusal: &Note) -> Option<RefusalId> {
+    serde_json::from_str(&refusal.text).ok()
 }
 
 impl Verdicts {
@@ -120,9 +124,7 @@ impl Verdicts {
         let after = note.and_then(read).and_then(|it| it.after);
         History {
             accepted,
-            refused: self
-                .refused
-                .filter(|_| after.is_none() || after != self.refusal_id),
+            refused: self.refused.filter(|_| !covers(after, self.refusal_id)),
         }
     }
 }
@@ -148,13 +150,13 @@ impl Repository {
             names.extend(scopes.iter().map(|it| it.name(&hash)));
         }
         let began = Instant::now();
-        let found = self.topic.find_all(&names, reach).await;
-        let spread = began.elapsed();
-        for (name, found) in names.iter().zip(&found) {
-            if reach != Reach::Here && name.starts_with(REFUSED) {
-                self.topic.keep_copy(name, found).await;
+        let mut found = self.topic.find_all(&names, reach).await;
+        for (name, found) in names.iter().zip(&mut found) {
+            if name.starts_with(REFUSED) {
+                self.topic.order_refusals(name, found, reach, id_of).await;
             }
         }
+        let spread = began.elapsed();
         let youngest = |at: usize| {
             let notes = found[1..].iter().skip(at).step_by(2 + scopes.len());
             notes
@@ -165,7 +167,7 @@ impl Repository {
         Verdicts {
             accepted: youngest(0),
             refused: youngest(1).map(|it| it.age),
-            refusal_id: youngest(1).and_then(|it| it.text.parse().ok()),
+            refusal_id: youngest(1).as_ref().and_then(id_of),
             given: given
                 .filter_map(|(scope, at)| Some((scope.clone(), youngest(at)?)))
                 .collect(),
@@ -181,7 +183,8 @@ impl Repository {
             refused.insert(key, ());
             return true;
         }
-        self.is_accepted(token).await
+        // Replacing a note takes no room.
+        self.verdicts(token, &[], Reach::Here).await.has_refusal() || self.is_accepted(token).await
     }
 
     /// Whether the last that a reachable host has noted of the token is an acceptance.
@@ -201,7 +204,7 @@ impl Repository {
         token: &Token,
         series: u64,
         scopes: &BTreeMap<Scope, Instant>,
-        after: Option<u64>,
+        after: Option<RefusalId>,
     ) -> Vec<(String, String)> {
         let Some(hash) = self.hashes_of(token).into_iter().next() else {
             return Vec::new();
@@ -214,7 +217,13 @@ impl Repository {
         };
         scopes
             .iter()
-            .map(|(scope, asked)| text(scope.name(&hash), &grant(*asked)))
+            .map(|(scope, asked)| {
+                let (name, mut json) = text(scope.name(&hash), &grant(*asked));
+                if matches!(scope, Scope::File(..)) {
+                    json.insert(0, Note::BULK);
+                }
+                (name, json)
+            })
             .collect()
     }
 
@@ -250,11 +259,18 @@ impl Repository {
         if !self.may_be_accepted(token).await {
             return;
         }
+        // The notes must be written in the order of their ids.
+        let turn = self.notes.turns.enter(key_of((REFUSED, &hash))).await;
+        let known = self.verdicts(token, &[], Reach::Here).await.refusal_id;
         let texts = vec![
             (format!("{ACCEPTED} {hash}"), String::new()),
-            (format!("{REFUSED} {hash}"), seed().to_string()),
+            text(
+                format!("{REFUSED} {hash}"),
+                &self.notes.refusal_ids.after(known),
+            ),
         ];
         self.notes.write_soon(&self.topic, texts).await;
+        drop(turn);
         self.notes.node.hooks().notes().save().await;
     }
 }
