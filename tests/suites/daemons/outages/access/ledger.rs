@@ -12,7 +12,8 @@
 //! file that was public then need not earn a token the pin's listing.
 //!
 //! A grant under `gated: false` may count for all files, and the refusal of a listing does. Answers for different files
-//! within one step have no order, because their requests run side by side.
+//! within one step have no order, because their requests run side by side. Hosts have no common clock, so a refusal may
+//! also win over a grant that follows while its note is in transit. That never excuses giving a file.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +25,8 @@ use crate::fixture::{HubAnswer, Permissions};
 
 const AUTHORIZATION: Duration = Duration::from_mins(1);
 const AUTHORIZATION_IN_OUTAGE: Duration = Duration::from_mins(10);
+/// How much later than it was a refusal may seem to the other host.
+const TRANSIT: Duration = Duration::from_secs(2);
 /// The number of variants of [`Duty`].
 pub(super) const DUTIES: usize = 5;
 
@@ -88,6 +91,13 @@ impl Ledger {
 
     fn step_of(&self, answer: &HubAnswer) -> usize {
         self.steps.partition_point(|it| it.at <= answer.at) - 1
+    }
+
+    /// The last step over whose grants a refusal may win once it has travelled.
+    fn reach_of(&self, refusal: &HubAnswer) -> usize {
+        self.steps
+            .partition_point(|it| it.at <= refusal.at + TRANSIT)
+            - 1
     }
 
     fn is_within_kept_time(&self, step: usize) -> bool {
@@ -167,12 +177,26 @@ impl Case<'_> {
         let was_public = ledger.steps[pinned.step].permissions.allow("", Some(file));
         if was_public
             && (is_listed || !self.call.way.needs_listing())
-            && last_grant("") > closures.map(|it| ledger.step_of(it)).max()
+            && last_grant("") > closures.map(|it| ledger.reach_of(it)).max()
         {
             return Some(Duty::GivePublicPin);
         }
         let granted = last_grant(token).filter(|it| ledger.is_within_kept_time(*it));
-        let refused = self.last_refused_step(Heard::Anywhere);
+        let host = self
+            .grants(token, file)
+            .filter(|it| Some(ledger.step_of(it)) == granted)
+            .last()
+            .map(|it| it.host);
+        let refusals = self.refusals(token, Heard::Anywhere);
+        let refused = refusals
+            .map(|it| {
+                if Some(it.host) == host {
+                    ledger.step_of(it)
+                } else {
+                    ledger.reach_of(it)
+                }
+            })
+            .max();
         let is_author = token == pinned.pin.token
             && refused < Some(pinned.step)
             && ledger.is_within_kept_time(pinned.step);
