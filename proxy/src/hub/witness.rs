@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
 use dfnode_content::upstream::credential::remove_login;
-use dfnode_content::upstream::head;
+use dfnode_content::upstream::{head, is_unavailable};
 use dfnode_http::{Body, ResponseClass, classify, copy};
 use dfnode_source::hubs::{Hub, Place, is_hash};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
@@ -172,15 +172,19 @@ pub(super) fn saw_relayed(
         .filter(|_| is_listing && site.hub == Hub::HuggingFace);
     shared.notes.spawn(Box::pin(async move {
         let is_known = matches!(&lack, Lack::File(commit) if repository.was_public(commit));
+        let had_login = remove_login(request.headers_mut());
         // A filter in front of the hub may refuse just this client's headers.
         if lack == Lack::Refused {
             let agent = HeaderValue::from_static(concat!("dfnode/", env!("CARGO_PKG_VERSION")));
             *request.headers_mut() = [(USER_AGENT, agent)].into_iter().collect();
             *request.uri_mut() = description.unwrap_or_else(|| request.uri().clone());
         }
-        if lack == Lack::Refused || remove_login(request.headers_mut()) && !is_known {
+        if lack == Lack::Refused || had_login && !is_known {
             let answer = client.send_in_time(&origin, copy(&request)).await.ok();
-            if answer.and_then(|it| Lack::of(&it, is_listing)).as_ref() != Some(&lack) {
+            // Only a later answer outweighs the refusal of a client without a login.
+            let is_down = answer.as_ref().is_none_or(|it| is_unavailable(it.status()));
+            let stands = lack == Lack::Refused && !had_login && is_down;
+            if !stands && answer.and_then(|it| Lack::of(&it, is_listing)).as_ref() != Some(&lack) {
                 return;
             }
         }

@@ -40,14 +40,15 @@ pub(super) fn covers(known: Option<RefusalId>, other: Option<RefusalId>) -> bool
 /// Reads the id in a note. The refusals of releases up to 0.5.0 have none.
 type IdOf = fn(&Note) -> Option<RefusalId>;
 
-/// The last of several refusals. Of the copies of one, the first counts.
-pub(super) fn latest<'a>(notes: &[&'a Note], id_of: IdOf) -> Option<&'a Note> {
+/// The last of several refusals. It gets their least age, because the grants that it ends have travelled too.
+pub(super) fn latest(notes: &[&Note], id_of: IdOf) -> Option<Note> {
     let ids: Vec<_> = notes.iter().map(|it| id_of(it)).collect();
-    let is_covered = |at: usize| {
-        (0..ids.len()).any(|by| covers(ids[by], ids[at]) && (by < at || !covers(ids[at], ids[by])))
-    };
+    let is_covered =
+        |at: usize| (0..ids.len()).any(|by| covers(ids[by], ids[at]) && ids[by] != ids[at]);
     let last = (0..notes.len()).min_by_key(|at| (is_covered(*at), notes[*at].age));
-    last.map(|at| notes[at])
+    let mut last = notes[last?].clone();
+    last.age = notes.iter().map(|it| it.age).min()?;
+    Some(last)
 }
 
 impl Topic {
@@ -63,7 +64,7 @@ impl Topic {
         let here = self.find(name, Reach::Here).await;
         let all = [&here.own, &here.youngest, &found.youngest];
         let all: Vec<_> = all.into_iter().flatten().collect();
-        found.youngest = latest(&all, id_of).cloned();
+        found.youngest = latest(&all, id_of);
         if reach != Reach::Here {
             self.keep_copy(name, found).await;
         }
@@ -109,15 +110,14 @@ mod tests {
             note.age = Duration::from_secs(seconds);
             note
         };
-        for (id, expected) in [
-            (first, 2),
-            (own.after(None), 2),
-            (other.after(None), 1),
-            (other.after(Some(first)), 2),
+        for (id, is_later) in [
+            (own.after(None), true),
+            (other.after(None), false),
+            (other.after(Some(first)), true),
         ] {
             let (here, delayed) = (aged(id, 2), aged(first, 1));
             let last = latest(&[&here, &delayed], |it| serde_json::from_str(&it.text).ok());
-            assert_eq!(last.unwrap().age.as_secs(), expected, "{id:?}");
+            assert_eq!(last, Some(aged(if is_later { id } else { first }, 1)));
         }
     }
 }

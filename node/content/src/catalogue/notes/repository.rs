@@ -178,7 +178,10 @@ impl Repository {
     /// Writes those of `texts` that are news, and records the `commit` if the place names a branch.
     async fn write(&self, mut texts: Vec<(String, String)>, commit: Option<&str>) {
         texts.retain(|(name, text)| self.is_news(name, text));
-        tokio::join!(self.topic.write(texts), self.write_commit(commit));
+        tokio::join!(
+            self.topic.write_answer(texts, self.asked),
+            self.write_commit(commit)
+        );
     }
 
     async fn write_commit(&self, commit: Option<&str>) {

@@ -8,7 +8,7 @@ use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::ops::Sought;
 use dfnode_node::{Handle, OutagePulls};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use url::Url;
 
 use super::long::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
@@ -185,6 +185,23 @@ impl Topic {
         let notes: Vec<_> = notes.flatten().collect();
         if !notes.is_empty() {
             Box::pin(self.node.write_notes(&self.url, notes)).await;
+        }
+    }
+
+    /// Like [`Self::write`], for the answer to a request from the time `asked`. A refusal that has come since still wins.
+    #[dfnode_base::compiled_once]
+    pub(super) async fn write_answer(&self, texts: Vec<(String, String)>, asked: Instant) {
+        let notes = texts
+            .into_iter()
+            .filter_map(|text| notes_of(text, MAX_PARTS));
+        let mut notes: Vec<_> = notes.flatten().collect();
+        let names: Vec<_> = notes.iter().map(|it| it.0.clone()).collect();
+        for (_, note) in &mut notes {
+            note.age = asked.elapsed();
+        }
+        if !notes.is_empty() {
+            self.node.write_notes(&self.url, notes).await;
+            self.send(&names).await;
         }
     }
 

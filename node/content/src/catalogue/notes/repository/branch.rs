@@ -323,7 +323,9 @@ impl Repository {
             self.close().await;
         }
         let tree = Tree::of_page(&listed.ok()?)?;
-        self.topic.write(self.tree_texts(commit, &tree).await).await;
+        self.topic
+            .write_answer(self.tree_texts(commit, &tree).await, asked)
+            .await;
         Some(())
     }
 

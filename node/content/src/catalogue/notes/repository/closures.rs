@@ -144,7 +144,7 @@ impl Repository {
             .flatten()
             .filter(|it| it.text != REOPENED)
             .collect();
-        let Some(last) = latest(&notes, id_of) else {
+        let Some(last) = &latest(&notes, id_of) else {
             return Closures::default();
         };
         let mut closures = Closures {

@@ -148,9 +148,9 @@ impl Repository {
         }
         let is_closed = !closures.files.is_not_within(RENEWAL) || closures.may_have_refused(path);
         let closures = self.for_file(closures).await;
-        if !asked.is_some_and(|it| closures.files.is_not_within(it.elapsed())) {
+        let Some(asked) = asked.filter(|it| closures.files.is_not_within(it.elapsed())) else {
             return self.confirm(&commit).await;
-        }
+        };
 
         let (name, json) = text(self.file_name(&commit), &Record::File(grant.file));
         // After a refusal, the same text is news again.
@@ -158,7 +158,10 @@ impl Repository {
             && (self.is_news(&name, &json) || is_closed && !self.is_noted(&commit, closures).await);
         let texts = Vec::from_iter(is_news.then_some((name, json)));
         let commit = self.takes_notes().then_some(commit.as_str());
-        tokio::join!(self.topic.write(texts), self.write_commit(commit));
+        tokio::join!(
+            self.topic.write_answer(texts, asked),
+            self.write_commit(commit)
+        );
     }
 
     /// Notes the `tree` that the hub has listed to a caller with a login, or the one that it lists to anybody.
