@@ -150,8 +150,12 @@ impl JobSource {
         }
         conclude(&jobs, id, &feed);
         jobs.reading.lock().remove(&id);
-        // This returns at once for a pin, which the plan holds for as long as this host should keep it.
-        supervise(jobs, id).await;
+        if self.is_pin {
+            jobs.held_until_plan.lock().push(self.hold.into_inner());
+            jobs.needs_plan.notify_one();
+        } else {
+            supervise(jobs, id).await;
+        }
     }
 
     /// Ends the list of the files, and writes the notes. The files are worth having without those.

@@ -8,6 +8,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::notes::Notes;
 use dfnode_http::{AUTHORIZATION_TTL, Recent};
 use dfnode_node::Warning;
+use dfnode_node::store::UnsavedHold;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
@@ -36,6 +37,8 @@ pub(crate) struct Jobs {
     pub(super) local: Mutex<BTreeMap<u32, Local>>,
     /// Signals that a new plan is needed although no job has changed.
     pub(super) needs_plan: Notify,
+    /// The files of the pins that this host has just read. The next plan takes them over.
+    pub(super) held_until_plan: Mutex<Vec<UnsavedHold>>,
     /// The jobs that a member has and this host's record does not accept, with the time of the last question.
     pub(super) unaccepted: Mutex<BTreeMap<u32, Instant>>,
     /// Taken while such a member's record is pulled.
@@ -68,6 +71,7 @@ impl Jobs {
             all: watch::Sender::default(),
             local: Mutex::default(),
             needs_plan: Notify::new(),
+            held_until_plan: Mutex::default(),
             unaccepted: Mutex::default(),
             learning: Semaphore::new(1),
             hold_warnings: Mutex::default(),

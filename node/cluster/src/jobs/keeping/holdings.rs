@@ -133,6 +133,7 @@ impl Holdings {
         let Some(store) = jobs.cx.node.hooks().store() else {
             return;
         };
+        let of_readers = std::mem::take(&mut *jobs.held_until_plan.lock());
         let space = store.space().await;
         let heard = self.hearing.as_mut().and_then(|it| it.try_recv().ok());
         // An end and the entry that replaces it come together, so the jobs must be no older than the standings.
@@ -157,6 +158,7 @@ impl Holdings {
         self.assign(&all, &plan, &store);
         drop(store);
         self.write_holds().await;
+        drop(of_readers);
         for (id, reason) in plan.ends {
             if self.holds.end(id, reason).await && reason == Reason::Expired {
                 self.expired.insert(id);
