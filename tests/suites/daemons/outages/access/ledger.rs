@@ -182,21 +182,8 @@ impl Case<'_> {
             return Some(Duty::GivePublicPin);
         }
         let granted = last_grant(token).filter(|it| ledger.is_within_kept_time(*it));
-        let host = self
-            .grants(token, file)
-            .filter(|it| Some(ledger.step_of(it)) == granted)
-            .last()
-            .map(|it| it.host);
         let refusals = self.refusals(token, Heard::Anywhere);
-        let refused = refusals
-            .map(|it| {
-                if Some(it.host) == host {
-                    ledger.step_of(it)
-                } else {
-                    ledger.reach_of(it)
-                }
-            })
-            .max();
+        let refused = refusals.map(|it| ledger.reach_of(it)).max();
         let is_author = token == pinned.pin.token
             && refused < Some(pinned.step)
             && ledger.is_within_kept_time(pinned.step);
