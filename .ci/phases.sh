@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What .ci/run, .ci/long and .ci/tools share: timed phases with a log each, and the summary of those logs.
+# What .ci/run and .ci/tools share: timed phases with a log each, and the summary of those logs.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 logs=$target/tools/logs

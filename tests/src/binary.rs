@@ -32,6 +32,16 @@ pub fn dfnode_path() -> &'static str {
     })
 }
 
+/// Returns the path of the debug build, also while the release build is under test.
+pub fn debug_path() -> PathBuf {
+    let path = tools_folder().with_file_name("debug/dfnode");
+    assert!(
+        path.exists(),
+        "this test also needs a debug build: run `cargo build`"
+    );
+    path
+}
+
 /// Returns the folder into which the scripts in `.ci` install their tools.
 pub fn tools_folder() -> PathBuf {
     let target = Path::new(dfnode_path()).ancestors().nth(2);

@@ -8,7 +8,7 @@ use std::{env, fs, thread};
 
 use serde_json::Value;
 
-use crate::binary::dfnode_path;
+use crate::binary::{debug_path, dfnode_path};
 use crate::lab::{Finished, Host, Job, Lab, Process, Usage};
 use crate::wait::poll;
 
@@ -174,6 +174,12 @@ impl<'lab> Node<'lab> {
     /// Sets a variable of the daemon's environment, for its next start.
     pub fn set_env(&mut self, name: &str, value: &str) {
         self.options.env.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Makes the node lie in this way from its next start. Only a debug build can do that.
+    pub fn set_fault(&mut self, fault: &str) {
+        self.set_env("DFNODE_TEST_FAULT", fault);
+        self.set_program(&debug_path());
     }
 
     /// Selects another dfnode binary: for commands at once, for the daemon from its next start.

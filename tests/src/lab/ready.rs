@@ -6,8 +6,6 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use dfnode_testkit::skip::{postpone_until_alone, skip_unless_ci};
 
-use crate::sizes::full;
-
 /// Labs share the processors, so concurrent labs would distort each other's measurements. The runner keeps them apart,
 /// and this lock does so in a suite that is started by hand.
 static TURN: RwLock<()> = RwLock::new(());
@@ -30,11 +28,8 @@ pub fn take_turn(programs: &[&str]) -> Option<Turn> {
     })
 }
 
-/// Like [`take_turn`], for functional tests. At the small size they run concurrently, because they mostly wait.
+/// Like [`take_turn`], for functional tests. They run concurrently, because they mostly wait.
 pub fn share_turn(programs: &[&str]) -> Option<Turn> {
-    if full() {
-        return take_turn(programs);
-    }
     can_run(programs).then(|| Turn::Beside(TURN.read().unwrap_or_else(PoisonError::into_inner)))
 }
 

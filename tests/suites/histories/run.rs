@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::{env, fs, process};
 
-use dfnode_testkit::sizes::full;
+use dfnode_testkit::sizes::{full, rounds};
 use dfnode_testkit::skip::{postpone_until_alone, skip_unless_ci};
 use futures::future::join_all;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -22,7 +22,6 @@ use crate::timeline::{Cause, Clock};
 
 /// The variable with the number of downloads of both halves together.
 const DOWNLOADS: &str = "DFNODE_HISTORIES_DOWNLOADS";
-const USUAL_DOWNLOADS: usize = 300;
 const USUAL_SEED: u64 = 1;
 /// The number of files whose stories run at once. A story mostly waits.
 const USUAL_FILES_AT_ONCE: usize = 160;
@@ -114,7 +113,8 @@ fn run_blocking<C: Checker>(half: Half, causes: &[Cause]) {
 
 async fn run<C: Checker>(half: Half, causes: &[Cause]) {
     let seed = variable("DFNODE_HISTORIES_SEED").unwrap_or(USUAL_SEED);
-    let wanted = variable(DOWNLOADS).unwrap_or(USUAL_DOWNLOADS).div_ceil(2);
+    let usual = usize::try_from(rounds(300, 3000)).unwrap();
+    let wanted = variable(DOWNLOADS).unwrap_or(usual).div_ceil(2);
     let folder = tempfile::tempdir().unwrap();
     // A failure keeps the logs.
     let logs = tempfile::Builder::new()

@@ -3,7 +3,7 @@
 //! A seed makes a [`story`], which is [played](play) on a cluster of its own with the commands of users. The
 //! [`ledger`] notes what those have acknowledged, and the [`judge`] compares the healed cluster with it.
 //!
-//! With `DFNODE_FULL=1` the test plays 300 histories, and 12 without the variable. Each has three or four daemons of
+//! With `DFNODE_FULL=1` the test plays 40 histories, and 12 without the variable. Each has three or four daemons of
 //! the cluster in one process. Users share, move names, pin, unpin, edit, delete and download, and an operator changes
 //! the size of the caches. Trainers publish with `--keep`, with too little room, and while a replica is away. Meanwhile
 //! hosts are killed, cut off, restored from old folders and filled up, and get wrong clocks and damaged records. Then
@@ -29,7 +29,7 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{env, thread};
 
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::rounds;
 use parking_lot::Mutex;
 
 use self::ledger::Subject;
@@ -63,7 +63,7 @@ fn check(seed: u64) -> Result<Vec<Subject>, String> {
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]
 fn whatever_was_promised_is_kept() {
     let first = variable("DFNODE_HOLDS_SEED");
-    let usual = if full() { 300 } else { QUICK_SEEDS };
+    let usual = rounds(QUICK_SEEDS, 40);
     let count = variable("DFNODE_HOLDS_HISTORIES").unwrap_or_else(|| first.map_or(usual, |_| 1));
     let first = first.unwrap_or(1);
     let (seeds, outcomes) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));

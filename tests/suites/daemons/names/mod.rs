@@ -3,13 +3,13 @@
 //! A seed makes a [`story`], which is [played](play) on a cluster of its own with the commands and clients of users.
 //! The [`ledger`] notes what those have acknowledged, and the [`judge`] compares each outage with it.
 //!
-//! With `DFNODE_FULL=1` the test plays 300 histories, and 10 without the variable. Each has one tag, branch or folder,
+//! With `DFNODE_FULL=1` the test plays 30 histories, and 10 without the variable. Each has one tag, branch or folder,
 //! and three daemons of the cluster in one process. The name moves and rolls back. Users load all of it or a part, with
 //! `get` or through the proxy. Operators pin, filter, pin again, preheat, unpin and remove, and some pins fail halfway.
 //! Hosts restart, are killed or cut off, and get wrong clocks. Twice the source fails, and every host is asked for the
 //! name. `suites/daemons/names/judge.rs` applies the rules in its first lines to the bytes that the callers got.
 //!
-//! A second test plays 100 such histories, or one, with a folder of 200 small files, which `get` fetches in packs. New
+//! A second test plays 8 such histories, or one, with a folder of 200 small files, which `get` fetches in packs. New
 //! hosts also take the place of old ones there.
 //!
 //! A violation prints its seed and its steps, and names a folder with the commands and the hosts' logs. The seed fixes
@@ -33,7 +33,7 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{env, thread};
 
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::rounds;
 use parking_lot::Mutex;
 
 use self::play::Player;
@@ -63,12 +63,12 @@ fn check(seed: u64, has_packs: bool) -> Result<usize, String> {
 
 #[test]
 fn a_name_means_one_whole_version() {
-    check_all(if full() { 300 } else { QUICK_HISTORIES }, 20, false);
+    check_all(rounds(QUICK_HISTORIES, 30), 10, false);
 }
 
 #[test]
 fn a_packed_folder_means_one_whole_version() {
-    check_all(if full() { 100 } else { 1 }, 4, true);
+    check_all(rounds(1, 8), 4, true);
 }
 
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]

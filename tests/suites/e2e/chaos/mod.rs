@@ -17,7 +17,7 @@ use dfnode_tests::engines::PROXY;
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Host, Lab, Shape, take_turn};
 use dfnode_tests::servers::origin::{Origin, Request};
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::{full, rounds};
 
 use self::client::ClientStats;
 use self::trouble::FaultLog;
@@ -28,7 +28,7 @@ const MAX_COPIES: f64 = 1.2;
 const MAX_RSS_BYTES: u64 = 256 << 20;
 /// The most descriptors that a node may hold at rest.
 const MAX_FILES: usize = 256;
-/// The host whose node corrupts the blocks that it relays (only in builds with debug assertions).
+/// The host whose node corrupts the blocks that it relays.
 const LIAR: usize = 3;
 /// The host whose cache has its own disk, which the test fills occasionally.
 const SMALL_DISK: usize = 1;
@@ -36,7 +36,6 @@ const SMALL_DISK: usize = 1;
 /// The size of a run.
 struct Plan {
     hosts: usize,
-    time: Duration,
     /// File sizes in bytes; repeated entries are more likely.
     sizes: &'static [usize],
     /// The pause between two new files.
@@ -49,7 +48,6 @@ struct Plan {
 
 const SMALL: Plan = Plan {
     hosts: 4,
-    time: Duration::from_secs(20),
     sizes: &[1, 4096, 300_000, 2_000_000, 8_000_000],
     publish_every: Duration::from_secs(2),
     cache: "64M",
@@ -59,7 +57,6 @@ const SMALL: Plan = Plan {
 #[rustfmt::skip]
 const FULL: Plan = Plan {
     hosts: 12,
-    time: Duration::from_mins(30),
     sizes: &[
         1, 100, 4096, 4096, 300_000, 300_000, 1 << 20, 1 << 20, 2_000_000, 2_000_000, 5_000_000, 5_000_000,
         8_000_000, 8_000_000, 16_000_000, 16_000_000, 40_000_000, 40_000_000, 100_000_000, 1 << 30,
@@ -116,10 +113,11 @@ fn seed() -> u64 {
     env::var("DFNODE_CHAOS_SEED").map_or(7, |text| text.parse().unwrap())
 }
 
-/// Returns the duration of the run; `DFNODE_CHAOS_MINUTES` overrides the plan.
-fn time(plan: &Plan) -> Duration {
+/// Returns the duration of the run, unless `DFNODE_CHAOS_MINUTES` gives another.
+fn time() -> Duration {
     let minutes = env::var("DFNODE_CHAOS_MINUTES");
-    minutes.map_or(plan.time, |text| Duration::from_mins(text.parse().unwrap()))
+    let usual = Duration::from_secs(rounds(20, 360));
+    minutes.map_or(usual, |text| Duration::from_mins(text.parse().unwrap()))
 }
 
 #[test]
@@ -145,9 +143,7 @@ fn whatever_goes_wrong_downloads_stay_correct() {
         ..Options::default()
     };
     let mut cluster = Cluster::prepare(&lab, &options);
-    cluster
-        .node_mut(LIAR)
-        .set_env("DFNODE_TEST_FAULT", "flip-relay");
+    cluster.node_mut(LIAR).set_fault("flip-relay");
     let small = cluster.nodes()[SMALL_DISK].data().to_owned();
     let _disk = Disk::small(&small, plan.disk_mebibytes);
     cluster.start_all();
@@ -158,7 +154,7 @@ fn whatever_goes_wrong_downloads_stay_correct() {
         files: Mutex::default(),
         faults: Mutex::default(),
         peak_rss_bytes: Mutex::default(),
-        end: Instant::now() + time(&plan),
+        end: Instant::now() + time(),
     };
     world.publish(0, 300_000);
     let results: Vec<ClientStats> = thread::scope(|scope| {
@@ -199,7 +195,7 @@ fn judge(world: &World<'_>, results: &[ClientStats]) {
     let requests = lock(&world.origin).requests();
     let sent: u64 = requests
         .iter()
-        .filter(|one| !cfg!(debug_assertions) || !is_from(one, liar))
+        .filter(|one| !is_from(one, liar))
         .map(|one| one.body_bytes)
         .sum();
     let copies = as_float(sent) / as_float(asked);

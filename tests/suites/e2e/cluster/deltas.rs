@@ -12,6 +12,7 @@ use dfnode_tests::files::{noise, retrained, sha256};
 use dfnode_tests::lab::{Job, Lab, Shape, run_all, share_turn};
 use dfnode_tests::releases::{Released, SECOND, THIRD};
 use dfnode_tests::servers::origin::Origin;
+use dfnode_tests::stores::tool;
 
 /// Has the nodes download a version one after the other, each over its last output. Returns what each link received,
 /// in percent of the length.
@@ -138,9 +139,11 @@ fn real_checkpoints_cost_at_most_eight_percent() {
     if skips_long_form() {
         return;
     }
-    let Some(python) = env::var_os("DFNODE_TORCH_PYTHON") else {
-        return skip("needs DFNODE_TORCH_PYTHON");
-    };
+    let python =
+        env::var_os("DFNODE_TORCH_PYTHON").map_or_else(|| tool("torch/bin/python"), Into::into);
+    if !python.exists() {
+        return skip("needs PyTorch from DFNODE_FULL=1 .ci/store-tools");
+    }
     let Some(_turn) = share_turn(&[]) else {
         return;
     };

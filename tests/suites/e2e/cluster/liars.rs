@@ -21,7 +21,7 @@ const HEAD_START: Duration = Duration::from_millis(300);
 /// Starts a cluster in which the node at `liar` injects `fault`.
 fn cluster_with_liar<'lab>(lab: &'lab Lab, liar: usize, fault: &str) -> Cluster<'lab> {
     let mut cluster = Cluster::prepare(lab, &Options::default());
-    cluster.node_mut(liar).set_env("DFNODE_TEST_FAULT", fault);
+    cluster.node_mut(liar).set_fault(fault);
     cluster.start_all();
     cluster
 }

@@ -142,11 +142,11 @@ struct Fixture<'lab> {
 const NAME: &str = "registry.test/test/big";
 
 impl<'lab> Fixture<'lab> {
-    /// `env` is an environment variable for the first node.
-    fn set(lab: &'lab Lab, image: &'lab Image, env: Option<(&str, &str)>) -> Self {
+    /// The first node gets the `fault`, if any.
+    fn set(lab: &'lab Lab, image: &'lab Image, fault: Option<&str>) -> Self {
         let mut cluster = proxy_nodes::prepare(lab, &[]);
-        if let Some((name, value)) = env {
-            cluster.node_mut(0).set_env(name, value);
+        if let Some(fault) = fault {
+            cluster.node_mut(0).set_fault(fault);
         }
         cluster.start_all();
         let fixture = Self { cluster, image };
@@ -246,7 +246,7 @@ fn a_peer_that_flips_bits_reaches_no_client() {
     let mut lab = slow_lab();
     let registries = Registries::open(&mut lab);
     let images = TestImages::fill(&registries);
-    let liar = Some(("DFNODE_TEST_FAULT", "flip-relay"));
+    let liar = Some("flip-relay");
     let mut fixture = Fixture::set(&lab, &images.big, liar);
     fixture.pull_while(&lab, |_cluster| ());
 }

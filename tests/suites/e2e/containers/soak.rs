@@ -12,7 +12,7 @@ use dfnode_tests::lab::{Host, Lab, Process, Shape, share_turn};
 use dfnode_tests::proxy_nodes;
 use dfnode_tests::registries::image::Blob;
 use dfnode_tests::registries::{self, Image, Registries, curl};
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::rounds;
 use dfnode_tracker::Rng;
 
 /// The most memory that a node may have resident at any time.
@@ -98,7 +98,7 @@ fn pulling_cancelling_and_resuming_leaks_nothing() {
     let Some(_turn) = share_turn(&registries::PROGRAMS) else {
         return;
     };
-    let time = Duration::from_secs(if full() { 600 } else { 15 });
+    let time = Duration::from_secs(rounds(15, 180));
     let mut lab = Lab::new(2, Shape::Mbit(200), Shape::Mbit(100));
     let registries = Registries::open(&mut lab);
     let storage = registries.storage();

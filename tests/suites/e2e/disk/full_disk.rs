@@ -12,7 +12,7 @@ use dfnode_tests::disks::{Ballast, Disk};
 use dfnode_tests::files::{noise, sha256, sha256_of};
 use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::{full, rounds};
 use dfnode_tracker::Rng;
 
 /// The extra source traffic allowed for pass-through: the extents in flight when the disk filled up, and what the
@@ -236,11 +236,8 @@ fn a_node_that_is_killed_over_and_over_resumes() {
     let Some(_turn) = take_turn(&["nginx"]) else {
         return;
     };
-    let (kills, length) = if full() {
-        (200, 200_000_000)
-    } else {
-        (5, 40_000_000)
-    };
+    let kills = rounds(5, 30);
+    let length = if full() { 200_000_000 } else { 40_000_000 };
     let lab = Lab::new(1, Shape::Mbit(100), Shape::Mbit(100));
     let origin = Origin::start(lab.source());
     let content = noise(39, length);

@@ -108,7 +108,7 @@ impl<'lab> Scene<'lab> {
     fn set(lab: &'lab Lab, fault: &Fault) -> Self {
         let mut cluster = Cluster::prepare(lab, &Options::default());
         if let Some(lie) = fault.lie {
-            cluster.node_mut(1).set_env("DFNODE_TEST_FAULT", lie);
+            cluster.node_mut(1).set_fault(lie);
         }
         let (source, url, right) = if fault.path.is_empty() {
             let origin = Origin::start(lab.source());

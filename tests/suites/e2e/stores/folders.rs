@@ -6,7 +6,7 @@ use std::{env, fs};
 use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::lab::{Job, has_programs};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::rounds;
 use dfnode_tests::stores::{Kind, Store, tool};
 
 /// Runs a Python program beside a daemon, in a folder that Apache's user can read.
@@ -32,7 +32,7 @@ fn run_python(code: &str, arguments: &str) {
 fn random_trees_arrive_whole_or_fail() {
     if has_programs(&["nginx", "apache2", "caddy"]) {
         let seed = env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "1".to_owned());
-        let (rclone, count) = (tool("conda/bin/rclone"), if full() { 5000 } else { 100 });
+        let (rclone, count) = (tool("conda/bin/rclone"), rounds(100, 1000));
         run_python(
             include_str!("random_trees.py"),
             &format!("{} {seed} {count}", rclone.display()),

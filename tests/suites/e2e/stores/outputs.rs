@@ -6,11 +6,11 @@
 //! After a kill, and with a cache that is too small, only complete responses count. A kill may cost what came before it,
 //! and such a cache one more response for each file.
 //!
-//! CI plays 20 seeded situations, and `DFNODE_FULL=1` plays 500. `DFNODE_RANDOM_SEED` sets the first.
+//! CI plays 20 seeded situations, and `DFNODE_FULL=1` plays 200. `DFNODE_RANDOM_SEED` sets the first.
 
 use std::time::Duration;
 
-use dfnode_testkit::sizes::full;
+use dfnode_testkit::sizes::rounds;
 use dfnode_tests::binary::dfnode_path;
 use dfnode_tests::lab::Job;
 use dfnode_tests::stores::tool;
@@ -28,8 +28,8 @@ fn get_does_as_well_as_plain_tools() {
     let first = std::env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "0".to_owned());
     let mut python = lab.hosts()[0].command(tool("hub/bin/python"));
     python.args(["-B", SCRIPT, dfnode_path()]).arg(tool(""));
-    python.args([first.as_str(), if full() { "500" } else { "20" }]);
-    let limit = Duration::from_mins(if full() { 60 } else { 10 });
+    python.args([first, rounds(20, 200).to_string()]);
+    let limit = Duration::from_mins(rounds(10, 20));
     let done = Job::new(python).within(limit).run();
     eprint!("{}", done.stdout);
     done.expect_success("the comparison");

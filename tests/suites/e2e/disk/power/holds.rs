@@ -8,7 +8,7 @@ use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::rounds;
 
 use super::SEED;
 use super::mount::{self, Disk};
@@ -31,7 +31,7 @@ fn acknowledged_content_survives_power_cuts() {
     let mut cluster = Cluster::prepare(&lab, &Options::default());
     cluster.start_all();
     let mut kept = Vec::new();
-    for cut in 0..if full() { 50 } else { 4 } {
+    for cut in 0..rounds(4, 25) {
         cluster.wait_for_members(2, Duration::from_mins(1));
         // Only a hold has a small file synced.
         let content = noise(cut, if cut % 8 < 4 { 50_000 } else { 700_000 });

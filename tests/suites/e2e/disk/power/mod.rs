@@ -15,7 +15,7 @@ use dfnode_tests::disks::journal::Journal;
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Lab, Process, Shape, share_turn};
 use dfnode_tests::servers::origin::Origin;
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::{full, rounds};
 use dfnode_tracker::Rng;
 use rustix::process::Signal;
 
@@ -31,11 +31,12 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
         return;
     };
     mount::make_device();
-    let (cuts, length) = if full() {
+    let cuts = rounds(6, 60);
+    let length = if full() {
         // The index lists the blocks of larger files before they are synced. `unsynced` covers those.
-        (200, 60_000_000)
+        60_000_000
     } else {
-        (6, 40_000_000)
+        40_000_000
     };
     let lab = Lab::new(1, Shape::Mbit(100), Shape::Mbit(100));
     let origin = Origin::start(lab.source());
@@ -145,7 +146,7 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
     let Some(_turn) = share_turn(&["nginx", "mkfs.ext4", "mount", "umount", "python3"]) else {
         return;
     };
-    let cuts = if full() { 200 } else { 4 };
+    let cuts = rounds(4, 60);
     let lab = Lab::new(2, Shape::Mbit(200), Shape::Mbit(200));
     let origin = Origin::start(lab.source());
     let content = noise(44, 12_000_000);

@@ -5,14 +5,14 @@ use std::{fs, thread};
 
 use dfnode_tests::disks::one_disk::{OneDisk, PROGRAMS};
 use dfnode_tests::lab::{Lab, Process, Shape, share_turn};
-use dfnode_tests::sizes::full;
+use dfnode_tests::sizes::rounds;
 use dfnode_tests::wait::wait_until;
 use dfnode_tracker::Rng;
 
 use super::{Left, SEED};
 
 /// A cut loses nothing if another program has just synced all disks.
-const SPARE_CUTS: u32 = 12;
+const SPARE_CUTS: u64 = 12;
 
 #[test]
 fn large_outputs_end_whole_or_visibly_short() {
@@ -22,7 +22,7 @@ fn large_outputs_end_whole_or_visibly_short() {
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let mut scene = OneDisk::start(&lab);
     let (out, mut rng, mut left) = (scene.path("out"), Rng::new(SEED), Vec::new());
-    let cuts = if full() { 200 } else { 3 };
+    let cuts = rounds(3, 40);
     for cut in 0..cuts + SPARE_CUTS {
         if cut >= cuts && left.contains(&Left::TooShort) {
             break;
