@@ -8,9 +8,8 @@ use std::time::Duration;
 /// Each such time that answers wait in queues counts as one in the factor.
 const STEP: Duration = Duration::from_millis(50);
 const MAX_FACTOR: u32 = 32;
-/// The periods suit at least this many bytes per second. Lower rates stretch them up to this factor.
-const CALM_RATE: u64 = 6_000_000;
-const MAX_RATE_FACTOR: u32 = 8;
+/// The periods suit at least this many bytes per second. Lower rates stretch them.
+const CALM_RATE: u64 = 10_000_000;
 /// No period is stretched beyond this, so that a node soon notices when an overload is over.
 const MAX_PERIOD: Duration = Duration::from_secs(4);
 /// A wait for the source also includes about this many answers of peers.
@@ -31,7 +30,7 @@ impl Stretch {
     /// The factor for a host that moves so many bytes per second. One that moves nothing may be about to be fast.
     pub(crate) fn at_rate(rate: u64) -> Self {
         let times = u32::try_from(CALM_RATE.checked_div(rate).unwrap_or(0));
-        Self(times.unwrap_or(0).clamp(1, MAX_RATE_FACTOR))
+        Self(times.unwrap_or(0).clamp(1, MAX_FACTOR))
     }
 
     pub(crate) const fn factor(self) -> u32 {
