@@ -10,7 +10,7 @@ use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::layout::Layout;
 use crate::message::{Message, PeerRef, SignedBatch};
 use crate::output::{BlameReason, Output, Verdict};
-use crate::responses::{CHECK_TIME, Standing};
+use crate::responses::{CHECK_TIME, PAUSED_AFTER, Standing};
 use crate::session::{FEW_LINKS, IDLE_TIMEOUT};
 use crate::small_files::{FileMessage, MAX_FILE_WAIT};
 use crate::wire;
@@ -139,6 +139,8 @@ impl Task {
         };
         request.due = cx.responses.next_look(now);
         if standing == Standing::CaughtUp {
+            // The file takes at least this long, which shows an overload before any file has come.
+            cx.responses.note_file(now, holder, now - request.began);
             request.confirmed = now;
             request.due = now
                 + cx.stretch_for(&holder).period(
@@ -149,7 +151,10 @@ impl Task {
         }
         let longest = cx.stretch().timeout(MAX_FILE_WAIT) + cx.stretch_for(&holder).slack();
         let is_late = now - request.began >= longest;
-        let is_silent = matches!(standing, Standing::Paused | Standing::Gone);
+        // A supplier's uploads fill its queue, so a late host check alone is not worth a session.
+        let has_paused = standing == Standing::Paused
+            && now - request.confirmed >= cx.stretch().timeout(PAUSED_AFTER);
+        let is_silent = has_paused || standing == Standing::Gone;
         if is_late || is_silent || !may_support(cx, &holder) || !self.session.wants {
             cx.small_files.send(holder, FileMessage::Cancel(self.id));
             self.end_file_request(cx, &holder);
