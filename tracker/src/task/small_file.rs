@@ -18,6 +18,8 @@ use crate::wire;
 /// While at most this many files are starting, a node with few links greets peers before it knows the length, which hides the handshakes
 /// of a large file. Many files are probably small.
 const FEW_STARTS: usize = 4;
+/// A small file's session with this many neighbours adds only a holder, and only if it has none.
+const SMALL_FILE_NEIGHBOURS: usize = 4;
 
 impl Task {
     /// Gets blocks from the peers that the coordinator has named, in a session unless the file is small.
@@ -52,7 +54,12 @@ impl Task {
                 self.session.choose_neighbours(cx, &unlinked);
             }
         } else if self.file_request.is_none() && self.ask_for_file(cx, peers).is_none() {
-            self.session.choose_neighbours(cx, peers);
+            let count = if self.session.live_neighbours() < SMALL_FILE_NEIGHBOURS {
+                peers.len()
+            } else {
+                usize::from(!self.session.is_supplied()).min(peers.len())
+            };
+            self.session.choose_neighbours(cx, &peers[..count]);
         }
     }
 
