@@ -95,6 +95,7 @@ pub(crate) struct Races {
     backoff: Duration,
     waiting_since: Now,
     waiting_until: Now,
+    crowded_until: Now,
     outbox: VecDeque<(PeerId, RaceMessage)>,
 }
 
@@ -126,6 +127,15 @@ impl Races {
             self.backoff = Duration::ZERO;
         }
         self.waiting_until = now + IDLE_AFTER;
+    }
+
+    /// Notes that a download waits among many neighbours. The host's other files wait in the same queues.
+    pub(crate) fn note_crowd(&mut self, now: Now) {
+        self.crowded_until = now + IDLE_AFTER;
+    }
+
+    pub(crate) fn is_in_crowd(&self, now: Now) -> bool {
+        now < self.crowded_until
     }
 
     /// How long some download or other has been waiting.

@@ -47,6 +47,9 @@ impl Task {
             return;
         }
         cx.races.note_waiting(now);
+        if self.session.neighbour_count() >= CROWD_NEIGHBOURS {
+            cx.races.note_crowd(now);
+        }
         let pace = self.pace.get_or_insert_with(|| {
             Box::new(Pace {
                 sampled: now,
@@ -150,8 +153,8 @@ impl Task {
         if meta.layout.length().and_then(Layout::of_length) != Some(meta.layout) {
             return None;
         }
-        let is_in_slow_crowd = session.neighbour_count() >= CROWD_NEIGHBOURS
-            && (blocks < SHORT_BLOCKS || !cx.stretch().is_calm());
+        let is_in_slow_crowd =
+            cx.races.is_in_crowd(now) && (blocks < SHORT_BLOCKS || !cx.stretch().is_calm());
         let mut least_rest = if cx.races.is_proven(now) {
             SAMPLE_PERIOD
         } else if pace.rates.len() < RATED_SECONDS
