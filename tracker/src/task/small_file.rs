@@ -18,7 +18,7 @@ use crate::wire;
 /// While at most this many files are starting, a node with few links greets peers before it knows the length, which hides the handshakes
 /// of a large file. Many files are probably small.
 const FEW_STARTS: usize = 4;
-/// A small file's session with this many neighbours adds only a holder, and only if it has none.
+/// This many neighbours are enough for a file that is small, or probably so. It then adds only a holder, if it has none.
 const SMALL_FILE_NEIGHBOURS: usize = 4;
 
 impl Task {
@@ -51,6 +51,9 @@ impl Task {
             if may_be_large || !cx.small_files.is_used {
                 let mut unlinked = peers.to_vec();
                 unlinked.retain(|named| !cx.small_files.peers.contains(&named.peer));
+                if layout.is_none() && !may_be_large {
+                    unlinked.truncate(SMALL_FILE_NEIGHBOURS);
+                }
                 self.session.choose_neighbours(cx, &unlinked);
             }
         } else if self.file_request.is_none() && self.ask_for_file(cx, peers).is_none() {
