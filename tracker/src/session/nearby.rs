@@ -48,11 +48,11 @@ impl Session {
         self.peers.values().filter(is_ahead).count() >= SEVERAL_NEIGHBOURS
     }
 
-    /// Whether a neighbour has a block that this node wants.
+    /// Whether a neighbour in this zone has a block that this node wants. Those of other zones may serve only gateways.
     pub(crate) fn is_supplied(&self) -> bool {
         let needless = [&self.have, &self.outside];
         let mut partners = self.peers.values().filter(|peer| peer.is_partner());
-        partners.any(|peer| peer.have.iter_matching([], needless).next().is_some())
+        partners.any(|peer| !peer.far && peer.have.iter_matching([], needless).next().is_some())
     }
 
     /// How long this node waits for its turn with its neighbours before a stall begins. The coordinator could only name more.

@@ -56,6 +56,15 @@ fn a_dead_readers_unspread_blocks_are_reread() {
 }
 
 #[test]
+fn a_live_readers_finished_lease_needs_no_report() {
+    let (mut cluster, ..) = read_by_one();
+    let before = cluster.reads().len();
+    cluster.loses = |it| matches!(it, Message::LeaseReport(_) | Message::Register(_));
+    cluster.pass(Duration::from_millis(1500));
+    assert_eq!(cluster.reads().len(), before);
+}
+
+#[test]
 fn a_responsive_idle_holder_prevents_rereads() {
     let (mut cluster, reader, taker) = read_by_one();
     // The lease ends even though its blocks have not spread.
