@@ -8,7 +8,7 @@ use super::sessions::pair;
 use crate::blocks::BlockSet;
 use crate::holds::Holds;
 use crate::ids::BlockIndex;
-use crate::message::{Extent, Hello, Lease, Message};
+use crate::message::{Extent, Hello, Lease, Message, Outcome};
 use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{BlameReason, TaskFailure};
 use crate::task::DownloadRequest;
@@ -58,10 +58,12 @@ fn a_dead_readers_unspread_blocks_are_reread() {
 #[test]
 fn a_live_readers_finished_lease_needs_no_report() {
     let (mut cluster, ..) = read_by_one();
-    let before = cluster.reads().len();
     cluster.loses = |it| matches!(it, Message::LeaseReport(_) | Message::Register(_));
     cluster.pass(Duration::from_millis(1500));
-    assert_eq!(cluster.reads().len(), before);
+    let is_revoked = cluster.sent.iter().any(|(.., message)| {
+        matches!(message, Message::Registered(it) if matches!(it.outcome, Outcome::LeaseGone { .. }))
+    });
+    assert!(!is_revoked);
 }
 
 #[test]
