@@ -57,9 +57,12 @@ fn a_dead_readers_unspread_blocks_are_reread() {
 
 #[test]
 fn a_live_readers_finished_lease_needs_no_report() {
-    let (mut cluster, ..) = read_by_one();
+    let (mut cluster, reader, _) = read_by_one();
     cluster.loses = |it| matches!(it, Message::LeaseReport(_) | Message::Register(_));
-    cluster.pass(Duration::from_millis(1500));
+    cluster.paused.insert(reader);
+    cluster.pass(Duration::from_millis(900));
+    cluster.paused.clear();
+    cluster.pass(Duration::from_millis(600));
     let is_revoked = cluster.sent.iter().any(|(.., message)| {
         matches!(message, Message::Registered(it) if matches!(it.outcome, Outcome::LeaseGone { .. }))
     });
