@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dfnode_simulations::{Overload, Rollout, Slowdown, Work, run_rollout};
+use dfnode_testkit::sizes::{rounds, skips_long_form};
 
 fn check(seeds: &[u64]) {
     for &seed in seeds {
@@ -17,6 +18,13 @@ fn check(seeds: &[u64]) {
 #[test]
 fn overload_costs_only_time() {
     check(&[2, 4, 15, 19, 22, 25, 36, 59, 175, 240]);
+}
+
+#[test]
+fn consecutive_seeds_cost_only_time() {
+    if !skips_long_form() {
+        check(&Vec::from_iter(1..=rounds(0, 100)));
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@
 //!    not ask if it uses over half of its limit, if its processors are overloaded, or if it trails three equally fast
 //!    neighbours. If deltas have saved over four fifths of its bytes and its neighbours have the rest, it asks only if
 //!    that rest will take over a minute. A crowd whose file is short or whose answers are slow races only after ten
-//!    stretched seconds, against three times the best rate, and at first only for a rest that is long even at that rate.
+//!    stretched seconds, against three times the best rate, and at first not for a short rest.
 //! 2. The coordinator gives the turn to one host at a time, and only if nothing is left to lease. It gives none to a
 //!    crowd that spans zones. Coordinators up to 0.3.0 do not answer, so no race begins.
 //! 3. The host reads the last 0.5 % of the file that it lacks. The read wins if it is 1.5 times as fast as all other

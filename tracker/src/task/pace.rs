@@ -33,9 +33,10 @@ const LEAST_BLOCKS_BESIDE_READER: u32 = 50;
 const CROWD_NEIGHBOURS: usize = 4;
 const SHORT_BLOCKS: u32 = 200;
 const CROWD_HANDICAP: u64 = 3;
-/// For this long, such a host also leaves out a file that would end within [`TOLERATED_WAIT`] at that rate. A link's burst
-/// wins the first reads, so each host's trial would cost much of the file.
+/// For this long, such a host also leaves out a rest of up to so many bytes that would end within [`TOLERATED_WAIT`] at that
+/// rate. A link's burst wins the first reads, so each host's trial would cost much of such a file.
 const CROWD_PATIENCE: Duration = Duration::from_mins(1);
+const SHORT_REST_BYTES: u64 = 2 << 20;
 
 impl Task {
     /// Measures the rate once a second, and asks for the turn to race if that is worth it.
@@ -193,7 +194,9 @@ impl Task {
         };
         let is_patient =
             is_in_slow_crowd && !cx.races.is_proven(now) && cx.races.waited(now) < CROWD_PATIENCE;
-        if is_patient && missing * block_bytes <= bytes_in(TOLERATED_WAIT, rate) {
+        if is_patient
+            && missing * block_bytes <= bytes_in(TOLERATED_WAIT, rate).min(SHORT_REST_BYTES)
+        {
             return None;
         }
         if meta.is_resumable() {
