@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::topic::Topic;
 
 /// How many other writers an id remembers.
-const MAX_EARLIER: usize = 3;
+const MAX_EARLIER: usize = 2;
 
 /// A writer, and a position among its refusals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -36,7 +36,7 @@ pub(super) use self::kept::KeptPin;
 use self::stock::Search;
 pub(super) use self::survey::Survey;
 use super::state::Notes;
-use super::topic::{Closure, Topic, key_of};
+use super::topic::{Closure, Topic, answer_in, key_of};
 use super::tree::{Tree, folders_of};
 
 /// The limit on a page of a hub's API that is held in memory. The hub's have 1,000 entries.
@@ -386,11 +386,9 @@ impl Repository {
     ) -> Option<(Option<File>, bool)> {
         let of_file = self.for_file(closure).await;
         let found = self.topic.find(&self.file_name(commit), reach).await;
-        let is_later = found
-            .youngest
-            .as_ref()
-            .is_some_and(|it| of_file.files.spares(it));
-        let noted = match self.record(found.youngest, closure.names).await {
+        let note = answer_in(&found);
+        let is_later = note.as_ref().is_some_and(|it| of_file.files.spares(it));
+        let noted = match self.record(note, closure.names).await {
             Some(Record::File(file)) if is_later => Some(Some(file)),
             Some(Record::Absent) => Some(None),
             Some(_) | None => None,

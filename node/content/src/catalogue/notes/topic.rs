@@ -21,6 +21,20 @@ pub(super) const REOPENED: &str = "reopened";
 /// How often an unchanged note is written again.
 pub(super) const RENEWAL: Duration = Duration::from_mins(10);
 
+/// How much younger than it is a note may seem after its way from a member. The requests for notes end after this time.
+pub(super) const MAX_TRANSIT: Duration = Duration::from_secs(3);
+
+/// The youngest note of an answer. A member's is as old as it can be, so that it does not overtake a refusal.
+pub(super) fn answer_in(found: &Found) -> Option<Note> {
+    let mut note = found.youngest.clone()?;
+    note.age = note.age.saturating_add(MAX_TRANSIT);
+    let own = found
+        .own
+        .clone()
+        .filter(|it| it.text == note.text && it.age < note.age);
+    own.or(Some(note))
+}
+
 /// A hash of names that a caller chose, and that may be long or secret.
 pub(super) type Key = [u8; 32];
 
@@ -153,7 +167,7 @@ impl Topic {
         let here = self.find(name, Reach::Here).await;
         match here.of_job {
             Some(_) => here.own,
-            None => self.find(name, reach).await.youngest,
+            None => answer_in(&self.find(name, reach).await),
         }
     }
 

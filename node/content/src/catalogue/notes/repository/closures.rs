@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Repository, lag_ms, text};
 use crate::catalogue::notes::refusal_id::{RefusalId, covers, latest};
-use crate::catalogue::notes::topic::{CLOSED, Closure, REOPENED, Topic, key_of};
+use crate::catalogue::notes::topic::{CLOSED, Closure, MAX_TRANSIT, REOPENED, Topic, key_of};
 
 /// The name of the refusal in the topic that all spellings of a repository share.
 const REFUSAL: &str = "refusal";
@@ -95,7 +95,11 @@ impl Closures {
 
     /// Whether the refusal came before the answers in `note`.
     pub(super) fn precede(&self, note: &Note, time: AnswerTime) -> bool {
-        let age = note.age.saturating_add(Duration::from_millis(time.lag_ms));
+        let mut age = note.age.saturating_add(Duration::from_millis(time.lag_ms));
+        // Answers that knew only earlier refusals may have overtaken this one in transit.
+        if self.id().is_some() && (time.after.is_none() || covers(self.id(), time.after)) {
+            age = age.saturating_add(MAX_TRANSIT);
+        }
         covers(time.after, self.id()) || self.files.is_not_within(age)
     }
 
@@ -287,17 +291,17 @@ mod tests {
 
     #[test]
     fn an_answer_counts_from_its_question() {
-        let stored = r#"{"id":[[1,7],[null,null,null]],"paths":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}"#;
+        let stored = r#"{"id":[[1,7],[null,null]],"paths":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}"#;
         let closures = Closures {
-            files: Closure::of(&aged(100)),
+            files: Closure::of(&aged(3100)),
             refusal: serde_json::from_str(stored).unwrap(),
             ..Closures::default()
         };
         for (time, expected) in [
             (r#"{"after":null,"lag_ms":49}"#, true),
             (r#"{"after":null,"lag_ms":50}"#, false),
-            (r#"{"after":[[1,6],[null,null,null]],"lag_ms":50}"#, false),
-            (r#"{"after":[[1,7],[null,null,null]],"lag_ms":900}"#, true),
+            (r#"{"after":[[1,6],[null,null]],"lag_ms":50}"#, false),
+            (r#"{"after":[[1,7],[null,null]],"lag_ms":9000}"#, true),
         ] {
             let found = closures.precede(&aged(50), serde_json::from_str(time).unwrap());
             assert_eq!(found, expected, "{time}");

@@ -337,7 +337,7 @@ impl Repository {
                 );
             }
             let scopes = scopes.into_iter().map(|it| (it, pin.began)).collect();
-            let verdicts = self.verdicts(&token, &[], Reach::Here).await;
+            let verdicts = self.verdicts(&token, &[], Reach::Keepers).await;
             let after = verdicts
                 .refusal_id
                 .filter(|_| !verdicts.has_refusal_since(pin.began));

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::catalogue::notes::refusal_id::{RefusalId, covers};
 use crate::catalogue::notes::repository::{JobListing, Repository, lag_ms, text};
-use crate::catalogue::notes::topic::key_of;
+use crate::catalogue::notes::topic::{MAX_TRANSIT, key_of};
 
 /// The limit on the tokens without a known acceptance that get a note in ten minutes. Made-up tokens would otherwise
 /// push all other notes out.
@@ -122,9 +122,11 @@ impl Verdicts {
             Some(note.age.saturating_add(lag).saturating_add(self.spread))
         });
         let after = note.and_then(read).and_then(|it| it.after);
+        // A grant that did not know of the refusal may have overtaken it in transit.
+        let refused = self.refused.filter(|_| !covers(after, self.refusal_id));
         History {
             accepted,
-            refused: self.refused.filter(|_| !covers(after, self.refusal_id)),
+            refused: refused.map(|age| age.saturating_sub(MAX_TRANSIT)),
         }
     }
 }
@@ -278,6 +280,32 @@ impl Repository {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalogue::notes::refusal_id::RefusalIds;
+
+    #[test]
+    fn a_grant_cannot_overtake_a_refusal() {
+        let refusal_id = Some(RefusalIds::new().after(None));
+        for (after, age, expected) in [(None, 59, false), (None, 50, true), (refusal_id, 61, true)]
+        {
+            let grant = Acceptance {
+                series: 7,
+                lag_ms: 0,
+                has_grants: true,
+                after,
+            };
+            let mut note = Note::new(text(String::new(), &grant).1);
+            note.age = Duration::from_secs(age);
+            let verdicts = Verdicts {
+                accepted: Some(note.clone()),
+                refused: Some(Duration::from_mins(1)),
+                refusal_id,
+                given: [(Scope::Listing, note)].into(),
+                spread: Duration::ZERO,
+            };
+            let history = verdicts.history(&Scope::Listing, 7);
+            assert_eq!(history.is_within(Duration::MAX), expected, "{age}");
+        }
+    }
 
     #[test]
     fn an_acceptance_is_as_old_as_it_can_be() {
