@@ -41,6 +41,10 @@ const MAX_SPREAD_MS: u64 = 100_000;
 /// handshakes with the same few keepers.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
 
+/// Marks a request whose token the node itself has got without a login, so that it need not ask again.
+#[derive(Clone, Copy)]
+pub(crate) struct AnonymousToken;
+
 /// Queues a note that the registry answered `request` with `given`, or refused it if that is `None`.
 pub fn saw(
     registries: &Arc<Registries>,
@@ -87,8 +91,10 @@ fn queue(
     {
         return;
     }
+    // A refusal may only mean that the token has expired.
+    let is_anonymous = given.is_some() && request.extensions().get::<AnonymousToken>().is_some();
     let mut request = detached(request);
-    let had_login = remove_login(request.headers_mut());
+    let had_login = remove_login(request.headers_mut()) && !is_anonymous;
     let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
     let agent = HeaderValue::from_static(agent);
     request.headers_mut().insert(USER_AGENT, agent);
