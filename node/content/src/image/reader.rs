@@ -20,11 +20,9 @@ use super::login::{RegistryLogin, failed, refusal};
 use super::manifest::{Part, by_platform, listed, listed_manifests, own_platform};
 use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
-use crate::registry::anonymous::token_url;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::outage::Unconfirmed;
 use crate::registry::question;
-use crate::registry::witness::AnonymousToken;
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
@@ -42,8 +40,6 @@ pub struct ImageReader {
     login: RegistryLogin,
     authorization: Mutex<Option<HeaderValue>>,
     is_lookup: bool,
-    /// Set once the registry has named a token server whose tokens do not show that content is public.
-    unknown_realm: OnceLock<()>,
     /// Set if the cluster has resolved the tag, because the registry is down.
     unconfirmed: OnceLock<Unconfirmed>,
     /// What the named manifest lists [by platform](by_platform).
@@ -81,7 +77,6 @@ impl ImageReader {
             authorization: Mutex::new(login.first()),
             login,
             is_lookup: false,
-            unknown_realm: OnceLock::new(),
             unconfirmed: OnceLock::new(),
             platforms: OnceLock::new(),
         })
@@ -305,9 +300,6 @@ impl ImageReader {
         if let Some(value) = self.authorization.lock().await.clone() {
             request = request.header(AUTHORIZATION, value);
         }
-        if self.login == RegistryLogin::Anonymous && self.unknown_realm.get().is_none() {
-            request = request.extension(AnonymousToken);
-        }
         if self.is_lookup {
             request = request.extension(OnlyLooking);
         }
@@ -329,9 +321,6 @@ impl ImageReader {
         let (head, _) = answer.into_parts();
         if head.status != StatusCode::UNAUTHORIZED || std::mem::replace(has_logged_in, true) {
             return Err(refusal(head.status));
-        }
-        if token_url(&self.registries.client, head.status, &head.headers).is_none() {
-            let _ = self.unknown_realm.set(());
         }
         let mut current = self.authorization.lock().await;
         // Another part may have logged in meanwhile.
