@@ -45,8 +45,7 @@ impl Task {
         if self.file_request.is_some() {
             cx.now
         } else {
-            cx.now
-                .min(self.session.last_progress(cx) + self.session.turn_time())
+            self.session.last_progress(cx)
         }
     }
 
