@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn checks_keep_their_bytes() {
-        let stored = r#"{"time":{"after":[[1,7],[[2,0],null]],"lag_ms":2},"public":[{"start":1,"end":3}]}"#;
+        let stored =
+            r#"{"time":{"after":[[1,7],[[2,0],null]],"lag_ms":2},"public":[{"start":1,"end":3}]}"#;
         let check: Check = serde_json::from_str(stored).unwrap();
         assert_eq!(
             [0, 1, 2, 3].map(|at| check.public.has(at)),
