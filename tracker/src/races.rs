@@ -12,8 +12,8 @@
 //! 1. A host asks for the turn if, by the best of its last three seconds, it will wait over ten seconds in all. It does
 //!    not ask if it uses over half of its limit, if its processors are overloaded, or if it trails three equally fast
 //!    neighbours. If deltas have saved over four fifths of its bytes and its neighbours have the rest, it asks only if
-//!    that rest will take over a minute. In a crowd, a short file is raced only after ten seconds, against three times
-//!    the best rate.
+//!    that rest will take over a minute. A crowd whose file is short or whose answers are slow races only after ten
+//!    stretched seconds, against three times the best rate, and at first not for a short rest.
 //! 2. The coordinator gives the turn to one host at a time, and only if nothing is left to lease. It gives none to a
 //!    crowd that spans zones. Coordinators up to 0.3.0 do not answer, so no race begins.
 //! 3. The host reads the last 0.5 % of the file that it lacks. The read wins if it is 1.5 times as fast as all other
@@ -95,6 +95,7 @@ pub(crate) struct Races {
     backoff: Duration,
     waiting_since: Now,
     waiting_until: Now,
+    crowded_until: Now,
     outbox: VecDeque<(PeerId, RaceMessage)>,
 }
 
@@ -126,6 +127,15 @@ impl Races {
             self.backoff = Duration::ZERO;
         }
         self.waiting_until = now + IDLE_AFTER;
+    }
+
+    /// Notes that a download waits among many neighbours. The host's other files wait in the same queues.
+    pub(crate) fn note_crowd(&mut self, now: Now) {
+        self.crowded_until = now + IDLE_AFTER;
+    }
+
+    pub(crate) fn is_in_crowd(&self, now: Now) -> bool {
+        now < self.crowded_until
     }
 
     /// How long some download or other has been waiting.

@@ -33,7 +33,7 @@ pub(crate) const ANSWER_TIME: Duration = Duration::from_millis(100);
 /// How often a calm host looks at a peer that it waits for. No host takes longer than [`CHECK_TIME`].
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
 /// A peer whose host is up has paused after this silence.
-const PAUSED_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const PAUSED_AFTER: Duration = Duration::from_secs(1);
 /// It is gone after this silence.
 const MIN_PATIENCE: Duration = Duration::from_secs(3);
 /// A peer that has paused before gets twice the length of that pause, up to this limit.
@@ -196,7 +196,7 @@ impl Responses {
         }
     }
 
-    /// Records how long a small file took. One slow peer says nothing about the queues, so two must agree.
+    /// Records how long a small file has taken. One slow peer says nothing about the queues, so two must agree.
     pub(crate) fn note_file(&mut self, now: Now, from: PeerId, took: Duration) {
         let last = self.last_file.replace((from, took));
         if let Some((_, before)) = last.filter(|(other, _)| *other != from) {
@@ -244,6 +244,7 @@ impl Responses {
     ) -> Standing {
         let answer_time = self.answer_time(now, &peer);
         let meaningless = self.response_time(now, &peer) * SILENT_RESPONSES;
+        let is_queue_full = self.is_one_of_several_silent(now, &peer);
         self.enter(now, peer);
         let Some(known) = self.peers.get_mut(&peer) else {
             return Standing::Gone;
@@ -269,10 +270,12 @@ impl Responses {
         }
         let checked = silence.checked.unwrap_or(MAX_WAIT);
         let unreached = (checked + CHECK_TIME).max(meaningless);
+        let drained = unreached.max(checked + FULL_QUEUE_TIME);
         let (paused_after, gone_after) = match silence.host {
             Host::Unknown => (PAUSED_AFTER.max(meaningless), unreached),
             Host::Up => (PAUSED_AFTER.max(meaningless), patience.max(meaningless * 2)),
-            Host::Silent => (unreached, unreached.max(checked + FULL_QUEUE_TIME)),
+            Host::Silent if is_queue_full => (unreached.max(PAUSED_AFTER), drained),
+            Host::Silent => (unreached, drained),
             Host::Refuses => (MAX_REFUSED_SILENCE, unreached.min(MAX_REFUSED_SILENCE)),
         };
         let is_deaf = pings.watched >= (meaningless * 2).clamp(MIN_WAIT, MAX_WAIT);
@@ -283,6 +286,14 @@ impl Responses {
         } else {
             Standing::Behind
         }
+    }
+
+    /// Whether the host checks of `peer` and of another are both late. They probably wait in this host's own queue.
+    fn is_one_of_several_silent(&self, now: Now, peer: &PeerId) -> bool {
+        let is_silent = |known: &Peer| known.silence.is_some_and(|it| it.host == Host::Silent);
+        let mut others = self.peers.iter().filter(|(id, _)| *id != peer);
+        self.peers.get(peer).is_some_and(is_silent)
+            && others.any(|(_, known)| is_silent(known) && now - known.looked < PAUSED_AFTER)
     }
 
     /// Makes a record for `peer` if there is room.

@@ -8,8 +8,8 @@ use std::time::Duration;
 /// Each such time that answers wait in queues counts as one in the factor.
 const STEP: Duration = Duration::from_millis(50);
 const MAX_FACTOR: u32 = 32;
-/// The periods suit at least this many bytes per second. Lower rates stretch them up to this factor.
-const CALM_RATE: u64 = 6_000_000;
+/// The periods suit at least this many bytes per second. Lower rates stretch them up to this many times as much as answers do.
+const CALM_RATE: u64 = 10_000_000;
 const MAX_RATE_FACTOR: u32 = 8;
 /// No period is stretched beyond this, so that a node soon notices when an overload is over.
 const MAX_PERIOD: Duration = Duration::from_secs(4);
@@ -28,10 +28,11 @@ impl Stretch {
         Self(steps.unwrap_or(MAX_FACTOR).clamp(1, MAX_FACTOR))
     }
 
-    /// The factor for a host that moves so many bytes per second. One that moves nothing may be about to be fast.
-    pub(crate) fn at_rate(rate: u64) -> Self {
+    /// Raises the factor for a host that moves so many bytes per second. One that moves nothing may be about to be fast.
+    pub(crate) fn at_rate(self, rate: u64) -> Self {
         let times = u32::try_from(CALM_RATE.checked_div(rate).unwrap_or(0));
-        Self(times.unwrap_or(0).clamp(1, MAX_RATE_FACTOR))
+        let most = (self.0 * MAX_RATE_FACTOR).min(MAX_FACTOR);
+        Self(times.unwrap_or(0).clamp(self.0, most))
     }
 
     pub(crate) const fn factor(self) -> u32 {

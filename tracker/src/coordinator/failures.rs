@@ -26,7 +26,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::failure_streak::FailureStreak;
-use super::leases::{LEASE_TIMEOUT, OpenLease, SourceLimits};
+use super::leases::{LEASE_TIMEOUT, OpenLease, SPREAD_TIMEOUT, SourceLimits};
 use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;
 use crate::message::Outcome;
@@ -278,8 +278,11 @@ impl Table {
                 overdue.push(out.holder);
                 cx.now
             });
-            out.waits_until =
-                cx.keep_waiting(out.holder, (out.reported, asked), asked + CHECK_TIME);
+            // A reader that has finished and is alive has its blocks, however late it reports.
+            let is_alive = cx.responses.is_heard_since(&out.holder, asked);
+            let ended = out.ended.filter(|_| is_alive);
+            let until = ended.map_or(asked + CHECK_TIME, |at| at + SPREAD_TIMEOUT);
+            out.waits_until = cx.keep_waiting(out.holder, (out.reported, asked), until);
             if out.waits_until.is_none() {
                 silent.push((*id, out.holder));
             }

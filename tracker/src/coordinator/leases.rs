@@ -22,7 +22,7 @@ pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 const QUIET_AFTER: Duration = REPORT_PERIOD.saturating_mul(2);
 /// How long a finished lease stays open for its blocks to reach a neighbour. After that, a loss is detected when
 /// registrants report missing blocks.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of finished leases kept open until their blocks spread: per holder, and in total.
 const MAX_SPREADING_EACH: usize = 4;
 const MAX_SPREADING: usize = 32;

@@ -159,6 +159,19 @@ fn a_full_queue_is_not_taken_for_a_death() {
 }
 
 #[test]
+fn several_late_checks_mean_a_full_queue() {
+    let (mut responses, other) = (Responses::default(), PeerId::from_bytes([2; 32]));
+    let standings = [100, 350, 600, 850, 1100].map(|now| {
+        responses.standing(at(now), &mut Rng::new(0), other, (at(0), at(0)));
+        responses.note_host(&other, Host::Silent);
+        responses.note_host(&PEER, Host::Silent);
+        look(&mut responses, now, 0)
+    });
+    assert_eq!(standings[..4], [Standing::Behind; 4]);
+    assert_eq!(standings[4], Standing::Gone);
+}
+
+#[test]
 fn a_peer_that_was_slow_is_soon_checked() {
     let mut responses = Responses::default();
     responses.note_answer(at(5000), PEER, at(1000));

@@ -18,7 +18,6 @@ use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::{BlockIndex, VersionId};
 use crate::message::{Have, Message};
-use crate::stretch::Stretch;
 
 /// A node advertises this many initial blocks without delay.
 const UNBATCHED_BLOCKS: u32 = 16;
@@ -138,7 +137,7 @@ impl Session {
         (self.stretch, self.gathering) = (cx.stretch(), cx.stretch());
         if now - self.began >= RATED_AFTER {
             let rate = cx.slots.busiest(now).rate(now).max(cx.races.rate(now));
-            self.gathering = self.stretch.max(Stretch::at_rate(rate));
+            self.gathering = self.stretch.at_rate(rate);
         }
     }
 

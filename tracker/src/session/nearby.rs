@@ -2,6 +2,7 @@
 
 use std::iter;
 use std::ops::Range;
+use std::time::Duration;
 
 use dfnode_gossip::Now;
 
@@ -18,6 +19,8 @@ pub(super) const ENOUGH_NEIGHBOURS: usize = 12;
 /// No single peer holds a node up if this many neighbours each have this many blocks for it.
 const SEVERAL_NEIGHBOURS: usize = 3;
 const MANY_BLOCKS: usize = 32;
+/// A neighbour that has a wanted block offers it within this time, or is found to be silent.
+const TURN_TIME: Duration = Duration::from_millis(1500);
 
 impl Session {
     /// The blocks held by neighbours presumed alive. A downloading neighbour sends messages constantly, so it is
@@ -43,6 +46,22 @@ impl Session {
             peer.wants && peer.is_partner() && keeps_up && lacking.nth(MANY_BLOCKS).is_some()
         };
         self.peers.values().filter(is_ahead).count() >= SEVERAL_NEIGHBOURS
+    }
+
+    /// Whether a neighbour in this zone has a block that this node wants. Those of other zones may serve only gateways.
+    pub(crate) fn is_supplied(&self) -> bool {
+        let needless = [&self.have, &self.outside];
+        let mut partners = self.peers.values().filter(|peer| peer.is_partner());
+        partners.any(|peer| !peer.far && peer.have.iter_matching([], needless).next().is_some())
+    }
+
+    /// How long this node waits for its turn with its neighbours before a stall begins. The coordinator could only name more.
+    pub(crate) fn turn_time(&self) -> Duration {
+        if self.is_supplied() {
+            self.gathering.period(TURN_TIME)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Whether no neighbour wants or is getting blocks.

@@ -167,6 +167,12 @@ impl Neighbour {
         self.declined.is_none_or(|(_, until)| now >= until)
     }
 
+    /// Whether it has yet to answer an offer.
+    pub(super) fn has_open_offer(&self) -> bool {
+        let mut uploads = self.uploads.values();
+        uploads.any(|upload| matches!(upload, Upload::Offered { .. }))
+    }
+
     /// Whether `block` is being uploaded to it.
     pub(super) fn is_being_sent(&self, block: BlockIndex) -> bool {
         self.uploads

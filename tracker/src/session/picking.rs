@@ -174,7 +174,12 @@ impl Session {
 
     /// Whether `block` is overdue from exactly one neighbour other than `from`.
     fn is_overdue(&self, now: Now, block: BlockIndex, from: &PeerId) -> bool {
-        let hedge = (self.transfer_time * HEDGE_FACTOR).max(self.stretch.timeout(MIN_HEDGE));
+        // On a slow link, the first blocks are late before any transfer has shown how long they take.
+        let least = self
+            .stretch
+            .timeout(MIN_HEDGE)
+            .max(self.gathering.period(MIN_HEDGE));
+        let hedge = (self.transfer_time * HEDGE_FACTOR).max(least);
         match self.wanted.get(&block).map(Vec::as_slice) {
             Some([one]) => {
                 one.from != *from && !one.has_arrived && now.saturating_since(one.since) >= hedge

@@ -46,7 +46,7 @@ impl Session {
         cx.now - self.began < cx.stretch().timeout(CIRCLE_TIME)
     }
 
-    fn live_neighbours(&self) -> usize {
+    pub(crate) fn live_neighbours(&self) -> usize {
         self.peers.values().filter(|peer| !peer.silent).count()
     }
 

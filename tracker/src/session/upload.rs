@@ -105,6 +105,8 @@ impl Session {
             .pool(class)
             .max()
             .min(self.uploads_within_limit(cx));
+        // Offers that wait in a queue together are mostly declined together.
+        let offers_singly = !self.gathering.is_calm() && self.concurrency.is_queued();
         let willing: Vec<(&PeerId, &Neighbour)> = self
             .peers
             .iter()
@@ -115,6 +117,7 @@ impl Session {
                     && peer.uploads.len() < most
                     && (across || !peer.far)
                     && peer.accepts_offers(cx.now)
+                    && !(offers_singly && peer.has_open_offer())
             })
             .collect();
         if willing.is_empty() {

@@ -45,7 +45,8 @@ impl Task {
         if self.file_request.is_some() {
             cx.now
         } else {
-            self.session.last_progress(cx)
+            cx.now
+                .min(self.session.last_progress(cx) + self.session.turn_time())
         }
     }
 

@@ -27,11 +27,16 @@ const LEAST_REST_BY_DELTAS: Duration = Duration::from_mins(1);
 const DELTA_SAVING_PERCENT: u64 = 80;
 /// A race without ranges repeats the reader's bytes. With fewer blocks than this, that would cost over 2 %.
 const LEAST_BLOCKS_BESIDE_READER: u32 = 50;
-/// A swarm of this many neighbours never fills its links with a file of fewer than so many blocks, so the source would beat
-/// even equal peers. Such a file is raced only once the host has really waited, and against this many times its rate.
+/// A swarm of this many neighbours never fills its links with a file of fewer than so many blocks, or while its answers are
+/// slow. The source would then beat even equal peers, so a host races only once it has really waited, and against this many
+/// times its best rate.
 const CROWD_NEIGHBOURS: usize = 4;
 const SHORT_BLOCKS: u32 = 200;
 const CROWD_HANDICAP: u64 = 3;
+/// For this long, such a host also leaves out a rest of up to so many bytes that would end within [`TOLERATED_WAIT`] at that
+/// rate. A link's burst wins the first reads, so each host's trial would cost much of such a file.
+const CROWD_PATIENCE: Duration = Duration::from_mins(1);
+const SHORT_REST_BYTES: u64 = 2 << 20;
 
 impl Task {
     /// Measures the rate once a second, and asks for the turn to race if that is worth it.
@@ -43,6 +48,9 @@ impl Task {
             return;
         }
         cx.races.note_waiting(now);
+        if self.session.neighbour_count() >= CROWD_NEIGHBOURS {
+            cx.races.note_crowd(now);
+        }
         let pace = self.pace.get_or_insert_with(|| {
             Box::new(Pace {
                 sampled: now,
@@ -146,13 +154,13 @@ impl Task {
         if meta.layout.length().and_then(Layout::of_length) != Some(meta.layout) {
             return None;
         }
-        let is_short_in_crowd =
-            blocks < SHORT_BLOCKS && session.neighbour_count() >= CROWD_NEIGHBOURS;
+        let is_in_slow_crowd =
+            cx.races.is_in_crowd(now) && (blocks < SHORT_BLOCKS || !cx.stretch().is_calm());
         let mut least_rest = if cx.races.is_proven(now) {
             SAMPLE_PERIOD
         } else if pace.rates.len() < RATED_SECONDS
             || cx.races.backs_off(now)
-            || is_short_in_crowd && cx.races.waited(now) < cx.stretch().timeout(TOLERATED_WAIT)
+            || is_in_slow_crowd && cx.races.waited(now) < cx.stretch().timeout(TOLERATED_WAIT)
         {
             return None;
         } else {
@@ -179,11 +187,18 @@ impl Task {
         if rate > limit / 2 || !may_help || session.trails_its_equals() {
             return None;
         }
-        let rate = if is_short_in_crowd {
+        let rate = if is_in_slow_crowd {
             rate.max(cx.races.best_rate) * CROWD_HANDICAP
         } else {
             rate
         };
+        let is_patient =
+            is_in_slow_crowd && !cx.races.is_proven(now) && cx.races.waited(now) < CROWD_PATIENCE;
+        if is_patient
+            && missing * block_bytes <= bytes_in(TOLERATED_WAIT, rate).min(SHORT_REST_BYTES)
+        {
+            return None;
+        }
         if meta.is_resumable() {
             Some(rate)
         } else {

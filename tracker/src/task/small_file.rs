@@ -10,7 +10,7 @@ use crate::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::layout::Layout;
 use crate::message::{Message, PeerRef, SignedBatch};
 use crate::output::{BlameReason, Output, Verdict};
-use crate::responses::{CHECK_TIME, Standing};
+use crate::responses::{CHECK_TIME, PAUSED_AFTER, Standing};
 use crate::session::{FEW_LINKS, IDLE_TIMEOUT};
 use crate::small_files::{FileMessage, MAX_FILE_WAIT};
 use crate::wire;
@@ -18,6 +18,8 @@ use crate::wire;
 /// While at most this many files are starting, a node with few links greets peers before it knows the length, which hides the handshakes
 /// of a large file. Many files are probably small.
 const FEW_STARTS: usize = 4;
+/// This many neighbours are enough for a file that is small, or probably so. It then adds only a holder, if it has none.
+const SMALL_FILE_NEIGHBOURS: usize = 4;
 
 impl Task {
     /// Gets blocks from the peers that the coordinator has named, in a session unless the file is small.
@@ -49,10 +51,18 @@ impl Task {
             if may_be_large || !cx.small_files.is_used {
                 let mut unlinked = peers.to_vec();
                 unlinked.retain(|named| !cx.small_files.peers.contains(&named.peer));
+                if layout.is_none() && !may_be_large {
+                    unlinked.truncate(SMALL_FILE_NEIGHBOURS);
+                }
                 self.session.choose_neighbours(cx, &unlinked);
             }
         } else if self.file_request.is_none() && self.ask_for_file(cx, peers).is_none() {
-            self.session.choose_neighbours(cx, peers);
+            let count = if self.session.live_neighbours() < SMALL_FILE_NEIGHBOURS {
+                peers.len()
+            } else {
+                usize::from(!self.session.is_supplied()).min(peers.len())
+            };
+            self.session.choose_neighbours(cx, &peers[..count]);
         }
     }
 
@@ -139,6 +149,8 @@ impl Task {
         };
         request.due = cx.responses.next_look(now);
         if standing == Standing::CaughtUp {
+            // The file takes at least this long, which shows an overload before any file has come.
+            cx.responses.note_file(now, holder, now - request.began);
             request.confirmed = now;
             request.due = now
                 + cx.stretch_for(&holder).period(
@@ -149,7 +161,10 @@ impl Task {
         }
         let longest = cx.stretch().timeout(MAX_FILE_WAIT) + cx.stretch_for(&holder).slack();
         let is_late = now - request.began >= longest;
-        let is_silent = matches!(standing, Standing::Paused | Standing::Gone);
+        // A supplier's uploads fill its queue, so a late host check alone is not worth a session.
+        let has_paused = standing == Standing::Paused
+            && now - request.confirmed >= cx.stretch().timeout(PAUSED_AFTER);
+        let is_silent = has_paused || standing == Standing::Gone;
         if is_late || is_silent || !may_support(cx, &holder) || !self.session.wants {
             cx.small_files.send(holder, FileMessage::Cancel(self.id));
             self.end_file_request(cx, &holder);

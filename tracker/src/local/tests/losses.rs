@@ -8,7 +8,7 @@ use super::sessions::pair;
 use crate::blocks::BlockSet;
 use crate::holds::Holds;
 use crate::ids::BlockIndex;
-use crate::message::{Extent, Hello, Lease, Message};
+use crate::message::{Extent, Hello, Lease, Message, Outcome};
 use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{BlameReason, TaskFailure};
 use crate::task::DownloadRequest;
@@ -53,6 +53,20 @@ fn a_dead_readers_unspread_blocks_are_reread() {
     let (after, from) = read_again(&mut cluster, reader, taker).expect("a second read");
     assert_eq!(from, 1, "the first block had left the reader");
     assert!(after <= Duration::from_millis(1500), "{after:?}");
+}
+
+#[test]
+fn a_live_readers_finished_lease_needs_no_report() {
+    let (mut cluster, reader, _) = read_by_one();
+    cluster.loses = |it| matches!(it, Message::LeaseReport(_) | Message::Register(_));
+    cluster.paused.insert(reader);
+    cluster.pass(Duration::from_millis(900));
+    cluster.paused.clear();
+    cluster.pass(Duration::from_millis(600));
+    let is_revoked = cluster.sent.iter().any(|(.., message)| {
+        matches!(message, Message::Registered(it) if matches!(it.outcome, Outcome::LeaseGone { .. }))
+    });
+    assert!(!is_revoked);
 }
 
 #[test]
